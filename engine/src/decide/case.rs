@@ -74,6 +74,11 @@ impl Scratch {
         self.strata.clone()
     }
 
+    /// Returns the number of buffers kept for reuse: at most as many as one decision holds at once.
+    pub fn buffers(&self) -> usize {
+        self.free.len()
+    }
+
     /// A buffer of `words` zeros.
     pub(crate) fn take(&mut self, words: usize) -> Vec<u64> {
         let mut buffer = self.blank();
@@ -88,9 +93,11 @@ impl Scratch {
         buffer
     }
 
-    /// Gives a buffer back.
+    /// Gives a buffer back. One without memory is dropped: it may be what `mem::take` left behind, and the pool would grow for ever.
     pub(crate) fn give(&mut self, buffer: Vec<u64>) {
-        self.free.push(buffer);
+        if buffer.capacity() > 0 {
+            self.free.push(buffer);
+        }
     }
 }
 

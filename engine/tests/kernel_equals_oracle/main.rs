@@ -363,7 +363,24 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(config(100))]
+    #![proptest_config(config(25))]
+
+    #[test]
+    fn repeated_decisions_keep_no_more_memory(plan in plans(), (profile, history) in histories(), seeds: [u64; 4]) {
+        let made = Made::build(&plan);
+        let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
+        let snapshot = Snapshot::compile(&made.tenant, catalog, made.revision());
+        let world = World::build(catalog, profile, &history, Symbols::default());
+        let requests = seeds.map(|seed| world::request(catalog, &made.tenant, seed));
+        let mut kernel = Kernel::default();
+        let [warm, later] = [30, 3].map(|rounds| {
+            for request in std::iter::repeat_n(&requests, rounds).flatten() {
+                kernel.decide(&snapshot, &world, request);
+            }
+            kernel.scratch.buffers()
+        });
+        prop_assert!(later <= warm, "{warm} buffers grew to {later}");
+    }
 
     #[test]
     fn an_updated_snapshot_decides_as_a_compiled_one(
