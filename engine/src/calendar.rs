@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{ToSpan, Zoned};
+use jiff::{ToSpan, ZonedDateTime};
 
 use crate::model::moment::Moment;
 use crate::model::settings::{Settings, WeekStart};
@@ -100,10 +100,10 @@ impl Calendar {
         self.span_of(period, self.local(at).date())
     }
 
-    fn local(&self, at: Timestamp) -> Zoned {
+    fn local(&self, at: Timestamp) -> ZonedDateTime {
         jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
             .expect("clamped to years that jiff knows")
-            .to_zoned(self.zone.clone())
+            .to_zoned_datetime(self.zone.clone())
     }
 
     fn span_of(&self, period: Period, date: Date) -> Span {

@@ -1,11 +1,14 @@
 //! What the process says of itself on stderr.
 
+use std::io::IsTerminal;
+
 use tracing::Subscriber;
+use tracing_subscriber::filter::{LevelFilter, LevelParseError, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer, registry};
+use tracing_subscriber::{Layer, registry};
 
 /// How the log is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -33,8 +36,22 @@ pub fn start_with(format: LogFormat, spans: impl Layer<registry::Registry> + Sen
     registry().with(spans).with(lines(format, std::io::stderr).with_filter(filter())).init();
 }
 
-fn filter() -> EnvFilter {
-    EnvFilter::try_from_env("PROFFER_LOG").unwrap_or_else(|_| proffer_cluster::LOG_FILTER.into())
+fn filter() -> Targets {
+    parse_filter(&std::env::var("PROFFER_LOG").unwrap_or_default()).unwrap_or_else(|error| {
+        eprintln!("PROFFER_LOG is ignored: {error}. An example: warn,proffer_cluster=info");
+        parse_filter("").expect("the default filter is valid")
+    })
+}
+
+/// Lays directives like `info` and `module=debug` over the default ones, so that Raft's library stays quiet unless it is named.
+fn parse_filter(wanted: &str) -> Result<Targets, LevelParseError> {
+    let directives = proffer_cluster::LOG_FILTER.split(',').chain(wanted.split(',')).map(str::trim);
+    directives.filter(|directive| !directive.is_empty()).try_fold(Targets::new(), |filter, directive| {
+        Ok(match directive.split_once('=') {
+            Some((module, level)) => filter.with_target(module, level.parse::<LevelFilter>()?),
+            None => filter.with_default(directive.parse::<LevelFilter>()?),
+        })
+    })
 }
 
 /// Writes what happens, and the spans in which it does.
@@ -45,7 +62,9 @@ where
 {
     let log = tracing_subscriber::fmt::layer().with_writer(writer);
     match format {
-        LogFormat::Pretty => Box::new(log),
+        LogFormat::Pretty => {
+            Box::new(log.with_ansi(std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()))
+        }
         LogFormat::Json => Box::new(log.json().flatten_event(true)),
     }
 }
@@ -75,7 +94,9 @@ mod tests {
     fn written(format: LogFormat) -> String {
         let page = Page::default();
         let writer = page.clone();
-        let log = registry().with(lines(format, move || writer.clone())).with(EnvFilter::new("warn"));
+        let log = registry()
+            .with(lines(format, move || writer.clone()))
+            .with(Targets::new().with_default(tracing::Level::WARN));
         tracing::subscriber::with_default(log, || {
             tracing::warn!(shard = 7, reason = "a \"full\"\ndisk", "nothing can be written");
             tracing::info!("nobody asked for this");
@@ -92,6 +113,15 @@ mod tests {
         let members = ["level", "message", "shard", "reason"].map(|member| line[member].to_string());
         assert_eq!(members, ["\"WARN\"", "\"nothing can be written\"", "7", "\"a \\\"full\\\"\\ndisk\""]);
         assert!(line["timestamp"].is_string() && line["target"].is_string(), "{text}");
+    }
+
+    #[test]
+    fn a_filter_adds_to_the_default_and_a_wrong_level_is_an_error() {
+        let parsed = |wanted| parse_filter(wanted).unwrap().into_iter().collect::<Vec<_>>();
+        assert!(!parsed("").is_empty() && parsed("info") == parsed(""), "quiet modules stay quiet");
+        assert_eq!(parse_filter("info, ").unwrap().default_level(), Some(LevelFilter::INFO));
+        assert!(parse_filter("ours=debug").unwrap().would_enable("other", &tracing::Level::WARN));
+        assert!(parse_filter("warning").is_err());
     }
 
     #[test]

@@ -17,7 +17,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
-use x509_parser::parse_x509_certificate;
+use yasna::tags::{TAG_SEQUENCE, TAG_UTCTIME};
 
 use crate::adapters::clock::SystemClock;
 use crate::limits::{CERTIFICATE_DAYS_MIN, CERTIFICATES_LOOK, CERTIFICATES_REMIND};
@@ -37,7 +37,7 @@ impl Pair {
         let key = PrivateKeyDer::from_pem_file(&self.key);
         let key = key.with_context(|| format!("no private key can be read from {}", self.key.display()))?;
         let (chain, file) = (certificates(&self.certificate)?, self.certificate.display());
-        match days_left(&chain[0])? {
+        match days_left(&chain[0], &self.certificate)? {
             left if left < 0 => tracing::warn!(%file, "the certificate has expired"),
             left if left < CERTIFICATE_DAYS_MIN => tracing::warn!(%file, "the certificate expires in {left} days"),
             _ => {}
@@ -51,7 +51,9 @@ impl Pair {
     /// It has, or cannot be read.
     pub fn check(&self) -> anyhow::Result<()> {
         let file = self.certificate.display();
-        ensure!(days_left(&certificates(&self.certificate)?[0])? >= 0, "the certificate in {file} has expired");
+        for certificate in certificates(&self.certificate)? {
+            ensure!(days_left(&certificate, &self.certificate)? >= 0, "a certificate in {file} has expired");
+        }
         self.for_clients().map(drop)
     }
 
@@ -211,10 +213,27 @@ fn certificates(file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(read)
 }
 
-/// Days until it expires; below 0 if it has.
-fn days_left(certificate: &CertificateDer<'_>) -> anyhow::Result<i64> {
-    let (_, parsed) = parse_x509_certificate(certificate).context("the certificate cannot be read")?;
-    Ok((parsed.validity().not_after.timestamp() - SystemClock.wall().0 / SECOND_MS).div_euclid(24 * 3_600))
+/// Returns the days until a certificate of `file` expires; below 0 if it has.
+fn days_left(certificate: &CertificateDer<'_>, file: &Path) -> anyhow::Result<i64> {
+    let expiry = not_after(certificate).with_context(|| format!("a certificate in {} is damaged", file.display()))?;
+    Ok((expiry - SystemClock.wall().0 / SECOND_MS).div_euclid(24 * 3_600))
+}
+
+/// Returns `tbsCertificate.validity.notAfter` (RFC 5280, 4.1) in seconds since 1970. It verifies nothing: rustls does that.
+fn not_after(certificate: &[u8]) -> Option<i64> {
+    let items = |der: &[u8]| {
+        let tagged = |item: yasna::BERReader<'_, '_>| Ok((item.lookahead_tag()?, item.read_der()?));
+        yasna::parse_der(der, |reader| reader.collect_sequence_of(tagged)).ok()
+    };
+    let (_, signed) = items(certificate)?.into_iter().next()?;
+    // The sequences before it are the signature algorithm and the issuer.
+    let (_, validity) = items(&signed)?.into_iter().filter(|(tag, _)| *tag == TAG_SEQUENCE).nth(2)?;
+    let (tag, time) = items(&validity)?.into_iter().nth(1)?;
+    let seconds = yasna::parse_der(&time, |reader| match tag {
+        TAG_UTCTIME => Ok(reader.read_utctime()?.datetime().unix_timestamp()),
+        _ => Ok(reader.read_generalized_time()?.datetime().unix_timestamp()),
+    });
+    seconds.ok()
 }
 
 /// Reads certificates of authorities.
@@ -270,6 +289,18 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(*current.load_full(), first(&pair).unwrap());
+    }
+
+    #[test]
+    fn expiry_is_read_in_both_time_formats() {
+        // X.509 writes years before 2050 with two digits, and later ones with four.
+        for (year, seconds) in [(1999, 915_148_800), (2049, 2_493_072_000), (2050, 2_524_608_000)] {
+            let mut params = rcgen::CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(not_after(certificate.der()), Some(seconds));
+            assert_eq!(not_after(&certificate.der()[..100]), None);
+        }
     }
 
     #[test]

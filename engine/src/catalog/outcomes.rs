@@ -53,7 +53,7 @@ impl Outcomes {
     }
 
     /// The key of a word, also of one that is no longer in force.
-    pub(crate) fn ever(&self, word: &str) -> Option<OutcomeKey> {
+    pub fn ever(&self, word: &str) -> Option<OutcomeKey> {
         let removed = || self.custom.get(word).map(|(outcome, _)| outcome.key);
         self.get(word).map(|outcome| outcome.key).or_else(removed)
     }

@@ -18,33 +18,33 @@ const FILLED: i128 = 1 << 15;
 /// More than the tie breakers of all chosen offers add up to.
 const TIES: i128 = 1 << 48;
 /// Most candidates of one slot, and most propositions together, so that sums stay apart.
-pub(crate) const CHOSEN_MAX: usize = 150;
+pub const CHOSEN_MAX: usize = 150;
 
 /// An offer that may go to a slot.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Candidate {
+pub struct Candidate {
     /// Equal for the same offer in several slots, unless it may go to all of them.
-    pub(crate) thing: (OfferKey, u16),
+    pub thing: (OfferKey, u16),
     /// ≥ 0, finite.
-    pub(crate) score: f64,
+    pub score: f64,
 }
 
 /// A slot with its candidates, best first.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub struct Place {
     /// The slot's number.
-    pub(crate) slot: u16,
+    pub slot: u16,
     /// Most offers in it.
-    pub(crate) room: usize,
+    pub room: usize,
     /// Best first. Of each slot as many as offers are chosen in all (`most` of [`assign`]) are enough: there is no choice in which
     /// a slot could not take one of them instead of one that comes after them.
-    pub(crate) candidates: Vec<Candidate>,
+    pub candidates: Vec<Candidate>,
 }
 
 /// Chooses at most `most` candidates, each thing once and for each slot at most its room, so that, in this order, the sum of
 /// scores is largest, the number of them is largest, they stand first in their slots. For each slot the chosen ones by index,
 /// ascending. O(most · slots · candidates · path).
-pub(crate) fn assign(places: &[Place], most: usize) -> Vec<Vec<usize>> {
+pub fn assign(places: &[Place], most: usize) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
     let mut solving = Solving::new(places, most);
     for _ in 0..most {

@@ -1,7 +1,7 @@
 //! The fast evaluation: everything that is the same for all offers is computed once, everything that is the same for all
 //! slots once per request, and what is left is bitsets.
 //!
-//! Gives exactly what [`oracle`](super::oracle) gives.
+//! Gives exactly what the naive evaluator in `tests/oracle` gives.
 
 use smallvec::SmallVec;
 

@@ -4,7 +4,7 @@
 //! `slots`, `candidates`, `qualify`, `suppress`, `contact`, `mandatory`, `rank`, `compute`, `explain`, `effects`. Of what calls
 //! them, `pools` finds what survives, `filling` chooses from it slot by slot, `sharing` for all slots at once, and `kernel` is the whole.
 
-mod assignment;
+pub mod assignment;
 mod candidates;
 mod case;
 pub mod challenge;
@@ -20,7 +20,6 @@ mod funnel;
 pub mod holdout;
 mod kernel;
 mod mandatory;
-pub mod oracle;
 mod pools;
 mod qualify;
 mod rank;

@@ -1,75 +1,70 @@
 //! Source text to tokens, each with its position.
 
-use logos::Logos;
+use unicode_ident::{is_xid_continue, is_xid_start};
 
 use super::ast::Position;
 use super::parser::SyntaxError;
 
 /// One token.
-#[derive(Clone, Copy, Debug, PartialEq, Logos)]
-#[logos(skip r"[ \t\r\n\f]+")]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token<'s> {
     /// Digits with optional fraction and exponent; no sign.
-    #[regex(r"[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")]
     Number(&'s str),
     /// A string with its quotes and escapes.
-    #[regex(r#""([^"\\]|\\(.|\n))*""#)]
-    #[regex(r"'([^'\\]|\\(.|\n))*'")]
     Text(&'s str),
     /// A name with dots; parts after the first may start with a digit.
-    #[regex(r"[\p{XID_Start}_]\p{XID_Continue}*(\.\p{XID_Continue}+)*")]
     Name(&'s str),
-    #[token("true")]
     True,
-    #[token("false")]
     False,
-    #[token("null")]
     Null,
-    #[token("in")]
     In,
-    #[token("(")]
     ParenOpen,
-    #[token(")")]
     ParenClose,
-    #[token("[")]
     BracketOpen,
-    #[token("]")]
     BracketClose,
-    #[token(",")]
     Comma,
-    #[token("?")]
     Question,
-    #[token(":")]
     Colon,
-    #[token("||")]
     Or,
-    #[token("&&")]
     And,
-    #[token("!")]
     Not,
-    #[token("==")]
     Equal,
-    #[token("!=")]
     NotEqual,
-    #[token("<")]
     Less,
-    #[token("<=")]
     LessOrEqual,
-    #[token(">")]
     Greater,
-    #[token(">=")]
     GreaterOrEqual,
-    #[token("+")]
     Plus,
-    #[token("-")]
     Minus,
-    #[token("*")]
     Star,
-    #[token("/")]
     Slash,
-    #[token("%")]
     Percent,
 }
+
+/// Operators and punctuation. The longer ones come first, so that `<=` is not read as `<`.
+const SYMBOLS: [(&str, Token<'static>); 21] = [
+    ("||", Token::Or),
+    ("&&", Token::And),
+    ("==", Token::Equal),
+    ("!=", Token::NotEqual),
+    ("<=", Token::LessOrEqual),
+    (">=", Token::GreaterOrEqual),
+    ("(", Token::ParenOpen),
+    (")", Token::ParenClose),
+    ("[", Token::BracketOpen),
+    ("]", Token::BracketClose),
+    (",", Token::Comma),
+    ("?", Token::Question),
+    (":", Token::Colon),
+    ("!", Token::Not),
+    ("<", Token::Less),
+    (">", Token::Greater),
+    ("+", Token::Plus),
+    ("-", Token::Minus),
+    ("*", Token::Star),
+    ("/", Token::Slash),
+    ("%", Token::Percent),
+];
 
 /// A token, as written and where.
 #[derive(Clone, Copy, Debug)]
@@ -81,17 +76,72 @@ pub(super) struct Lexeme<'s> {
 
 /// All tokens of `source`, and the position after the last character.
 pub(super) fn tokenize(source: &str) -> Result<(Vec<Lexeme<'_>>, Position), SyntaxError> {
-    let mut lexer = Token::lexer(source);
+    let mut rest = source.trim_ascii_start();
     let mut lexemes = Vec::new();
     let mut cursor = Cursor { offset: 0, position: Position { line: 1, column: 1 } };
-    while let Some(found) = lexer.next() {
-        let position = cursor.advance(source, lexer.span().start);
-        match found {
-            Ok(token) => lexemes.push(Lexeme { token, text: lexer.slice(), position }),
-            Err(()) => return Err(SyntaxError::at(position, explain(&source[lexer.span().start..]))),
-        }
+    while !rest.is_empty() {
+        let position = cursor.advance(source, source.len() - rest.len());
+        let (text, token) = first_token(rest).ok_or_else(|| SyntaxError::at(position, explain(rest)))?;
+        lexemes.push(Lexeme { token, text, position });
+        rest = rest[text.len()..].trim_ascii_start();
     }
     Ok((lexemes, cursor.advance(source, source.len())))
+}
+
+/// Returns the longest token at the start of `source`, with its text.
+fn first_token(source: &str) -> Option<(&str, Token<'_>)> {
+    let before = |rest: &str| &source[..source.len() - rest.len()];
+    match source.chars().next()? {
+        '0'..='9' => skip_number(source).map(before).map(|text| (text, Token::Number(text))),
+        '"' | '\'' => skip_string(source).map(before).map(|text| (text, Token::Text(text))),
+        first if first == '_' || is_xid_start(first) => skip_name(source).map(before).map(|text| (text, word(text))),
+        _ => SYMBOLS.into_iter().find(|(symbol, _)| source.starts_with(symbol)),
+    }
+}
+
+fn word(text: &str) -> Token<'_> {
+    match text {
+        "true" => Token::True,
+        "false" => Token::False,
+        "null" => Token::Null,
+        "in" => Token::In,
+        _ => Token::Name(text),
+    }
+}
+
+/// Skips one or more characters of a class. Like the other `skip_` functions it returns the rest, or `None` without a match.
+fn skip_run(source: &str, class: fn(char) -> bool) -> Option<&str> {
+    Some(source.strip_prefix(class)?.trim_start_matches(class))
+}
+
+fn skip_number(source: &str) -> Option<&str> {
+    let skip_digits = |rest| skip_run(rest, |character| character.is_ascii_digit());
+    let rest = skip_digits(source)?;
+    let rest = rest.strip_prefix('.').and_then(skip_digits).unwrap_or(rest);
+    let exponent = rest.strip_prefix(['e', 'E']).map(|signed| signed.strip_prefix(['+', '-']).unwrap_or(signed));
+    Some(exponent.and_then(skip_digits).unwrap_or(rest))
+}
+
+fn skip_string(source: &str) -> Option<&str> {
+    let mut characters = source.chars();
+    let quote = characters.next()?;
+    while let Some(character) = characters.next() {
+        if character == quote {
+            return Some(characters.as_str());
+        }
+        if character == '\\' {
+            characters.next();
+        }
+    }
+    None
+}
+
+fn skip_name(source: &str) -> Option<&str> {
+    let mut rest = skip_run(source, is_xid_continue)?;
+    while let Some(further) = rest.strip_prefix('.').and_then(|part| skip_run(part, is_xid_continue)) {
+        rest = further;
+    }
+    Some(rest)
 }
 
 /// Counts lines and columns from one token to the next, so that the whole source is walked once.
@@ -123,5 +173,28 @@ fn explain(rest: &str) -> String {
         Some('|') => "unexpected '|', or is '||'".to_owned(),
         Some(other) => format!("unexpected {other:?}"),
         None => "unexpected end".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use regex::Regex;
+
+    use super::*;
+
+    #[test]
+    fn tokens_are_those_of_the_grammar() {
+        let grammar = [
+            r"[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?",
+            r#""([^"\\]|\\.)*"|'([^'\\]|\\.)*'"#,
+            r"[\p{XID_Start}_]\p{XID_Continue}*(\.\p{XID_Continue}+)*",
+            r"\|\||&&|[=!<>]=|[-()\[\],?:!<>+*/%]",
+        ];
+        let token = Regex::new(&format!("(?s)^({})", grammar.join("|"))).unwrap();
+        let sources = r#"[-+.eE07]{0,7}|["'\\é\n]{0,6}|[_.é7a€ ]{0,6}|[ -@\[\]|]{0,3}"#;
+        proptest!(ProptestConfig::with_cases(5_000), |(source in sources)| {
+            prop_assert_eq!(first_token(&source).map(|(text, _)| text), token.find(&source).map(|found| found.as_str()));
+        });
     }
 }

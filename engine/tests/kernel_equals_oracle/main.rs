@@ -27,7 +27,7 @@ use proffer_engine::decide::decision::{Decision, Proposition, PropositionKind};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotTarget};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::view::Subject;
-use proffer_engine::decide::{Scratch, Taking, decide, enrolment_of, oracle, take_of};
+use proffer_engine::decide::{Scratch, Taking, decide, enrolment_of, take_of};
 use proffer_engine::keys::PlacementKey;
 use proffer_engine::profile::command::{DecisionId, Idempotency, Take};
 use proffer_engine::profile::symbols::Symbols;
@@ -89,7 +89,15 @@ fn subject(world: &World) -> Subject<'_> {
 }
 
 fn naive(catalog: &TenantCatalog, world: &World, request: &Request) -> Decision {
-    oracle::decide(catalog, subject(world), &world.escrow, world.learned.tallies(), request, &world.at, seed(world))
+    proffer_oracle::decide(
+        catalog,
+        subject(world),
+        &world.escrow,
+        world.learned.tallies(),
+        request,
+        &world.at,
+        seed(world),
+    )
 }
 
 /// What a world's decisions draw from: another number in most of them.

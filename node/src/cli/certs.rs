@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use jiff::{ToSpan, Zoned};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     date_time_ymd,
@@ -127,7 +128,7 @@ fn authority() -> anyhow::Result<CertificateParams> {
 /// From yesterday, for clocks that are behind.
 fn lasting(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
     let day = |days: i64| {
-        let day = Zoned::now().checked_add(days.days())?;
+        let day = Timestamp::now().to_zoned_datetime(TimeZone::UTC).checked_add(days.days())?;
         anyhow::Ok(date_time_ymd(day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs()))
     };
     (params.not_before, params.not_after) = (day(-1)?, day(i64::from(days) + 1)?);

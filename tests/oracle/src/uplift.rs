@@ -2,12 +2,12 @@
 
 use super::case::Case;
 use super::models::is_in;
-use crate::catalog::outcomes::CONVERSION;
-use crate::keys::OfferKey;
-use crate::learn::Surfaces;
-use crate::model::Status;
-use crate::model::algorithm::{Learner, ModelConfig};
-use crate::profile::strata::Stratum;
+use proffer_engine::catalog::outcomes::CONVERSION;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::learn::Surfaces;
+use proffer_engine::model::Status;
+use proffer_engine::model::algorithm::{Learner, ModelConfig};
+use proffer_engine::profile::strata::Stratum;
 
 impl Case<'_> {
     /// Where the customer counts for uplift, and by which learner.

@@ -3,13 +3,13 @@
 use super::case::{Case, OfferRow};
 use super::choice::{Choice, Choices};
 use super::slots::Slot;
-use crate::catalog::CapDefinition;
-use crate::decide::counting::cap_window;
-use crate::decide::decision::RemovalReason;
-use crate::keys::{OfferKey, PlacementKey};
-use crate::model::offer::{CapScope, CountOn, Enforcement};
-use crate::profile::command::{CapTake, CountEvent, TakeAccount};
-use crate::time::SECOND_MS;
+use proffer_engine::catalog::CapDefinition;
+use proffer_engine::decide::counting::cap_window;
+use proffer_engine::decide::decision::RemovalReason;
+use proffer_engine::keys::{OfferKey, PlacementKey};
+use proffer_engine::model::offer::{CapScope, CountOn, Enforcement};
+use proffer_engine::profile::command::{CapTake, CountEvent, TakeAccount};
+use proffer_engine::time::SECOND_MS;
 
 impl Case<'_> {
     /// The first profile cap of the offer that has no unit left, else the first global one.

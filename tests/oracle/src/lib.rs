@@ -22,12 +22,12 @@ mod slots;
 mod stages;
 mod uplift;
 
-use crate::catalog::TenantCatalog;
-use crate::decide::decision::Decision;
-use crate::decide::request::Request;
-use crate::decide::view::{EscrowView, Instant, Subject};
-use crate::learn::Tallies;
-use crate::profile::state::Profile;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::decision::Decision;
+use proffer_engine::decide::request::Request;
+use proffer_engine::decide::view::{EscrowView, Instant, Subject};
+use proffer_engine::learn::Tallies;
+use proffer_engine::profile::state::Profile;
 
 /// Decides `request`; draws derive from `seed`. O(slots · offers · (rules + policies) · history).
 pub fn decide(

@@ -6,13 +6,13 @@ use super::creatives::CreativeRow;
 use super::policies::Proposed;
 use super::scoring::Scored;
 use super::slots::Slot;
-use crate::decide::decision::RemovalReason;
-use crate::decide::schedule::{LocalHours, OpenHours};
-use crate::model::Status;
-use crate::model::flow::{Inventory, InventoryScope};
-use crate::model::guardrail::GuardrailMode;
-use crate::model::offer::OfferKind;
-use crate::profile::command::OptOut;
+use proffer_engine::decide::decision::RemovalReason;
+use proffer_engine::decide::schedule::{LocalHours, OpenHours};
+use proffer_engine::model::Status;
+use proffer_engine::model::flow::{Inventory, InventoryScope};
+use proffer_engine::model::guardrail::GuardrailMode;
+use proffer_engine::model::offer::OfferKind;
+use proffer_engine::profile::command::OptOut;
 
 /// What became of an offer in a slot, before anything is chosen.
 pub(super) enum Standing {
@@ -257,7 +257,7 @@ impl Case<'_> {
         }
         let mut creatives = self.creatives_on(offer, slot.channel);
         creatives.retain(|creative| !self.is_excluded_creative(creative));
-        let fitting = self.fitting(&creatives, slot, crate::model::flow::PlacementMatchMode::Any);
+        let fitting = self.fitting(&creatives, slot, proffer_engine::model::flow::PlacementMatchMode::Any);
         self.variant(offer, &fitting)
     }
 }

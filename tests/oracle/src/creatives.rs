@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::case::{Case, OfferRow};
 use super::slots::Slot;
-use crate::decide::variant;
-use crate::keys::{ChannelKey, CreativeKey, PlacementKey};
-use crate::model::creative::Creative;
-use crate::model::flow::PlacementMatchMode;
-use crate::model::{Entity, Status};
+use proffer_engine::decide::variant;
+use proffer_engine::keys::{ChannelKey, CreativeKey, PlacementKey};
+use proffer_engine::model::creative::Creative;
+use proffer_engine::model::flow::PlacementMatchMode;
+use proffer_engine::model::{Entity, Status};
 
 pub(super) type CreativeRow = Arc<Entity<CreativeKey, Creative>>;
 

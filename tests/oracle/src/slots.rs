@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::case::{Case, OfferRow};
-use crate::decide::request::SlotTarget;
-use crate::keys::{ActivityKey, ChannelKey, CollectionKey, PlacementKey};
-use crate::model::channel::CouplingMode;
-use crate::model::collection::Collection;
-use crate::model::{Entity, Ref, Status};
+use proffer_engine::decide::request::SlotTarget;
+use proffer_engine::keys::{ActivityKey, ChannelKey, CollectionKey, PlacementKey};
+use proffer_engine::model::channel::CouplingMode;
+use proffer_engine::model::collection::Collection;
+use proffer_engine::model::{Entity, Ref, Status};
 
 /// One place to fill. A request without slots has one without a number.
 pub(super) struct Slot {

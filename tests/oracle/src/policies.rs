@@ -8,15 +8,15 @@ use super::creatives::CreativeRow;
 use super::flow::selects;
 use super::rules::metric_name;
 use super::slots::Slot;
-use crate::catalog::CapOrigin;
-use crate::decide::counting::{cross_channel_limit, days_ms, frequency_limits, hours_ms, total_limit};
-use crate::decide::schedule::LocalHours;
-use crate::expr::compare::condition_holds;
-use crate::keys::{CategoryKey, OfferKey, PolicyKey};
-use crate::model::policy::{BudgetExhausted, ContactPolicy, OutcomeAction, OutcomeBased, PolicyConfig};
-use crate::model::rule::{OnMissing, Scope, ScopeKind};
-use crate::model::{Entity, Status};
-use crate::profile::command::{Counted, Window};
+use proffer_engine::catalog::CapOrigin;
+use proffer_engine::decide::counting::{cross_channel_limit, days_ms, frequency_limits, hours_ms, total_limit};
+use proffer_engine::decide::schedule::LocalHours;
+use proffer_engine::expr::compare::condition_holds;
+use proffer_engine::keys::{CategoryKey, OfferKey, PolicyKey};
+use proffer_engine::model::policy::{BudgetExhausted, ContactPolicy, OutcomeAction, OutcomeBased, PolicyConfig};
+use proffer_engine::model::rule::{OnMissing, Scope, ScopeKind};
+use proffer_engine::model::{Entity, Status};
+use proffer_engine::profile::command::{Counted, Window};
 
 type PolicyRow = Arc<Entity<PolicyKey, ContactPolicy>>;
 

@@ -6,16 +6,16 @@ use super::case::{Case, OfferRow};
 use super::creatives::CreativeRow;
 use super::flow::selects;
 use super::slots::Slot;
-use crate::expr::compare::condition_holds;
-use crate::expr::{Name, Namespace, Pattern};
-use crate::keys::{GuardrailKey, RuleKey};
-use crate::model::filter::{Combinator, FilterGroup, FilterTerm};
-use crate::model::guardrail::{Guardrail, GuardrailMode};
-use crate::model::offer::Eligibility;
-use crate::model::rule::{OnMissing, QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
-use crate::model::{Entity, Status};
-use crate::time::DAY_MS;
-use crate::value::Value;
+use proffer_engine::expr::compare::condition_holds;
+use proffer_engine::expr::{Name, Namespace, Pattern};
+use proffer_engine::keys::{GuardrailKey, RuleKey};
+use proffer_engine::model::filter::{Combinator, FilterGroup, FilterTerm};
+use proffer_engine::model::guardrail::{Guardrail, GuardrailMode};
+use proffer_engine::model::offer::Eligibility;
+use proffer_engine::model::rule::{OnMissing, QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
+use proffer_engine::model::{Entity, Status};
+use proffer_engine::time::DAY_MS;
+use proffer_engine::value::Value;
 
 pub(super) type RuleRow = Arc<Entity<RuleKey, QualificationRule>>;
 
@@ -48,7 +48,7 @@ impl Case<'_> {
     /// The same for one scope.
     pub(super) fn binds_one(&self, scope: &Scope, offer: &OfferRow, slot: &Slot) -> bool {
         let id = scope.scope_id.as_ref().map_or("", |id| id.0.as_str());
-        let is = |reference: &Option<crate::model::Ref>| reference.as_ref().is_some_and(|own| own.0 == id);
+        let is = |reference: &Option<proffer_engine::model::Ref>| reference.as_ref().is_some_and(|own| own.0 == id);
         match scope.scope {
             ScopeKind::Global => true,
             ScopeKind::Segment => self.segments.contains(id),

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use super::case::{Case, OfferRow};
 use super::rules::RuleRow;
 use super::slots::Slot;
-use crate::decide::decision::RemovalReason;
-use crate::decide::request::Request;
-use crate::decide::stable_hash::draw;
-use crate::expr::{self, Namespace, compare};
-use crate::keys::ModelKey;
-use crate::learn::{Draws, Propensity, PropensitySource, Purpose};
-use crate::model::algorithm::{AlgorithmModel, Bayesian, LogisticRegression, ModelConfig, Predictor, Scorecard};
-use crate::model::metric::Dimension;
-use crate::model::rule::{RuleConfig, RuleStage};
-use crate::model::{Entity, Status};
-use crate::value::Value;
+use proffer_engine::decide::decision::RemovalReason;
+use proffer_engine::decide::request::Request;
+use proffer_engine::decide::stable_hash::draw;
+use proffer_engine::expr::{self, Namespace, compare};
+use proffer_engine::keys::ModelKey;
+use proffer_engine::learn::{Draws, Propensity, PropensitySource, Purpose};
+use proffer_engine::model::algorithm::{
+    AlgorithmModel, Bayesian, LogisticRegression, ModelConfig, Predictor, Scorecard,
+};
+use proffer_engine::model::metric::Dimension;
+use proffer_engine::model::rule::{RuleConfig, RuleStage};
+use proffer_engine::model::{Entity, Status};
+use proffer_engine::value::Value;
 
 pub(super) type ModelRow = Arc<Entity<ModelKey, AlgorithmModel>>;
 

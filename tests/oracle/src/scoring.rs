@@ -3,17 +3,17 @@
 use super::case::{Case, OfferRow};
 use super::creatives::CreativeRow;
 use super::slots::Slot;
-use crate::decide::decision::Factors;
-use crate::decide::score::{self, Aims, LargestValues, Modifiers, Prieu, RelevanceSignals, exponents};
-use crate::keys::ModelKey;
-use crate::learn::PropensitySource;
-use crate::model::Status;
-use crate::model::flow::{FormulaWeights, ScoreMethod};
-use crate::model::guardrail::GuardrailMode;
-use crate::model::offer::OfferKind;
-use crate::model::rule::RuleStage;
-use crate::time::HOUR_MS;
-use crate::value::Value;
+use proffer_engine::decide::decision::Factors;
+use proffer_engine::decide::score::{self, Aims, LargestValues, Modifiers, Prieu, RelevanceSignals, exponents};
+use proffer_engine::keys::ModelKey;
+use proffer_engine::learn::PropensitySource;
+use proffer_engine::model::Status;
+use proffer_engine::model::flow::{FormulaWeights, ScoreMethod};
+use proffer_engine::model::guardrail::GuardrailMode;
+use proffer_engine::model::offer::OfferKind;
+use proffer_engine::model::rule::RuleStage;
+use proffer_engine::time::HOUR_MS;
+use proffer_engine::value::Value;
 
 /// A score with what it is made of.
 #[derive(Clone, Copy)]

@@ -1,14 +1,14 @@
 //! What a behavioural metric is worth: everything it counted for the group at hand, looked at one by one.
 
-use crate::catalog::TenantCatalog;
-use crate::decide::request::Request;
-use crate::keys::{CategoryKey, OfferKey};
-use crate::model::Status;
-use crate::model::metric::Dimension;
-use crate::profile::metrics::{Kept, Tally, aggregate};
-use crate::profile::state::Profile;
-use crate::time::Timestamp;
-use crate::value::Value;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::request::Request;
+use proffer_engine::keys::{CategoryKey, OfferKey};
+use proffer_engine::model::Status;
+use proffer_engine::model::metric::Dimension;
+use proffer_engine::profile::metrics::{Kept, Tally, aggregate};
+use proffer_engine::profile::state::Profile;
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
 
 /// The value of `metric.path` for a candidate, or where none is at hand.
 pub(super) fn metric_value(

@@ -5,22 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::flow::Flow;
 use super::metrics::metric_value;
-use crate::catalog::TenantCatalog;
-use crate::decide::request::Request;
-use crate::decide::view::{EscrowView, Instant};
-use crate::expr::{self, Environment, Name, Namespace, Resolver, Source};
-use crate::keys::{CategoryKey, OfferKey, Slot as FactSlot, SubCategoryKey};
-use crate::learn::Tallies;
-use crate::model::category::{CustomField, CustomFieldType, OutputType};
-use crate::model::offer::Offer;
-use crate::model::record::{Field, Record};
-use crate::model::schema::SchemaEntity;
-use crate::model::scoring::FACTOR_NAMES;
-use crate::model::{Entity, Status};
-use crate::profile::state::Profile;
-use crate::profile::symbols::Symbols;
-use crate::time::{Calendar, Timestamp};
-use crate::value::Value;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::request::Request;
+use proffer_engine::decide::view::{EscrowView, Instant};
+use proffer_engine::expr::{self, Environment, Name, Namespace, Resolver, Source};
+use proffer_engine::keys::{CategoryKey, OfferKey, Slot as FactSlot, SubCategoryKey};
+use proffer_engine::learn::Tallies;
+use proffer_engine::model::category::{CustomField, CustomFieldType, OutputType};
+use proffer_engine::model::offer::Offer;
+use proffer_engine::model::record::{Field, Record};
+use proffer_engine::model::schema::SchemaEntity;
+use proffer_engine::model::scoring::FACTOR_NAMES;
+use proffer_engine::model::{Entity, Status};
+use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::symbols::Symbols;
+use proffer_engine::time::{Calendar, Timestamp};
+use proffer_engine::value::Value;
 
 pub(super) type OfferRow = Entity<OfferKey, Offer>;
 

@@ -1,9 +1,9 @@
 //! P, written out: from the tallies as they were counted, without any table.
 
 use super::case::{Case, OfferRow};
-use crate::keys::OfferKey;
-use crate::learn::{Propensity, PropensitySource};
-use crate::profile::evidence::Tally;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::learn::{Propensity, PropensitySource};
+use proffer_engine::profile::evidence::Tally;
 
 impl Case<'_> {
     /// P of an offer, and what it rests on. Where a model says something, that takes the place of 0.5.

@@ -2,11 +2,11 @@
 
 use super::case::{Case, OfferRow};
 use super::models::{ModelRow, is_in};
-use crate::learn::{Propensity, PropensitySource, Regression, lean};
-use crate::limits::LEARNERS_PER_FLOW;
-use crate::model::Status;
-use crate::model::algorithm::{ModelConfig, StratumFeature};
-use crate::profile::receptions::{Audience, Groups};
+use proffer_engine::learn::{Propensity, PropensitySource, Regression, lean};
+use proffer_engine::limits::LEARNERS_PER_FLOW;
+use proffer_engine::model::Status;
+use proffer_engine::model::algorithm::{ModelConfig, StratumFeature};
+use proffer_engine::profile::receptions::{Audience, Groups};
 
 impl Case<'_> {
     /// P of an offer by what came of it among customers like this one; `None` if `model` is no learner, is not in force, or knows nothing of the offer.

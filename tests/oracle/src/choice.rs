@@ -1,6 +1,6 @@
 //! What has been chosen so far for one answer: each choice counts as one impression for the choices after it.
 
-use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, SubCategoryKey};
+use proffer_engine::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, SubCategoryKey};
 
 /// One chosen proposition, by what may count it.
 pub(super) struct Choice {

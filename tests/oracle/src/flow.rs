@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::TenantCatalog;
-use crate::decide::decision::{FlowChoice, RemovalReason};
-use crate::decide::request::{Request, SlotTarget};
-use crate::keys::{ChannelKey, FlowKey, PlacementKey};
-use crate::model::Status;
-use crate::model::filter::FilterGroup;
-use crate::model::flow::{
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::decision::{FlowChoice, RemovalReason};
+use proffer_engine::decide::request::{Request, SlotTarget};
+use proffer_engine::keys::{ChannelKey, FlowKey, PlacementKey};
+use proffer_engine::model::Status;
+use proffer_engine::model::filter::FilterGroup;
+use proffer_engine::model::flow::{
     Arbitration, EnrichSource, Experiment, FlowNode, Inventory, MatchCreatives, Node, PlacementMatchMode,
     ResponseFormat, Score, Selection, SelectionMode,
 };
-use crate::model::objective::Objectives;
-use crate::model::record::Field;
-use crate::model::schema::SchemaEntity;
-use crate::model::scoring::ExpressionScore;
-use crate::value::Value;
+use proffer_engine::model::objective::Objectives;
+use proffer_engine::model::record::Field;
+use proffer_engine::model::schema::SchemaEntity;
+use proffer_engine::model::scoring::ExpressionScore;
+use proffer_engine::value::Value;
 
 /// What the chosen flow says, by subject.
 pub(super) struct Flow {
@@ -88,7 +88,7 @@ impl Flow {
         let everything = Selection { mode: SelectionMode::All, ids: Vec::new() };
         let schemas = catalog.schemas().iter().filter(|schema| schema.body.entity_type == SchemaEntity::Customer);
         let rows = schemas.map(|schema| EnrichSource {
-            schema_id: crate::model::Ref(schema.id.clone()),
+            schema_id: proffer_engine::model::Ref(schema.id.clone()),
             lookup_key: String::new(),
             fields: Vec::new(),
             prefix: "customer".to_owned(),
@@ -116,7 +116,7 @@ impl Flow {
             qualify: Vec::new(),
             contact: Vec::new(),
             filters: Vec::new(),
-            score: Field::read(&Value::map::<&str>([]), &mut crate::model::fault::Faults::new())
+            score: Field::read(&Value::map::<&str>([]), &mut proffer_engine::model::fault::Faults::new())
                 .expect("every member of a score has a default"),
             most: 50,
             arbitration: Arbitration::Greedy,

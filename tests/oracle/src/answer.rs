@@ -8,18 +8,18 @@ use super::creatives::CreativeRow;
 use super::scoring::Scored;
 use super::slots::Slot;
 use super::stages::{Standing, depth};
-use crate::decide::assignment::{CHOSEN_MAX, Candidate, Place, assign};
-use crate::decide::decision::{
+use proffer_engine::decide::assignment::{CHOSEN_MAX, Candidate, Place, assign};
+use proffer_engine::decide::decision::{
     Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PROPERTIES, Proposition, PropositionKind, Remarks,
     RemovalReason, Removed, SlotOutcome,
 };
-use crate::decide::holdout::is_held_out;
-use crate::decide::request::{Duplicates, Explain};
-use crate::decide::score;
-use crate::keys::{CreativeKey, OfferKey};
-use crate::model::flow::{Arbitration, ControlGroupAction};
-use crate::model::offer::OfferKind;
-use crate::value::Value;
+use proffer_engine::decide::holdout::is_held_out;
+use proffer_engine::decide::request::{Duplicates, Explain};
+use proffer_engine::decide::score;
+use proffer_engine::keys::{CreativeKey, OfferKey};
+use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
+use proffer_engine::model::offer::OfferKind;
+use proffer_engine::value::Value;
 
 /// One offer picked for one slot.
 struct Pick {

@@ -3,13 +3,13 @@
 
 #![expect(clippy::disallowed_methods, reason = "a bench measures real time")]
 
-#[path = "workload.rs"]
+#[path = "../../engine/benches/workload.rs"]
 mod workload;
 
 use std::time::{Duration, Instant as Clock};
 
 use proffer_engine::decide::view::Subject;
-use proffer_engine::decide::{Scratch, decide, oracle};
+use proffer_engine::decide::{Scratch, decide};
 use proffer_engine::learn::{NOTHING, Tallies};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::snapshot::{Binding, Snapshot};
@@ -95,8 +95,9 @@ fn naive(load: &Workload, profile: &Profile) -> (Duration, u32) {
     let at = load.at();
     let request = proffer_engine::decide::request::Request { slots: Vec::new(), ..load.wide() };
     let subject = Subject { profile: Some(profile), symbols: &load.symbols };
-    let (time, decision) =
-        median(3, || oracle::decide(load.tenant_catalog(), subject, &NoEscrow, &Tallies::default(), &request, &at, 0));
+    let (time, decision) = median(3, || {
+        proffer_oracle::decide(load.tenant_catalog(), subject, &NoEscrow, &Tallies::default(), &request, &at, 0)
+    });
     (time, decision.funnel.after_qualification)
 }
 
