@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
+use futures_util::future::BoxFuture;
 use proffer_cluster::Outcome;
 use proffer_cluster::calls::Identity;
 use proffer_engine::keys::Revision;
@@ -37,6 +38,9 @@ use crate::problem::Problem;
 /// What a handler answers.
 pub type Answered = Result<Response, Unanswered>;
 
+/// A handler of any route.
+type Handler = dyn Fn(Arc<Asked>) -> BoxFuture<'static, Answered> + Send + Sync;
+
 /// Collects routes.
 #[derive(Debug)]
 pub struct Routes {
@@ -55,16 +59,21 @@ impl Routes {
     ///
     /// # Panics
     /// If it is served already.
-    pub fn on<F>(mut self, route: Route, handler: impl Fn(Arc<Asked>) -> F + Clone + Send + Sync + 'static) -> Self
+    pub fn on<F>(self, route: Route, handler: impl Fn(Arc<Asked>) -> F + Send + Sync + 'static) -> Self
     where
-        F: Future<Output = Answered> + Send,
+        F: Future<Output = Answered> + Send + 'static,
     {
+        self.add_gated(route, Arc::new(move |asked| Box::pin(handler(asked))))
+    }
+
+    /// Adds a route. It is not generic, so the gate is compiled once for all routes.
+    fn add_gated(mut self, route: Route, handler: Arc<Handler>) -> Self {
         let place = Place(self.declared.len());
         self.declared.push(route);
         let gated = move |State(app): State<Arc<App>>,
                           params: Result<RawPathParams, RawPathParamsRejection>,
                           request: Request| {
-            let handler = handler.clone();
+            let handler = Arc::clone(&handler);
             async move {
                 let (parts, mut body) = request.into_parts();
                 let came = parts.extensions.get::<Came>().cloned();
@@ -81,7 +90,7 @@ impl Routes {
                     let mut asked = pass(Arc::clone(&app), &route, deadline, came, params, parts, &mut body).await?;
                     let everywhere = route.authors && is_everywhere(&mut asked.query)?;
                     asked.query.only(route.contract.query)?;
-                    let answer = forwarding::answer(asked, &route, handler).await?;
+                    let answer = forwarding::answer(asked, &route, &*handler).await?;
                     if everywhere {
                         let revision = revision_of(&answer).unwrap_or_else(|| app.handle.revision());
                         wait_everywhere(&app, revision, deadline).await?;

@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX};
 use crate::post::{Answer, Post, ToShard};
+use crate::task;
 
 impl Handle {
     /// Replaces many profiles of one tenant, in bulk. Later ones of the same customer win.
@@ -146,7 +147,7 @@ impl Handle {
         let mut tasks = Vec::new();
         for (shard, ops) in by_shard {
             let post = self.inner.post.clone();
-            tasks.push(tokio::spawn(write_chunks(post, shard, tenant.clone(), ops, deadline)));
+            tasks.push(task::spawn(write_chunks(post, shard, tenant.clone(), ops, deadline)));
         }
         let mut whole = Written::default();
         for task in tasks {

@@ -57,6 +57,7 @@ mod shard;
 pub mod snapshots;
 mod start;
 mod surrender;
+mod task;
 mod timing;
 mod transfer;
 pub mod view;

@@ -310,6 +310,8 @@ pub const COURIER_MS: u64 = 2_000;
 pub const JOIN_RETRY_MS: u64 = 500;
 /// How long it asks before it gives up, in milliseconds.
 pub const JOIN_MS_MAX: u64 = 60_000;
+/// Nodes start one after the other. For this long, a peer that cannot be reached is no cause for a warning.
+pub const PEER_START_GRACE_MS: u64 = 10_000;
 /// A node without a catalogue lease for so long hands over what it leads, in milliseconds.
 pub const SURRENDER_AFTER_MS: u64 = 500;
 /// A node that lacks a fence for so long, though others have it, hands over what it leads, in milliseconds.

@@ -48,6 +48,7 @@ use crate::shard::door::ShardDoor;
 use crate::shard::leader::Surroundings as ShardSurroundings;
 use crate::snapshots::Snapshots;
 use crate::surrender::Surrender;
+use crate::task;
 use crate::timing::Timing;
 use crate::view::Views;
 use crate::witness::{Witness, testify};
@@ -294,7 +295,7 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let supervisor = root::spawn(start, recovered).await?;
     let (drain, mut draining) = watch::channel(false);
     let drained_by = supervisor.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         // An error means that every handle is gone: then nobody can ask for anything any more.
         let _ = draining.wait_for(|draining| *draining).await;
         drained_by.drain();
@@ -312,7 +313,7 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let post = Post::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
     let (kept, grantor) = (Arc::clone(&tenure), Arc::new(NearestGrantor::new(post.clone())));
     let mut over = drained.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             biased;
             // An error means that the supervisor is gone, and so is the node.
@@ -321,7 +322,7 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
         }
     });
     let (merging, offload, mut over) = (Arc::clone(&learning), Arc::clone(&ports.offload), drained.clone());
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             biased;
             _ = over.wait_for(|drained| *drained) => {}
@@ -428,15 +429,15 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
         post: post.clone(),
         supervisor: node.supervisor.clone(),
     };
-    tasks.spawn(reconcile.run());
-    tasks.spawn(surrender.run());
-    tasks.spawn(testify(post.clone(), Arc::clone(&groups), witness, home, roster.clone()));
-    tasks.spawn(hosting.run(roster));
-    tasks.spawn(post::run_courier(post.clone()));
-    tasks.spawn(post::learn_from_others(post.clone(), Arc::clone(&node.inner.learning)));
-    tasks.spawn(post::tell_claims(post.clone(), groups, Arc::clone(&node.inner.views), info.boots));
-    tasks.spawn(node.inner.merging().run());
-    tasks.spawn(post::enroll(post.clone(), info));
+    task::spawn_in(&mut tasks, reconcile.run());
+    task::spawn_in(&mut tasks, surrender.run());
+    task::spawn_in(&mut tasks, testify(post.clone(), Arc::clone(&groups), witness, home, roster.clone()));
+    task::spawn_in(&mut tasks, hosting.run(roster));
+    task::spawn_in(&mut tasks, post::run_courier(post.clone()));
+    task::spawn_in(&mut tasks, post::learn_from_others(post.clone(), Arc::clone(&node.inner.learning)));
+    task::spawn_in(&mut tasks, post::tell_claims(post.clone(), groups, Arc::clone(&node.inner.views), info.boots));
+    task::spawn_in(&mut tasks, node.inner.merging().run());
+    task::spawn_in(&mut tasks, post::enroll(post.clone(), info));
 }
 
 impl Handle {

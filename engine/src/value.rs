@@ -44,7 +44,9 @@ impl Value {
 
     /// Map value.
     pub fn map<K: AsRef<str>>(members: impl IntoIterator<Item = (K, Value)>) -> Self {
-        Value::Map(Arc::new(members.into_iter().map(|(name, value)| (Arc::from(name.as_ref()), value)).collect()))
+        // Collecting into a map would compile a sort for each caller's iterator (docs/adr/0040).
+        let members: Vec<_> = members.into_iter().map(|(name, value)| (Arc::from(name.as_ref()), value)).collect();
+        Value::Map(Arc::new(Members::from_iter(members)))
     }
 
     /// True for [`Value::Null`].

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use super::acknowledge::order;
 use crate::limits::TELL_SHARDS_AGAIN_MS;
 use crate::meta::leader::Surroundings;
+use crate::task;
 
 /// See the module.
 pub(super) struct Fences {
@@ -30,7 +31,7 @@ impl Fences {
     pub(super) fn new(around: &Surroundings, tasks: &mut JoinSet<()>) -> Self {
         let fences = Fences { newest: watch::Sender::new(News::default()) };
         for shard in 0..around.shards.len() {
-            tasks.spawn(tell(around.clone(), shard, fences.newest.subscribe()));
+            task::spawn_in(tasks, tell(around.clone(), shard, fences.newest.subscribe()));
         }
         fences
     }

@@ -19,6 +19,7 @@ use crate::meta::state::MetaState;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Lane, Offload};
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
+use crate::task;
 
 /// Messages of the meta group's actor.
 pub(crate) enum MetaMsg {
@@ -123,7 +124,7 @@ impl Actor for MetaActor {
         let mut tasks = JoinSet::new();
         let mut leads = propose.leader();
         let follower = myself.clone();
-        tasks.spawn(async move {
+        task::spawn_in(&mut tasks, async move {
             loop {
                 let leader = *leads.borrow_and_update();
                 if follower.cast(MetaMsg::Leads(leader)).is_err() || leads.changed().await.is_err() {
@@ -132,7 +133,7 @@ impl Actor for MetaActor {
             }
         });
         let (views, waker) = (Arc::clone(&around.views), myself.clone());
-        tasks.spawn(async move {
+        task::spawn_in(&mut tasks, async move {
             // Once it is known how far the catalogue goes, what is recovered may be worth compiling.
             views.known().await;
             let _ = waker.cast(MetaMsg::Work);
@@ -223,7 +224,7 @@ impl MetaBody {
         while self.tasks.try_join_next().is_some() {}
         if let Some(compile) = self.leader.next_compile() {
             let (offload, fatal, myself) = (Arc::clone(&self.offload), Arc::clone(&self.fatal), myself.clone());
-            self.tasks.spawn(async move {
+            task::spawn_in(&mut self.tasks, async move {
                 match offload::call(&*offload, Lane::Bulk, move || compile.run()).await {
                     Ok(compiled) => drop(myself.cast(MetaMsg::Compiled(Box::new(compiled)))),
                     // The thread is gone: no later catalogue can be put in force.
@@ -233,7 +234,7 @@ impl MetaBody {
         }
         if let Some((commands, leader)) = self.leader.next_entry() {
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
-            self.tasks.spawn(async move {
+            task::spawn_in(&mut self.tasks, async move {
                 let proposed = propose.propose(commands, leader).await;
                 let _ = myself.cast(MetaMsg::Proposed(proposed));
             });
@@ -249,12 +250,12 @@ impl MetaBody {
         for ready in self.leader.acknowledgements() {
             // Its exclusion is committed, also if another leads by now.
             ready.fence.into_iter().for_each(|fence| self.fences.raise(fence));
-            self.tasks.spawn(acknowledge(self.around.clone(), ready));
+            task::spawn_in(&mut self.tasks, acknowledge(self.around.clone(), ready));
         }
         // Last, so that whoever waits for the leases from this turn on is looked at.
         if self.leader.see_to_leases() {
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
-            self.tasks.spawn(async move {
+            task::spawn_in(&mut self.tasks, async move {
                 let is_leader = propose.confirm().await;
                 let _ = myself.cast(MetaMsg::Confirmed(is_leader));
             });

@@ -23,6 +23,7 @@ use crate::meta::state::MetaState;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::Offload;
 use crate::shard::leader::Surroundings as ShardSurroundings;
+use crate::task;
 
 /// Messages of the supervisor.
 pub(crate) enum RootMsg {
@@ -219,7 +220,7 @@ impl Actor for Root {
             RootMsg::Round => {
                 let due = body.all().filter(|group| body.start.groups.is_snapshot_due(*group)).collect::<Vec<_>>();
                 let keep = body.keep(due);
-                tokio::spawn(async move {
+                task::spawn(async move {
                     keep.await;
                     next_round(myself);
                 });
@@ -255,7 +256,7 @@ impl Actor for Root {
 }
 
 fn next_round(root: ActorRef<RootMsg>) {
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::time::sleep(Duration::from_millis(SNAPSHOT_ROUND_MS)).await;
         let _ = root.cast(RootMsg::Round);
     });
@@ -348,11 +349,11 @@ impl RootBody {
         let (groups, fatal) = (Arc::clone(&self.start.groups), Arc::clone(&self.start.fatal));
         let left = Arc::clone(&self.start.groups);
         let shards = self.start.shards.clone();
-        let recovery = tokio::spawn(async move {
+        let recovery = task::spawn(async move {
             tokio::time::sleep(back_off).await;
             recover(group, &*groups, &shards).await
         });
-        tokio::spawn(async move {
+        task::spawn(async move {
             match recovery.await {
                 Ok(Ok(recovered)) => drop(myself.cast(RootMsg::Revive(Box::new(recovered)))),
                 Ok(Err(_)) if !left.holds(group) => {}

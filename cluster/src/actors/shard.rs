@@ -18,6 +18,7 @@ use crate::groups::{Groups, ProposeShard};
 use crate::limits::{CONFIRM_MS_MAX, LEASE_RETRY_MS};
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
 use crate::shard::leader::{Command, ShardLeader, Surroundings};
+use crate::task;
 
 /// Messages of a shard's actor.
 pub(crate) enum ShardMsg {
@@ -119,7 +120,7 @@ impl Actor for ShardActor {
         let mut proposals = JoinSet::new();
         let mut leads = propose.leader();
         let follower = myself.clone();
-        proposals.spawn(async move {
+        task::spawn_in(&mut proposals, async move {
             loop {
                 let leader = *leads.borrow_and_update();
                 if follower.cast(ShardMsg::Leads(leader)).is_err() || leads.changed().await.is_err() {
@@ -222,7 +223,7 @@ impl ShardBody {
         self.confirming = true;
         while self.proposals.try_join_next().is_some() {}
         let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
-        self.proposals.spawn(async move {
+        task::spawn_in(&mut self.proposals, async move {
             let patience = Duration::from_millis(CONFIRM_MS_MAX);
             let is_leader = tokio::time::timeout(patience, propose.confirm()).await.unwrap_or(false);
             if !is_leader {
@@ -251,7 +252,7 @@ impl ShardBody {
         if let Some((commands, leader)) = self.leader.next_entry() {
             while self.proposals.try_join_next().is_some() {}
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
-            self.proposals.spawn(async move {
+            task::spawn_in(&mut self.proposals, async move {
                 let proposed = propose.propose(commands, leader).await;
                 // An actor that is gone recovers from the log what it does not hear here.
                 let _ = myself.cast(ShardMsg::Proposed(proposed));

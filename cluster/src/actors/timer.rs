@@ -3,6 +3,8 @@
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::task;
+
 /// An alarm that sends a message.
 #[derive(Default)]
 pub(super) struct Alarm {
@@ -19,7 +21,7 @@ impl Alarm {
             }
             task.abort();
         }
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             tokio::time::sleep_until(at).await;
             ring();
         });

@@ -13,6 +13,7 @@ use crate::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS, RETRY_AFTER_START_MS};
 use crate::ports::offload::{self, Lane};
 use crate::ports::propose::Pieces;
 use crate::post::{Answer, Errand, Local, Message};
+use crate::task;
 
 /// What a node is asked for a backup, which is named by a number that was drawn for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -40,7 +41,7 @@ impl Cuts {
     fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
         self.lock().insert((backup, group), Kept::Shared(pieces));
         let kept = Arc::downgrade(&self.0);
-        tokio::spawn(async move {
+        task::spawn(async move {
             sleep(Duration::from_millis(BACKUP_KEPT_MS)).await;
             if let Some(kept) = kept.upgrade() {
                 kept.lock().expect("no holder panics").remove(&(backup, group));

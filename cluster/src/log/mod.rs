@@ -48,6 +48,7 @@ use crate::ports::disk::{Disk, DiskError};
 use crate::ports::entropy::Entropy;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Lane, Offload};
+use crate::task;
 
 /// One replicated state machine's log within the node's log. Never used again once destroyed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -245,7 +246,7 @@ impl Log {
         }));
         let (queue, requests) = mpsc::channel(LOG_QUEUE_REQUESTS_MAX);
         let writer = Writer::start(options, ports.clone(), Arc::clone(&shared), requests, log_id, active).await?;
-        tokio::spawn(writer.run());
+        task::spawn(writer.run());
         let room = Arc::new(Semaphore::new(LOG_QUEUE_BYTES_MAX));
         Ok((Log { queue, room, shared, disk_full, ports, options, log_id }, recovery))
     }

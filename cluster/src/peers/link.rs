@@ -12,6 +12,8 @@ use super::framing::Ended;
 use super::greet::{Met, introduce};
 use super::requests::Requests;
 use super::{Common, Lane, Standing, Unreached};
+use crate::limits::PEER_START_GRACE_MS;
+use crate::task;
 
 /// A connection that lived so long was sound: the next one is dialled without much waiting.
 const SOUND: Duration = Duration::from_secs(1);
@@ -57,7 +59,7 @@ impl Node {
                 there: Arc::clone(&there),
                 standing: standing.clone(),
             };
-            Link { state, wanted, task: tokio::spawn(keeper.keep()).abort_handle() }
+            Link { state, wanted, task: task::spawn(keeper.keep()).abort_handle() }
         };
         let (control, bulk) = (link(Lane::Control), link(Lane::Bulk));
         Node { route, standing, control, bulk, there }
@@ -136,6 +138,7 @@ impl Keeper {
         let config = &common.config;
         let mut back_off = config.back_off_min;
         let mut told = String::new();
+        let created = Instant::now();
         loop {
             match self.lane {
                 Lane::Control => {}
@@ -161,7 +164,9 @@ impl Keeper {
                 back_off = config.back_off_max;
             }
             let reason = ended.to_string();
-            if was_up || told != reason {
+            let may_be_starting =
+                created.elapsed() < Duration::from_millis(PEER_START_GRACE_MS) && !matches!(ended, Ended::Refused(_));
+            if was_up || told != reason && !may_be_starting {
                 tracing::warn!(node = self.node, lane = ?self.lane, address, reason, "a peer is not connected");
                 told.clone_from(&reason);
             }

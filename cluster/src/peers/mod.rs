@@ -42,6 +42,7 @@ use crate::limits::{
 use crate::ports::entropy::Entropy;
 use crate::ports::network::Network;
 use crate::ports::propose::Pending;
+use crate::task;
 use crate::timing::Timing;
 use link::Node;
 use registry::Registry;
@@ -291,7 +292,7 @@ impl Peers {
     ) -> Peers {
         let common = Arc::new(Common::new(config, network, entropy, gatekeeper));
         let nodes: Arc<Nodes> = Arc::new(Mutex::new(BTreeMap::new()));
-        let server = tokio::spawn(server::accept(Arc::clone(&common), service, Arc::clone(&nodes)));
+        let server = task::spawn(server::accept(Arc::clone(&common), service, Arc::clone(&nodes)));
         Peers { common, nodes, server: server.abort_handle() }
     }
 

@@ -15,6 +15,7 @@ use super::serving::Serving;
 use super::{Common, Lane, Service};
 use crate::limits::{PEER_ACCEPT_PAUSE_MS, PEER_CONNECTIONS_MAX, PEER_STRANGERS_MAX};
 use crate::ports::network::{Caller, Proof, Stream};
+use crate::task;
 
 /// The nodes that are dialled, by id.
 pub(super) type Nodes = Mutex<BTreeMap<u64, Arc<Node>>>;
@@ -47,7 +48,7 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
             continue;
         }
         let (common, service, nodes) = (Arc::clone(&common), Arc::clone(&service), Arc::clone(&nodes));
-        connections.spawn(async move {
+        task::spawn_in(&mut connections, async move {
             let ended = attend(&common, &service, &nodes, (stream, proof), stranger).await;
             match ended {
                 Ended::Refused(_) | Ended::Breach(_) => tracing::warn!(from, %ended, "a peer was turned away"),

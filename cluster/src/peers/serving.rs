@@ -13,6 +13,7 @@ use super::load::{Load, Slot};
 use super::outbox::{Outbox, Outgoing};
 use super::wire::{Failure, Message};
 use super::{Class, Hello, Request, Service};
+use crate::task;
 
 /// Work for one connection.
 pub(super) struct Serving {
@@ -96,7 +97,7 @@ impl Serving {
         let unfinished = Unfinished { serving: Arc::clone(self), id };
         // Noted before, so that it finds itself whenever it ends; not under the lock, which it takes if it ends here and now, as in a
         // runtime that is closing.
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let Unfinished { serving, id } = &unfinished;
             let request = Request { class, lane: serving.from.lane, within, body };
             let answer = timeout(within, serving.service.serve(&serving.from, request)).await;

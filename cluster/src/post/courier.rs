@@ -11,6 +11,7 @@ use super::{Answer, Post, ToMeta, ToShard};
 use crate::error::Error;
 use crate::limits::COURIER_MS;
 use crate::shard::ask::{Ask, Notice, WriteAsk};
+use crate::task;
 
 /// Runs for ever: stop it by dropping its task.
 pub(crate) async fn run_courier(post: Post) {
@@ -27,12 +28,12 @@ pub(crate) async fn run_courier(post: Post) {
         bell.notified().await;
         for (door, shard) in post.local.shards.iter().zip((0..).map(ShardId)) {
             for ask in door.take_own_unless_led() {
-                tokio::spawn(bring(post.clone(), shard, ask));
+                task::spawn(bring(post.clone(), shard, ask));
             }
         }
         while let Some((shard, generation, reports)) = post.local.meta.take_reports_unless_led() {
             let post = post.clone();
-            tokio::spawn(async move {
+            task::spawn(async move {
                 // A shard reports again what it is not told to be booked.
                 let _ = post.meta_once(ToMeta::Report { shard, generation, reports }, soon()).await;
             });

@@ -10,6 +10,7 @@ use crate::groups::Group;
 use crate::lease::{Grant, Grantor, Renew, Report};
 use crate::limits::LEASE_ANSWER_MS;
 use crate::ports::propose::Pending;
+use crate::task;
 
 /// See the module.
 pub(crate) struct NearestGrantor {
@@ -55,7 +56,7 @@ impl Grantor for NearestGrantor {
 
     fn report(&self, report: Report) {
         let post = self.post.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             // The next renewal says it again.
             let _ = post.meta_once(ToMeta::InForce(report), Self::soon()).await;
         });

@@ -39,6 +39,7 @@ use crate::error::Error;
 use crate::groups::Group;
 use crate::limits::PLACE_LOOK_MS;
 use crate::peers::{Class, Lane, Peers, Unreached};
+use crate::task;
 
 pub(crate) use carrier::PeerCarrier;
 pub(crate) use claims::tell_claims;
@@ -250,7 +251,7 @@ impl Post {
         let body = codec::encode(message);
         for node in peers.nodes() {
             let (peers, body) = (Arc::clone(&peers), body.clone());
-            tokio::spawn(async move {
+            task::spawn(async move {
                 // Safe to lose: it is said again.
                 let _ = peers.ask_on(node, Lane::Control, Class::Own, body, within).await;
             });

@@ -15,6 +15,7 @@ use super::recent::Recent;
 use super::types::Types;
 use crate::limits::{APPENDS_WAITING_MAX, LOG_BATCH_BYTES_MAX, LOG_FULL_PROBE_MS};
 use crate::log::{GroupId, Log, LogError};
+use crate::task;
 
 /// One operation.
 pub(super) enum Op {
@@ -56,7 +57,7 @@ impl Appender {
     /// lets the log [settle](Log::settle) afterwards.
     pub(super) fn start(log: Log, group: GroupId, recent: Arc<Mutex<Recent>>) -> (Self, JoinHandle<()>) {
         let (sender, queue) = mpsc::channel(APPENDS_WAITING_MAX);
-        let task = tokio::spawn(Task { log, group, recent, queue, next: None }.run());
+        let task = task::spawn(Task { log, group, recent, queue, next: None }.run());
         (Appender { queue: sender }, task)
     }
 

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::limits::MARK_KEPT_MS;
 use crate::ports::propose::Pieces;
+use crate::task;
 
 /// See the module.
 #[derive(Default)]
@@ -25,7 +26,7 @@ impl Marks {
         *self.lock() = Some((mark, pieces));
         self.reached.send_replace(mark.index);
         let kept = Arc::downgrade(self);
-        tokio::spawn(async move {
+        task::spawn(async move {
             sleep(Duration::from_millis(MARK_KEPT_MS)).await;
             if let Some(kept) = kept.upgrade() {
                 kept.take(mark);

@@ -37,6 +37,7 @@ use crate::ports::entropy::Entropy;
 use crate::ports::offload::{self, Lane, Offload};
 use crate::ports::propose::{Committed, Pieces, Proposed, Reason};
 use crate::snapshots::Snapshots;
+use crate::task;
 use crate::timing::Timing;
 
 pub(super) type Running = Raft<Types, RaftMachine>;
@@ -159,7 +160,7 @@ impl Replica {
             is_leaving: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
-        let task = tokio::spawn(Arc::clone(&replica).run(machine, found.snapshot, first_members));
+        let task = task::spawn(Arc::clone(&replica).run(machine, found.snapshot, first_members));
         replica.tasks.lock().expect("no holder panics").push(task);
         replica
     }

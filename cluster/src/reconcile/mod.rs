@@ -19,6 +19,7 @@ use crate::groups::{Group, RaftGroups};
 use crate::limits::{COURIER_MS, FILLING_MAX, RECONCILE_MS, SETTLED_MS};
 use crate::meta::roster::{Configured, Roster};
 use crate::post::{Post, ToMeta};
+use crate::task;
 pub(crate) use drive::{Around, OwnStart, run};
 pub use step::{CaughtUp, Doing, next_step};
 
@@ -54,7 +55,7 @@ impl Reconcile {
             driven.retain(|_, driving| !driving.0.is_finished());
             for group in self.groups.led().into_keys() {
                 if let Some(replica) = self.groups.replica(group) {
-                    driven.entry(group).or_insert_with(|| Driving(tokio::spawn(run(replica, group, around.clone()))));
+                    driven.entry(group).or_insert_with(|| Driving(task::spawn(run(replica, group, around.clone()))));
                 }
             }
             tokio::time::sleep(Duration::from_millis(RECONCILE_MS)).await;
@@ -66,7 +67,7 @@ impl Reconcile {
         Around {
             own: self.own,
             roster: self.roster.clone(),
-            report: Arc::new(move |report| drop(tokio::spawn(tell(post.clone(), report)))),
+            report: Arc::new(move |report| drop(task::spawn(tell(post.clone(), report)))),
             is_fit: Arc::new(move |node| settled.lock().expect("no holder panics").contains(&node)),
             is_stuck: Arc::new(move |group| supervisor.restart(group)),
             bulk: Arc::new(Semaphore::new(FILLING_MAX)),

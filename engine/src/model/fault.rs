@@ -54,6 +54,14 @@ impl Faults {
     /// Runs `read` with the place moved to member (or index) `name`.
     pub fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
+        self.descend(name);
+        let result = read(self);
+        self.path.truncate(length);
+        result
+    }
+
+    /// Appends `name` to the current JSON pointer, escaped as RFC 6901 says.
+    fn descend(&mut self, name: &str) {
         self.path.push('/');
         for character in name.chars() {
             match character {
@@ -62,9 +70,6 @@ impl Faults {
                 other => self.path.push(other),
             }
         }
-        let result = read(self);
-        self.path.truncate(length);
-        result
     }
 
     /// How many faults so far.

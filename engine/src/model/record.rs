@@ -4,7 +4,6 @@
 //! *all* faults with their pointers, unknown members included) and its writer. `choice!` does the same for word enums.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::model::fault::Faults;
 use crate::model::shape::Shape;
@@ -91,7 +90,7 @@ macro_rules! record {
             }
 
             fn write(&self) -> $crate::value::Value {
-                $crate::value::Value::map([
+                $crate::value::Value::map(vec![
                     $(($wire, $crate::model::record::Field::write(&self.$field)),)*
                 ])
             }
@@ -324,7 +323,7 @@ impl<T: Field> Field for BTreeMap<String, T> {
     }
 
     fn write(&self) -> Value {
-        Value::Map(Arc::new(self.iter().map(|(name, item)| (Arc::from(name.as_str()), item.write())).collect()))
+        Value::map(self.iter().map(|(name, item)| (name, item.write())))
     }
 
     fn shape() -> Shape {
