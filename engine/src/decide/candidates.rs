@@ -38,8 +38,7 @@ impl Assortment {
             Assortment::All => into.extend_from_slice(of),
             Assortment::Collection(collection) => {
                 for part in &case.snapshot.parts {
-                    let words = of[part.range()].iter().zip(&part.segment.collections[collection].0);
-                    into.extend(words.map(|(of, collected)| of & collected));
+                    bitset::extend_both(into, &of[part.range()], &part.segment.collections[collection].0);
                 }
             }
             Assortment::None => into.resize(of.len(), 0),
@@ -52,9 +51,8 @@ impl Assortment {
             Assortment::All => bitset::or(into, of),
             Assortment::Collection(collection) => {
                 for part in &case.snapshot.parts {
-                    let words = of[part.range()].iter().zip(&part.segment.collections[collection].0);
-                    let into = into[part.range()].iter_mut();
-                    into.zip(words).for_each(|(into, (of, collected))| *into |= of & collected);
+                    let collected = &part.segment.collections[collection].0;
+                    bitset::or_both(&mut into[part.range()], &of[part.range()], collected);
                 }
             }
             Assortment::None => {}
@@ -136,9 +134,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
                 (_, Some(at_placement), PlacementMatchMode::Exact) => bitset::and(into, &at_placement.0),
                 (_, None, PlacementMatchMode::Exact) => into.fill(0),
                 (Some(on_channel), Some(at_placement), PlacementMatchMode::Any | PlacementMatchMode::None) => {
-                    for ((into, open), exact) in into.iter_mut().zip(&on_channel.open.0).zip(&at_placement.0) {
-                        *into &= open | exact;
-                    }
+                    bitset::and_either(into, &on_channel.open.0, &at_placement.0);
                 }
                 (Some(on_channel), None, PlacementMatchMode::Any | PlacementMatchMode::None) => {
                     bitset::and(into, &on_channel.open.0);

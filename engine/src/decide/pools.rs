@@ -51,8 +51,7 @@ impl<'a, 'b> Pools<'a, 'b> {
     ) -> Self {
         let mut available = scratch.blank();
         for (number, part) in case.snapshot.parts.iter().enumerate() {
-            let columns = part.live.0.iter().zip(&part.excluded.0).zip(binding.open.of(number));
-            available.extend(columns.map(|((live, excluded), open)| live & !excluded & open));
+            bitset::extend_both_except(&mut available, &part.live.0, binding.open.of(number), &part.excluded.0);
         }
         Pools {
             case,

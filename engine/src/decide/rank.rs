@@ -78,6 +78,9 @@ impl Scorer<'_, '_, '_> {
                             best.push(Ranked { log_score, global });
                             continue;
                         }
+                        if log_score < least {
+                            continue;
+                        }
                         self.insert(&mut best, want, Ranked { log_score, global });
                         if best.len() == want {
                             least = best[want - 1].log_score;

@@ -1,5 +1,10 @@
 //! Dense bitsets as slices of `u64`, bit `i` in word `i / 64`. At these sizes they beat compressed ones (architecture.md §7):
 //! ten thousand offers are 157 words.
+//!
+//! Loops over whole bitsets belong here. Each is compiled twice, for AVX2 and for any processor, and its first call picks one
+//! (docs/adr/0009).
+
+use multiversion::multiversion;
 
 /// Words that hold `bits` bits.
 pub const fn words_for(bits: usize) -> usize {
@@ -39,14 +44,14 @@ pub fn put_if(words: &mut [u64], bit: u32, on: bool) {
 }
 
 /// `into |= from`.
-#[inline]
+#[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn or(into: &mut [u64], from: &[u64]) {
     for (into, from) in into.iter_mut().zip(from) {
         *into |= from;
     }
 }
 
-#[inline]
+#[multiversion(targets("x86_64+avx2+popcnt"))]
 fn or_four(into: &mut [u64], [first, second, third, fourth]: [&[u64]; 4]) {
     let from = first.iter().zip(second).zip(third.iter().zip(fourth));
     for (into, ((first, second), (third, fourth))) in into.iter_mut().zip(from) {
@@ -69,7 +74,7 @@ pub fn or_all<'a>(into: &mut [u64], rows: impl Iterator<Item = &'a [u64]>) {
 }
 
 /// `into &= from`.
-#[inline]
+#[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn and(into: &mut [u64], from: &[u64]) {
     for (into, from) in into.iter_mut().zip(from) {
         *into &= from;
@@ -77,15 +82,51 @@ pub fn and(into: &mut [u64], from: &[u64]) {
 }
 
 /// `into &= !from`.
-#[inline]
+#[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn and_not(into: &mut [u64], from: &[u64]) {
     for (into, from) in into.iter_mut().zip(from) {
         *into &= !from;
     }
 }
 
+/// `into |= first & second`.
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+pub fn or_both(into: &mut [u64], first: &[u64], second: &[u64]) {
+    for ((into, first), second) in into.iter_mut().zip(first).zip(second) {
+        *into |= first & second;
+    }
+}
+
+/// `into &= first | second`.
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+pub fn and_either(into: &mut [u64], first: &[u64], second: &[u64]) {
+    for ((into, first), second) in into.iter_mut().zip(first).zip(second) {
+        *into &= first | second;
+    }
+}
+
+/// `into &= !(from & !except)`.
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+pub fn and_not_except(into: &mut [u64], from: &[u64], except: &[u64]) {
+    for ((into, from), except) in into.iter_mut().zip(from).zip(except) {
+        *into &= !(from & !except);
+    }
+}
+
+/// Appends `first & second`.
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+pub fn extend_both(into: &mut Vec<u64>, first: &[u64], second: &[u64]) {
+    into.extend(first.iter().zip(second).map(|(first, second)| first & second));
+}
+
+/// Appends `first & second & !except`.
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+pub fn extend_both_except(into: &mut Vec<u64>, first: &[u64], second: &[u64], except: &[u64]) {
+    into.extend(first.iter().zip(second).zip(except).map(|((first, second), except)| first & second & !except));
+}
+
 /// Number of set bits.
-#[inline]
+#[multiversion(targets("x86_64+avx2+popcnt"))]
 pub fn count(words: &[u64]) -> u32 {
     // Positions are u32, so their number cannot overflow; looking whether it does would keep words from going four at once.
     words.iter().fold(0, |count, word| count.wrapping_add(word.count_ones()))

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use multiversion::multiversion;
 use smallvec::SmallVec;
 
 use super::bitset::{self, Bits, Members};
@@ -76,7 +77,7 @@ impl Group {
     }
 
     /// Sets the bits of the bounds that fail at `value`.
-    #[inline]
+    #[inline(always)]
     fn fail_into(&self, value: f64, into: &mut [u64]) {
         let reached: u32 = self.keys.iter().map(|key| u32::from(*key <= value)).sum();
         let failing = self.lower ^ ((1 << reached) - 1);
@@ -143,6 +144,16 @@ struct Failing<'a> {
     row: &'a [u64],
     groups: &'a [Group],
     value: f64,
+}
+
+/// Sets the bits of the bounds that fail in each fact's groups. AVX2 compares four bounds at once (docs/adr/0009).
+#[multiversion(targets("x86_64+avx2+bmi1+bmi2+popcnt"))]
+fn fail_groups(failing: &[Failing<'_>], into: &mut [u64]) {
+    for Failing { row: _, groups, value } in failing {
+        for group in *groups {
+            group.fail_into(*value, into);
+        }
+    }
 }
 
 /// Facts whose thresholds are looked up before any is applied.
@@ -239,9 +250,7 @@ impl PredicateIndex {
             let failing: SmallVec<[Failing<'_>; AT_ONCE]> =
                 thresholds.iter().map(|thresholds| thresholds.failing(world.value(thresholds.slot))).collect();
             bitset::or_all(into, failing.iter().map(|failing| failing.row).filter(|row| !row.is_empty()));
-            for Failing { row: _, groups, value } in &failing {
-                groups.iter().for_each(|group| group.fail_into(*value, into));
-            }
+            fail_groups(&failing, into);
         }
         for memberships in &*self.memberships {
             memberships.fail_into(world.value(memberships.slot), into, spare);

@@ -57,9 +57,7 @@ fn clear(left: &mut [u64], blocked: &Sheet, lifted: &Sheet) {
         // A blank sheet has no words to clear by.
         return bitset::and_not(left, blocked.read());
     }
-    for ((left, blocked), lifted) in left.iter_mut().zip(blocked.read()).zip(lifted.read()) {
-        *left &= !(blocked & !lifted);
-    }
+    bitset::and_not_except(left, blocked.read(), lifted.read());
 }
 
 fn bar_in_spot(
