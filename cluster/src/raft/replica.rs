@@ -180,7 +180,12 @@ impl Replica {
             tracing::debug!(replica = self.id, %error, "the group has begun already");
         }
         let _ = self.raft.set(raft.clone());
-        if self.is_alone(&raft) {
+        // The metrics lag behind a start, so the core itself is asked.
+        let id = self.id;
+        let is_alone = raft.with_raft_state(move |state| {
+            is_only_member(id, state.membership_state.effective(), state.membership_state.committed())
+        });
+        if is_alone.await.unwrap_or(false) {
             // Nobody was promised anything.
             if raft.trigger().elect(false).await.is_err() {
                 tracing::debug!(replica = self.id, "it has ended already");
@@ -196,9 +201,7 @@ impl Replica {
     fn is_alone(&self, raft: &Running) -> bool {
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let configurations = [&metrics.membership_config, &metrics.committed_membership_config];
-        configurations.into_iter().flat_map(|stored| stored.nodes()).all(|(member, _)| *member == self.id)
-            && metrics.membership_config.voter_ids().next().is_some()
+        is_only_member(self.id, &metrics.membership_config, &metrics.committed_membership_config)
     }
 
     async fn build(&self, machine: Erased, snapshot: Option<SnapshotMeta>) -> Result<Running, String> {
@@ -536,6 +539,12 @@ impl Replica {
 /// For how long a replica neither votes nor campaigns after its start.
 fn silence(timing: Timing) -> Duration {
     if is(Bug::VotesAfterRestart) { Duration::ZERO } else { timing.silence() }
+}
+
+/// Returns whether `replica` votes, and neither configuration has another member.
+fn is_only_member(replica: u64, effective: &StoredMembership, committed: &StoredMembership) -> bool {
+    effective.nodes().chain(committed.nodes()).all(|(member, _)| *member == replica)
+        && effective.voter_ids().next().is_some()
 }
 
 pub(super) fn shelf(id: u64, ports: &ReplicaPorts) -> Shelf {

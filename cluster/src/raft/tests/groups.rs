@@ -42,6 +42,17 @@ async fn one_replica_leads_itself_and_comes_back_with_everything() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_group_of_one_leads_without_waiting_for_other_voters() {
+    let begin = tokio::time::Instant::now();
+    let mut group = Group::of(1, 7).await;
+    group.led_by(|_| true).await;
+    group.stop(1, true).await;
+    group.join(1).await;
+    group.led_by(|_| true).await;
+    assert!(begin.elapsed() < Timing::Fast.silence(), "{:?}", begin.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn entries_are_applied_everywhere_in_one_order_and_answered_once_applied_here() {
     let group = Group::of(3, 1).await;
     let leader = group.led_by(|_| true).await;
