@@ -7,6 +7,7 @@ use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::Position;
 
+use crate::format::{FORMAT, MIGRATION};
 use crate::groups::Group;
 use crate::limits::SHARDS_MAX;
 use crate::meta::command::Founding;
@@ -16,11 +17,11 @@ use crate::ports::entropy::Entropy;
 const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.tmp";
 const BYTES_MAX: u64 = 1_024 * 1_024;
-/// The checksum that the encoded identity follows.
+/// The file holds a checksum of this length, then one byte for the format, then the identity.
 const CRC_BYTES: usize = 4;
 
 /// A disk's identity after a start.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Identity {
     /// Drawn when the disk was first used; no two disks have the same.
     pub disk_id: u128,
@@ -85,7 +86,7 @@ impl Belonging {
     }
 }
 
-/// The node that founds a cluster. Later ones have ids of entries that admit them, which are larger.
+/// The node that founds a cluster. Later nodes count up from it.
 pub const FOUNDER: u64 = 1;
 
 /// The founder's replica of the meta group.
@@ -97,15 +98,6 @@ pub const FIRST_REPLICAS: u64 = FIRST_REPLICA + SHARDS_MAX as u64;
 /// The replicas that a cluster of so many shards begins with, one of each group. Those placed later have ids of entries.
 pub fn first_replicas(shards: u16) -> impl Iterator<Item = (Group, u64)> {
     std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard)).zip(FIRST_REPLICA..)
-}
-
-#[derive(Debug, PartialEq, Eq, Encode, Decode)]
-enum Stored {
-    V1 { disk_id: u128, boots: u64 },
-    V2 { disk_id: u128, boots: u64, log: Option<u64> },
-    V3 { disk_id: u128, boots: u64, log: Option<u64>, cluster: Option<Founding> },
-    V4 { disk_id: u128, boots: u64, log: Option<u64>, cluster: Option<Belonging> },
-    V5 { disk_id: u128, boots: u64, log: Option<u64>, cluster: Option<Belonging>, notes: Notes },
 }
 
 /// Why a disk's identity cannot be told.
@@ -123,9 +115,12 @@ pub enum IdentityError {
     /// The file is of another release, or not ours.
     #[error("the file {NAME} cannot be read: {0}")]
     Unreadable(#[from] DecodeError),
-    /// There is a log of a build before 0.1.0, whose entries this one does not read. Nothing was changed.
-    #[error("the data is of an earlier build, which 0.1.0 does not read: begin with an empty directory")]
-    Older,
+    /// An older build wrote the directory, in this format. Nothing was changed.
+    #[error("the data has format {0}, and this build reads format {FORMAT}: {MIGRATION}")]
+    Older(u8),
+    /// A newer build wrote the directory, in this format. Nothing was changed.
+    #[error("the data has format {0}, and this build reads format {FORMAT}: start the newer build that wrote it")]
+    Newer(u8),
     /// There is data, and nothing says whose.
     #[error("the file {NAME} is missing although {0} is there: this is not a whole data directory")]
     Missing(String),
@@ -138,25 +133,8 @@ pub enum IdentityError {
 pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<Identity, IdentityError> {
     let names = disk.list()?;
     let identity = if names.iter().any(|name| name == NAME) {
-        match read(disk)? {
-            Stored::V1 { .. } | Stored::V2 { .. } | Stored::V3 { .. }
-                if names.iter().any(|name| name != NAME && name != TEMPORARY) =>
-            {
-                return Err(IdentityError::Older);
-            }
-            Stored::V1 { disk_id, boots } => Identity { disk_id, boots: boots + 1, ..Identity::default() },
-            Stored::V2 { disk_id, boots, log } | Stored::V3 { disk_id, boots, log, .. } => {
-                Identity { disk_id, boots: boots + 1, log, ..Identity::default() }
-            }
-            Stored::V4 { disk_id, boots, log, cluster } => {
-                // Whether others have what lies here was not written down: until that is known nothing of it is given up.
-                let alone = cluster.iter().flat_map(|cluster| cluster.seats.keys().copied()).collect();
-                Identity { disk_id, boots: boots + 1, log, cluster, notes: Notes { alone, ..Notes::default() } }
-            }
-            Stored::V5 { disk_id, boots, log, cluster, notes } => {
-                Identity { disk_id, boots: boots + 1, log, cluster, notes }
-            }
-        }
+        let last = read(disk)?;
+        Identity { boots: last.boots + 1, ..last }
     } else if let Some(data) = names.iter().find(|name| *name != TEMPORARY) {
         return Err(IdentityError::Missing(data.clone()));
     } else {
@@ -176,8 +154,7 @@ pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<Identity, Identit
 /// # Errors
 /// What the disk says.
 pub fn remember(disk: &dyn Disk, identity: &Identity) -> Result<(), IdentityError> {
-    let Identity { disk_id, boots, log, cluster, notes } = identity.clone();
-    let encoded = codec::encode_stored("the disk's identity", &Stored::V5 { disk_id, boots, log, cluster, notes });
+    let encoded = codec::encode_stored("the disk's identity", &(FORMAT, identity.clone()));
     let crc = crc32c::crc32c(&encoded).to_le_bytes();
     disk.create(TEMPORARY)?;
     disk.append(TEMPORARY, &[&crc[..], &encoded].concat())?;
@@ -195,31 +172,27 @@ pub(crate) fn look(disk: &dyn Disk) -> Result<Option<Identity>, IdentityError> {
     if !disk.list()?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
-    Ok(Some(match read(disk)? {
-        Stored::V1 { .. } | Stored::V2 { .. } | Stored::V3 { .. } => return Err(IdentityError::Older),
-        Stored::V4 { disk_id, boots, log, cluster } => {
-            Identity { disk_id, boots, log, cluster, notes: Notes::default() }
-        }
-        Stored::V5 { disk_id, boots, log, cluster, notes } => Identity { disk_id, boots, log, cluster, notes },
-    }))
+    read(disk).map(Some)
 }
 
 /// What a disk says of itself, without counting a start.
 #[cfg(test)]
 pub(crate) fn peek(disk: &dyn Disk) -> Identity {
-    let Stored::V5 { disk_id, boots, log, cluster, notes } = read(disk).expect("it was started") else {
-        panic!("it was started by this build")
-    };
-    Identity { disk_id, boots, log, cluster, notes }
+    read(disk).expect("it was started")
 }
 
-fn read(disk: &dyn Disk) -> Result<Stored, IdentityError> {
+fn read(disk: &dyn Disk) -> Result<Identity, IdentityError> {
     let bytes = read_all(disk, NAME, BYTES_MAX)?;
     let (crc, encoded) = bytes.split_at_checked(CRC_BYTES).ok_or(IdentityError::Corrupt)?;
     if crc != crc32c::crc32c(encoded).to_le_bytes() {
         return Err(IdentityError::Corrupt);
     }
-    Ok(codec::decode("the disk's identity", encoded)?)
+    match encoded {
+        [FORMAT, identity @ ..] => Ok(codec::decode("the disk's identity", identity)?),
+        [format @ ..FORMAT, ..] => Err(IdentityError::Older(*format)),
+        [format, ..] => Err(IdentityError::Newer(*format)),
+        [] => Err(IdentityError::Corrupt),
+    }
 }
 
 #[cfg(test)]
@@ -232,52 +205,18 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let bytes = codec::encode(&Stored::V1 { disk_id: 0x0102, boots: 7 });
-        assert_eq!(bytes, [0, 251, 2, 1, 7]);
-        assert_eq!(codec::decode::<Stored>("identity", &bytes).unwrap(), Stored::V1 { disk_id: 0x0102, boots: 7 });
-        let stored = || Stored::V2 { disk_id: 0x0102, boots: 7, log: Some(300) };
-        let bytes = codec::encode(&stored());
-        assert_eq!(bytes, [1, 251, 2, 1, 7, 1, 251, 44, 1]);
-        assert_eq!(codec::decode::<Stored>("identity", &bytes).unwrap(), stored());
-        let cluster = Some(Founding::new([9; 16], 3));
-        let stored = || Stored::V3 { disk_id: 0x0102, boots: 7, log: None, cluster };
-        let bytes = codec::encode(&stored());
-        assert_eq!(bytes, [&[2, 251, 2, 1, 7, 0, 1][..], &[9; 16], &[3, 0]].concat());
-        assert_eq!(codec::decode::<Stored>("identity", &bytes).unwrap(), stored());
         let founding = Founding::new([9; 16], 1);
-        let belonging = Belonging { peers: [(2, "b".to_owned())].into(), ..Belonging::founder(founding) };
-        let stored = || Stored::V4 { disk_id: 0x0102, boots: 7, log: None, cluster: Some(belonging.clone()) };
-        let bytes = codec::encode(&stored());
-        let belongs = [1, 2, 0, 1, 1, 0, 2, 0, 0, 1, 2, 1, b'b'];
-        assert_eq!(bytes, [&[3, 251, 2, 1, 7, 0, 1][..], &[9; 16], &[1, 0], &belongs].concat());
-        assert_eq!(codec::decode::<Stored>("identity", &bytes).unwrap(), stored());
+        let cluster = Some(Belonging { peers: [(2, "b".to_owned())].into(), ..Belonging::founder(founding) });
         let last = Some(Position { leader: Leader { term: 4, replica: 5 }, index: 6 });
-        let seen = [(7, Reach { term: 8, last })].into();
-        let notes = Notes { unsynced: true, alone: [Group::Meta].into(), seen };
-        let stored = || Stored::V5 {
-            disk_id: 0x0102,
-            boots: 7,
-            log: None,
-            cluster: Some(belonging.clone()),
-            notes: notes.clone(),
-        };
-        let bytes = codec::encode(&stored());
-        let noted = [1, 1, 0, 1, 7, 8, 1, 4, 5, 6];
-        assert_eq!(bytes, [&[4, 251, 2, 1, 7, 0, 1][..], &[9; 16], &[1, 0], &belongs, &noted].concat());
-        assert_eq!(codec::decode::<Stored>("identity", &bytes).unwrap(), stored());
-    }
-
-    #[test]
-    fn what_was_not_written_down_before_is_taken_for_the_only_copy() {
+        let notes = Notes { unsynced: true, alone: [Group::Meta].into(), seen: [(7, Reach { term: 8, last })].into() };
+        let identity = Identity { disk_id: 0x0102, boots: 7, log: None, cluster, notes };
         let disk = MemoryDisk::new();
-        let belonging = Belonging::founder(Founding::new([9; 16], 1));
-        let stored = Stored::V4 { disk_id: 5, boots: 7, log: Some(1), cluster: Some(belonging) };
-        let encoded = codec::encode(&stored);
-        disk.create(NAME).unwrap();
-        disk.append(NAME, &[&crc32c::crc32c(&encoded).to_le_bytes()[..], &encoded].concat()).unwrap();
-        let notes = start(&disk, &SeededEntropy::new(1)).unwrap().notes;
-        let alone = [Group::Meta, Group::Shard(ShardId(0))].into();
-        assert_eq!(notes, Notes { alone, ..Notes::default() });
+        remember(&disk, &identity).unwrap();
+        let belongs = [1, 2, 0, 1, 1, 0, 2, 0, 0, 1, 2, 1, b'b'];
+        let noted = [1, 1, 0, 1, 7, 8, 1, 4, 5, 6];
+        let golden = [&[FORMAT, 251, 2, 1, 7, 0, 1][..], &[9; 16], &[1, 0], &belongs, &noted].concat();
+        assert_eq!(read_all(&disk, NAME, BYTES_MAX).unwrap()[CRC_BYTES..], golden);
+        assert_eq!(peek(&disk), identity);
     }
 
     #[test]
@@ -296,18 +235,17 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_of_an_earlier_build_is_read_and_its_data_refused_untouched() {
-        let disk = MemoryDisk::new();
-        let encoded = codec::encode(&Stored::V1 { disk_id: 5, boots: 7 });
-        let bytes = [&crc32c::crc32c(&encoded).to_le_bytes()[..], &encoded].concat();
-        disk.create(NAME).unwrap();
-        disk.append(NAME, &bytes).unwrap();
-        disk.create("wal-00000000000000000001.log").unwrap();
-        assert!(matches!(start(&disk, &SeededEntropy::new(1)), Err(IdentityError::Older)));
-        assert_eq!(read_all(&disk, NAME, BYTES_MAX).unwrap(), bytes);
-        disk.remove("wal-00000000000000000001.log").unwrap();
-        let identity = start(&disk, &SeededEntropy::new(1)).unwrap();
-        assert_eq!(identity, Identity { disk_id: 5, boots: 8, ..Identity::default() });
+    fn another_format_is_refused_untouched_with_the_remedy() {
+        for (format, remedy) in [(0, "catalog export"), (FORMAT - 1, "proffer import"), (FORMAT + 1, "newer build")] {
+            let disk = MemoryDisk::new();
+            let encoded = codec::encode(&(format, Identity::default()));
+            let bytes = [&crc32c::crc32c(&encoded).to_le_bytes()[..], &encoded].concat();
+            disk.create(NAME).unwrap();
+            disk.append(NAME, &bytes).unwrap();
+            let error = start(&disk, &SeededEntropy::new(1)).unwrap_err().to_string();
+            assert!(error.contains(remedy), "{error}");
+            assert_eq!(read_all(&disk, NAME, BYTES_MAX).unwrap(), bytes);
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod directory;
 pub mod doctor;
 pub mod error;
 mod experiments;
+mod format;
 #[cfg(test)]
 mod fuzz;
 pub mod group;

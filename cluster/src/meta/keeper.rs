@@ -165,7 +165,7 @@ impl Keeper {
                 }
                 Ok(node) => {
                     let Recover { group, generation, .. } = &recover;
-                    let words = format!("{group} begins anew on node {node}, as generation {generation}");
+                    let words = format!("{group} begins anew on node n{node}, as generation {generation}");
                     vec![(MetaOp::Recover(recover), Errand::Operate { words, reply, room })]
                 }
             },
@@ -198,11 +198,11 @@ impl Keeper {
                 Ok((words, stand(node, NodeStanding::Draining)))
             }
             Operation::Undrain { node } => {
-                let record = roster.node(node).ok_or_else(|| format!("there is no node {node}"))?;
+                let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
                 if record.standing == NodeStanding::Removing {
-                    return Err(format!("node {node} is being removed"));
+                    return Err(format!("node n{node} is being removed"));
                 }
-                Ok((format!("node {node} is up"), stand(node, NodeStanding::Up)))
+                Ok((format!("node n{node} is up"), stand(node, NodeStanding::Up)))
             }
             Operation::Remove { node, reduce_redundancy } => {
                 let words = planner::check_removal(roster, node, &gone, reduce_redundancy)?;
@@ -212,7 +212,7 @@ impl Keeper {
                 planner::check_transfer(roster, group, node, &gone)?;
                 let record = roster.group(group).ok_or_else(|| format!("there is no {group}"))?;
                 let transfer = led_by(roster, group, record, Some(node), true);
-                Ok((format!("node {node} is to lead {group}"), vec![transfer]))
+                Ok((format!("node n{node} is to lead {group}"), vec![transfer]))
             }
             Operation::Rebalance => {
                 let pinned = roster.groups().filter(|(_, record)| record.pinned);

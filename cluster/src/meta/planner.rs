@@ -217,9 +217,9 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
 /// # Errors
 /// Why not.
 pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<String, String> {
-    let record = roster.node(node).ok_or_else(|| format!("there is no node {node}"))?;
+    let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
     match record.standing {
-        NodeStanding::Removing => return Err(format!("node {node} is being removed")),
+        NodeStanding::Removing => return Err(format!("node n{node} is being removed")),
         NodeStanding::Draining | NodeStanding::Up => {}
     }
     check_company(roster, node, gone)?;
@@ -227,14 +227,14 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
     check_quorums(&now(roster), is_alive, |group| format!("{group} has no quorum: nothing of it can be moved"))?;
     let after = settled(roster, node, NodeStanding::Draining, gone);
     let without = |voter: u64| is_alive(voter) && voter != node;
-    check_quorums(&after, without, |group| format!("without node {node}, {group} would lose its quorum"))?;
+    check_quorums(&after, without, |group| format!("without node n{node}, {group} would lose its quorum"))?;
     let holds = |wanted: &Wanted| shards_with(wanted, |placed| placed.holds(node));
     let leads = roster.groups().filter(|(_, record)| record.leader == Some(node)).count();
     Ok(match (holds(&now(roster)), holds(&after)) {
         (_, 1..) => format!(
-            "there is nowhere to move the replicas of node {node}: it gives up {leads} leaderships, and nothing else"
+            "there is nowhere to move the replicas of node n{node}: it gives up {leads} leaderships, and nothing else"
         ),
-        (replicas, 0) => format!("node {node} gives up {leads} leaderships and {replicas} replicas"),
+        (replicas, 0) => format!("node n{node} gives up {leads} leaderships and {replicas} replicas"),
     })
 }
 
@@ -248,11 +248,11 @@ pub fn check_removal(
     gone: &BTreeSet<u64>,
     reduce_redundancy: bool,
 ) -> Result<String, String> {
-    let record = roster.node(node).ok_or_else(|| format!("there is no node {node}"))?;
+    let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
     let is_dead = gone.contains(&node);
     match record.standing {
-        NodeStanding::Removing => return Ok(format!("node {node} is being removed already")),
-        NodeStanding::Up if !is_dead => return Err(format!("node {node} is up: drain it first")),
+        NodeStanding::Removing => return Ok(format!("node n{node} is being removed already")),
+        NodeStanding::Up if !is_dead => return Err(format!("node n{node} is up: drain it first")),
         NodeStanding::Up | NodeStanding::Draining => {}
     }
     check_company(roster, node, gone)?;
@@ -273,13 +273,13 @@ pub fn check_removal(
     // With others drained too, it may have to keep some until it is removed: waiting for them to go would never end.
     let kept = shards_with(&settled(roster, node, NodeStanding::Draining, gone), |placed| placed.holds(node));
     if fewer == 0 && held > kept && !is_dead {
-        return Err(format!("node {node} is being drained still: {} replicas are to move", held - kept));
+        return Err(format!("node n{node} is being drained still: {} replicas are to move", held - kept));
     }
     let is_alive = |voter: u64| !gone.contains(&voter);
-    let words = |group: Group| format!("without node {node}, {group} would lose its quorum");
+    let words = |group: Group| format!("without node n{node}, {group} would lose its quorum");
     check_quorums(&before, is_alive, words)?;
     check_quorums(&after, |voter| is_alive(voter) && voter != node, words)?;
-    Ok(format!("node {node} is removed, with {held} replicas"))
+    Ok(format!("node n{node} is removed, with {held} replicas"))
 }
 
 /// Whether a node may be made a group's leader. `gone`: nodes that are not heard at present.
@@ -288,15 +288,15 @@ pub fn check_removal(
 /// Why not.
 pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
     let record = roster.group(group).ok_or_else(|| format!("there is no {group}"))?;
-    roster.node(node).ok_or_else(|| format!("there is no node {node}"))?;
+    roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
     if !takes(roster, gone, node) {
-        return Err(format!("node {node} is not fit to lead: it is drained, removed or not heard"));
+        return Err(format!("node n{node} is not fit to lead: it is drained, removed or not heard"));
     }
     let votes = |members: &Members| roster.nodes_of(&members.voters).contains(&node);
     if votes(&record.now) && votes(record.meant()) {
         Ok(())
     } else {
-        Err(format!("node {node} has no voter of {group}"))
+        Err(format!("node n{node} has no voter of {group}"))
     }
 }
 
@@ -321,7 +321,7 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
 fn check_company(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
     let is_company =
         |(other, record): (u64, &NodeRecord)| other != node && !is_removing(record) && !gone.contains(&other);
-    if roster.nodes().any(is_company) { Ok(()) } else { Err(format!("node {node} is the only one that is there")) }
+    if roster.nodes().any(is_company) { Ok(()) } else { Err(format!("node n{node} is the only one that is there")) }
 }
 
 fn check_quorums(

@@ -6,6 +6,7 @@ use super::framing::{Ended, FrameReader, FrameWriter};
 use super::registry::{Side, Ticket};
 use super::wire::{Greeting, MAGIC, PROTOCOLS, pack, reason_of, refusal, unpack};
 use super::{Common, Hello, Lane};
+use crate::format::MIGRATION;
 use crate::limits::{
     PEER_ABOUT_BYTES_MAX, PEER_ADDRESS_BYTES_MAX, PEER_HELLO_BYTES_MAX, PEER_STRANGER_BYTES_MAX, PEER_STRANGER_MS,
 };
@@ -138,7 +139,7 @@ fn judge(common: &Common, hello: &Hello) -> Result<(), String> {
     let (lowest, highest) = PROTOCOLS;
     if hello.lowest > highest || hello.highest < lowest {
         return Err(format!(
-            "protocol {lowest} to {highest} is spoken here, {} to {} there: upgrade the older node",
+            "protocol {lowest} to {highest} is spoken here, {} to {} there: these builds cannot share a cluster. To move the data, {MIGRATION}",
             hello.lowest, hello.highest
         ));
     }

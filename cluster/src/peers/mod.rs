@@ -48,8 +48,6 @@ use link::Node;
 use registry::Registry;
 use requests::deadline;
 use server::Nodes;
-#[cfg(test)]
-pub(crate) use wire::PROTOCOLS;
 
 /// What a request is for: what goes first when not everything can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]

@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
 
 use super::{Class, Hello, Lane};
+use crate::format::FORMAT;
 use crate::limits::PEER_REASON_BYTES_MAX;
 
 /// The first bytes of each connection, both ways.
@@ -14,7 +15,7 @@ pub(super) const MAGIC: [u8; 8] = *b"proffer\n";
 /// Bytes of a frame's length.
 pub(super) const LENGTH_BYTES: usize = 4;
 /// The protocol versions that this build speaks.
-pub(crate) const PROTOCOLS: (u16, u16) = (1, 1);
+pub(super) const PROTOCOLS: (u16, u16) = (FORMAT as u16, FORMAT as u16);
 
 /// Heads of the frames with which two nodes make themselves known: the same in all versions of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

@@ -46,7 +46,7 @@ impl Porter {
         let roster = self.roster.borrow();
         if roster.removed().any(|(node, disk)| node == hello.node || disk == hello.disk) {
             return Err(format!(
-                "node n{} was removed from the cluster: it joins again with an empty disk",
+                "node n{} was removed from the cluster: stop it, or start it on an empty disk to join as a new node",
                 hello.node
             ));
         }

@@ -1,5 +1,4 @@
-//! Bytes of all that nodes say to each other in protocol 1. A change here needs a new protocol: nodes of two releases talk while a cluster
-//! is upgraded.
+//! Bytes of all that nodes say to each other. A change here needs a higher `format::FORMAT`.
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Unseen};
@@ -32,7 +31,6 @@ use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
 use crate::meta::ask::LedgerRow;
 use crate::meta::roster::{Configured, Members, NodeInfo};
-use crate::peers::PROTOCOLS;
 use crate::raft::Remains;
 use crate::shard::ask::Held;
 
@@ -355,7 +353,6 @@ fn table<T: bincode::Encode + bincode::Decode<()>>(said: &[T], name: impl Fn(&T)
 
 #[test]
 fn bytes_of_protocol_1() {
-    assert_eq!(PROTOCOLS, (1, 1), "a new protocol has golden bytes of its own beside these");
     assert_eq!(table(&messages(), name), MESSAGES);
     assert_eq!(table(&answers(), name_of), ANSWERS);
 }

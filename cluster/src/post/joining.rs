@@ -214,11 +214,9 @@ pub(crate) async fn enroll(post: Post, info: NodeInfo) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::PROTOCOLS;
 
     #[test]
     fn bytes_of_protocol_1() {
-        assert_eq!(PROTOCOLS, (1, 1), "a new protocol has golden bytes of its own beside these");
         let text = |text: &str| text.to_owned();
         let info = NodeInfo { disk: 1, boots: 2, peer_address: text("p"), http_address: text("h"), zone: text("z") };
         let request = Request::V1(Newcomer { info, can: Level(3), timing: Timing::Slow, is_open: Some(true) });

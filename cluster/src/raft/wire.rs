@@ -184,14 +184,12 @@ mod tests {
 
     use super::super::types::leader_id;
     use super::*;
-    use crate::peers::PROTOCOLS;
 
     const LEADER: Leader = Leader { term: 7, replica: 300 };
     const AT: Position = Position { leader: LEADER, index: 9 };
 
     #[test]
     fn bytes_of_protocol_1() {
-        assert_eq!(PROTOCOLS, (1, 1), "a new protocol has golden bytes of its own beside these");
         let vote = VoteBytes::from(&Vote { leader_id: leader_id(LEADER), committed: true });
         let last = Some(AT);
         let append = Append { vote, previous: last, first: 10, entries: vec![vec![1, 2]], committed: None };

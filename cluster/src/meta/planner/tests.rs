@@ -235,7 +235,7 @@ fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
     let mut world = World::of(4, 1, 9);
     let nobody = BTreeSet::new();
     assert!(check_drain(&world.roster, 1, &nobody).unwrap_err().contains("only one"));
-    assert!(check_drain(&world.roster, 9, &nobody).unwrap_err().contains("no node 9"));
+    assert!(check_drain(&world.roster, 9, &nobody).unwrap_err().contains("no node n9"));
     let two = world.join(2);
     world.settle();
     assert!(check_removal(&world.roster, two, &nobody, true).unwrap_err().contains("drain it first"));

@@ -16,8 +16,17 @@ use crate::limits::{
 const IDS_PER_ENTRY: u64 = 65_536;
 const _: () = assert!(ENTRY_COMMANDS_MAX <= 4_096 && SHARDS_MAX < 1_024);
 
+/// After the n-th `recover-meta`, new node ids lie above n times this: the lost end of the log may have admitted more nodes.
+const NODE_IDS_PER_GENERATION: u64 = 1_000;
+
 impl Roster {
-    /// An id that was never given and never will be again.
+    /// Returns the id for a joining node: 2, 3, 4 and so on. None is used twice, because `removed` forgets its lowest ids first.
+    fn next_node_id(&self) -> u64 {
+        let floor = self.generation(Group::Meta).saturating_mul(NODE_IDS_PER_GENERATION);
+        self.nodes.keys().chain(self.removed.keys()).copied().fold(floor, u64::max).saturating_add(1)
+    }
+
+    /// A replica id that was never given and never will be again.
     pub(super) fn next_id(&mut self, index: u64) -> u64 {
         self.last_id = index.saturating_mul(IDS_PER_ENTRY).max(self.last_id + 1);
         self.last_id
@@ -26,24 +35,24 @@ impl Roster {
     /// Admits a node, or learns of another start of one. Gives its id and that of its replica of the meta group.
     pub(crate) fn enroll(&mut self, info: &NodeInfo, shards: u16, index: u64) -> Result<(u64, u64), String> {
         if let Some((node, _)) = self.removed.iter().find(|(_, disk)| **disk == info.disk) {
-            return Err(format!("this disk was node {node}, which was removed: begin with an empty directory"));
+            return Err(format!("this disk was node n{node}, which was removed: begin with an empty directory"));
         }
         let Some(node) = self.node_of_disk(info.disk) else {
             return self.admit(info, shards, index);
         };
         check(info, self.nodes.len() == 1)?;
         let replica = self.replica_on(Group::Meta, node);
-        let replica = replica.ok_or_else(|| format!("node {node} is being removed"))?;
+        let replica = replica.ok_or_else(|| format!("node n{node} is being removed"))?;
         let record = self.nodes.get_mut(&node).expect("found by its disk");
         let last = record.info.boots;
         if info.boots < last {
             return Err(format!(
-                "this is an older copy of the disk of node {node}: it says start {}, and start {last} is known",
+                "this is an older copy of the disk of node n{node}: it says start {}, and start {last} is known",
                 info.boots
             ));
         }
         if info.boots == last && record.info != *info {
-            return Err(format!("start {last} of node {node} is known with other addresses: its disk was copied"));
+            return Err(format!("start {last} of node n{node} is known with other addresses: its disk was copied"));
         }
         record.info = info.clone();
         Ok((node, replica))
@@ -69,7 +78,7 @@ impl Roster {
         if self.nodes.len() >= NODES_MAX {
             return Err(format!("there are {NODES_MAX} nodes, which is the most"));
         }
-        let (node, replica) = (self.next_id(index), self.next_id(index));
+        let (node, replica) = (self.next_node_id(), self.next_id(index));
         self.nodes.insert(node, record);
         self.replicas.insert(replica, ReplicaRecord { group: Group::Meta, node });
         let meta = self.groups.entry(Group::Meta).or_default();
@@ -92,13 +101,13 @@ impl Roster {
             return Err(format!("there is no {group}"));
         }
         if let Some(unknown) = voters.iter().chain(learners).find(|node| !self.nodes.contains_key(node)) {
-            return Err(format!("there is no node {unknown}"));
+            return Err(format!("there is no node n{unknown}"));
         }
         if voters.is_empty() || !voters.is_disjoint(learners) {
             return Err(format!("{group} cannot have voters on {voters:?} and learners on {learners:?}"));
         }
         if let Some(leader) = leader.filter(|leader| !voters.contains(leader)) {
-            return Err(format!("node {leader} has no voter of {group}"));
+            return Err(format!("node n{leader} has no voter of {group}"));
         }
         let mut replicas = |nodes: &BTreeSet<u64>| nodes.iter().map(|node| self.place(group, *node, index)).collect();
         let target = Members { voters: replicas(voters), learners: replicas(learners) };
@@ -153,7 +162,7 @@ impl Roster {
             (0, Some((group, old))) => Err(format!("{group} has no voter but replica {old}, which was given up")),
             (_, _) => {
                 let replica = self.replica_on(Group::Meta, node);
-                Ok((node, replica.ok_or_else(|| format!("node {node} is being removed"))?))
+                Ok((node, replica.ok_or_else(|| format!("node n{node} is being removed"))?))
             }
         }
     }
@@ -224,7 +233,7 @@ impl Roster {
     /// If a node cannot it.
     pub(in crate::meta) fn raise(&mut self, level: Level) -> Result<(), String> {
         if let Some(node) = self.nodes.keys().find(|node| self.able(**node) < level) {
-            return Err(format!("node {node}: {}", too_old(self.able(*node), level)));
+            return Err(format!("node n{node}: {}", too_old(self.able(*node), level)));
         }
         self.level = self.level.max(level);
         Ok(())
@@ -237,9 +246,9 @@ impl Roster {
 
     /// Sets what is meant to become of a node. One that is being removed goes.
     pub(in crate::meta) fn set_standing(&mut self, node: u64, standing: NodeStanding) -> Result<(), String> {
-        let Some(record) = self.nodes.get_mut(&node) else { return Err(format!("there is no node {node}")) };
+        let Some(record) = self.nodes.get_mut(&node) else { return Err(format!("there is no node n{node}")) };
         if record.standing == NodeStanding::Removing && standing != NodeStanding::Removing {
-            return Err(format!("node {node} is being removed"));
+            return Err(format!("node n{node} is being removed"));
         }
         record.standing = standing;
         Ok(())
@@ -247,12 +256,12 @@ impl Roster {
 
     /// Forgets a node that is being removed and holds nothing any more. Its disk never comes back.
     pub(in crate::meta) fn forget(&mut self, node: u64) -> Result<(), String> {
-        let Some(record) = self.nodes.get(&node) else { return Err(format!("there is no node {node}")) };
+        let Some(record) = self.nodes.get(&node) else { return Err(format!("there is no node n{node}")) };
         if record.standing != NodeStanding::Removing {
-            return Err(format!("node {node} is not being removed"));
+            return Err(format!("node n{node} is not being removed"));
         }
         if let Some((replica, group)) = self.replicas_of(node).next() {
-            return Err(format!("node {node} holds replica {replica} of {group}"));
+            return Err(format!("node n{node} holds replica {replica} of {group}"));
         }
         self.removed.insert(node, record.info.disk);
         self.nodes.remove(&node);

@@ -309,7 +309,7 @@ impl Roster {
         self.nodes.keys().map(|node| self.able(*node)).min().unwrap_or_default()
     }
 
-    /// The highest id of a node or replica that was ever given.
+    /// The highest id of a replica that was ever given.
     pub fn last_id(&self) -> u64 {
         self.last_id
     }

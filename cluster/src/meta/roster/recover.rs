@@ -46,7 +46,7 @@ impl Roster {
         revision: Revision,
     ) -> Result<(), String> {
         let Remnant { node, found, by } = remnant;
-        let record = self.nodes.get_mut(node).ok_or_else(|| format!("the catalogue here knows no node {node}"))?;
+        let record = self.nodes.get_mut(node).ok_or_else(|| format!("the catalogue here knows no node n{node}"))?;
         record.standing = NodeStanding::Up;
         let groups: Vec<Group> = self.groups.keys().copied().collect();
         let mut anew = Vec::new();

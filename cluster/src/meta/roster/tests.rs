@@ -6,6 +6,7 @@ use proffer_engine::profile::command::Leader;
 
 use super::*;
 use crate::identity::{FIRST_REPLICA, FOUNDER};
+use crate::limits::REMOVED_NODES_MAX;
 
 /// What a node on this disk says at this start.
 pub(in crate::meta) fn says(disk: u128, boots: u64) -> NodeInfo {
@@ -44,13 +45,34 @@ fn the_first_node_founds_with_a_replica_of_each_group() {
 }
 
 #[test]
-fn a_later_node_gets_ids_of_its_entry_and_a_learner_of_the_catalogue() {
+fn a_later_node_gets_the_next_number_and_a_learner_of_the_catalogue() {
     let mut roster = founded(3);
-    assert_eq!(roster.enroll(&says(102, 1), 3, 9), Ok((9 * 65_536, 9 * 65_536 + 1)));
-    assert_eq!(roster.enroll(&says(103, 1), 3, 9), Ok((9 * 65_536 + 2, 9 * 65_536 + 3)));
+    assert_eq!(roster.enroll(&says(102, 1), 3, 9), Ok((2, 9 * 65_536)));
+    assert_eq!(roster.enroll(&says(103, 1), 3, 9), Ok((3, 9 * 65_536 + 1)));
     let target = roster.group(Group::Meta).unwrap().target.clone().unwrap();
-    assert_eq!((target.voters, target.learners), (set([1]), set([9 * 65_536 + 1, 9 * 65_536 + 3])));
-    assert!(!roster.has_left(9 * 65_536 + 1) && roster.has_left(9 * 65_536) && !roster.has_left(9 * 65_536 + 4));
+    assert_eq!((target.voters, target.learners), (set([1]), set([9 * 65_536, 9 * 65_536 + 1])));
+    assert!(!roster.has_left(9 * 65_536 + 1) && roster.has_left(8 * 65_536) && !roster.has_left(9 * 65_536 + 4));
+}
+
+#[test]
+fn a_removed_nodes_number_is_never_used_again() {
+    let mut roster = founded(1);
+    for number in 2..REMOVED_NODES_MAX as u64 + 10 {
+        let index = 10 * number;
+        assert_eq!(roster.enroll(&says(u128::from(number) + 200, 1), 1, index).unwrap().0, number);
+        roster.set_standing(number, NodeStanding::Removing).unwrap();
+        roster.retarget(Group::Meta, &set([FOUNDER]), &set([]), (None, false), index + 1).unwrap();
+        roster.configure(&as_meant(&roster, Group::Meta, index + 2)).unwrap();
+        roster.forget(number).unwrap();
+    }
+}
+
+#[test]
+fn numbers_skip_those_that_a_lost_log_may_have_given() {
+    let mut roster = founded(1);
+    let found = roster.replicas_of(FOUNDER).map(|(replica, group)| (group, (replica, Position::default()))).collect();
+    roster.begin_alone(&Remnant { node: FOUNDER, found, by: String::new() }, Timestamp(0), Revision(5)).unwrap();
+    assert_eq!(roster.enroll(&says(102, 1), 1, 6).unwrap().0, 1_001);
 }
 
 #[test]
@@ -88,7 +110,7 @@ fn addresses_that_are_none_are_barred() {
 fn a_target_places_replicas_and_the_leaders_report_ends_it() {
     let mut roster = founded(1);
     let (node, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
-    assert!(roster.retarget(SHARD, &set([1]), &set([77]), (None, false), 6).unwrap_err().contains("no node 77"));
+    assert!(roster.retarget(SHARD, &set([1]), &set([77]), (None, false), 6).unwrap_err().contains("no node n77"));
     assert!(roster.retarget(SHARD, &set([]), &set([1]), (None, false), 6).is_err());
     assert!(roster.retarget(SHARD, &set([1]), &set([1]), (None, false), 6).is_err());
     assert!(roster.retarget(Group::Shard(ShardId(9)), &set([1]), &set([]), (None, false), 6).is_err());
@@ -248,7 +270,7 @@ fn a_level_is_raised_when_every_node_can_it_and_never_lowered() {
     assert!(roster.enable(999, Level(2)).is_err());
     let pieces: Vec<_> = roster.encode_pieces().collect();
     let bytes = &pieces[0];
-    assert_eq!(bytes[bytes.len() - 12..], [&[5, 2, 6, 1, 3, 6, 252, 0, 0, 5, 0, 2][..]].concat());
+    assert_eq!(bytes[bytes.len() - 8..], [5, 2, 6, 1, 3, 6, 2, 2]);
     let restored = Roster::decode_pieces(roster.len(), roster.last_id(), &mut pieces.into_iter()).unwrap();
     assert_eq!(restored, roster);
     roster.set_standing(two, NodeStanding::Removing).unwrap();

@@ -6,6 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 
 use super::world::*;
+use crate::format::{FORMAT, MIGRATION};
 use crate::peers::wire::{LENGTH_BYTES, MAGIC, refusal};
 use crate::peers::{Class, Common, Gatekeeper, Hello, Lane, Peers, PeersConfig, Unreached, ask_address};
 use crate::ports::entropy::SeededEntropy;
@@ -110,8 +111,8 @@ async fn another_protocol_is_refused_in_words() {
     let network = MemoryNetwork::new();
     let _nodes = nodes(&network, 1);
     let hello = Hello {
-        lowest: 7,
-        highest: 9,
+        lowest: 1,
+        highest: 2,
         cluster: Some(CLUSTER),
         node: 2,
         disk: 2,
@@ -125,7 +126,9 @@ async fn another_protocol_is_refused_in_words() {
     stream.write_all(&[&MAGIC[..], &hello.pack()].concat()).await.unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await.unwrap();
-    let reason = "protocol 1 to 1 is spoken here, 7 to 9 there: upgrade the older node";
+    let reason = &format!(
+        "protocol {FORMAT} to {FORMAT} is spoken here, 1 to 2 there: these builds cannot share a cluster. To move the data, {MIGRATION}"
+    );
     assert_eq!(answer, [&MAGIC[..], &refusal(reason)].concat());
     assert!(answer.len() > MAGIC.len() + LENGTH_BYTES);
 }
