@@ -60,8 +60,11 @@ impl Surrender {
             for group in self.groups.led().into_keys() {
                 let is_wrong = group == Group::Meta && self.tenure.clock().off_by().is_some();
                 if is_unfit || is_wrong {
-                    tracing::warn!(%group, is_unfit, is_wrong, "this node has no catalogue lease, or too old a catalogue, or its clock is wrong");
-                    self.hand_over(group).await;
+                    // When all nodes start together none has a lease yet, and none could lead better.
+                    let has_heir = self.hand_over(group).await;
+                    if has_heir || is_wrong {
+                        tracing::warn!(%group, is_unfit, is_wrong, "this node has no catalogue lease, or too old a catalogue, or its clock is wrong");
+                    }
                 }
             }
         }

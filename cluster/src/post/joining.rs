@@ -15,7 +15,7 @@ use super::{Answer, Post, ToMeta};
 use crate::error::StartError;
 use crate::groups::{Group, RaftGroups};
 use crate::identity::{Belonging, Reach};
-use crate::limits::{COURIER_MS, JOIN_MS_MAX, JOIN_RETRY_MS};
+use crate::limits::{COURIER_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
 use crate::meta::command::Founding;
 use crate::meta::roster::change::too_old;
 use crate::meta::roster::{NodeInfo, Roster};
@@ -161,6 +161,7 @@ pub(crate) async fn join(
     let (info, timing) = (newcomer.info.clone(), newcomer.timing);
     let body = codec::encode(&Request::V1(newcomer));
     let mut last = String::new();
+    let mut warn_at = Some(Instant::now() + Duration::from_millis(PEER_START_GRACE_MS));
     while Instant::now() < until {
         for address in addresses {
             let config = PeersConfig::new(None, 0, info.disk, info.boots, &info.peer_address).with(timing);
@@ -192,6 +193,9 @@ pub(crate) async fn join(
                     last = format!("{address}: {reason}");
                 }
             }
+        }
+        if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
+            tracing::warn!(last, "this node has not joined yet, and keeps trying");
         }
         tokio::time::sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
     }
