@@ -208,7 +208,8 @@ impl Client {
         let request = request.body(Full::default()).with_context(|| format!("{url} cannot be asked for"))?;
         let late = || format!("{url} has not answered within {ANSWER_MAX:?}");
         let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(late)?;
-        let response = answered.with_context(|| format!("cannot reach {url}"))?;
+        let response =
+            answered.with_context(|| format!("cannot reach {url} (is a node running there? --url names another)"))?;
         let (status, mut body) = (response.status(), response.into_body());
         if !status.is_success() {
             let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -249,7 +250,11 @@ impl Client {
         }
         let request = request.body(Full::from(body)).with_context(|| format!("{url} cannot be asked for"))?;
         let answering = async {
-            let response = self.http.request(request).await.with_context(|| format!("cannot reach {url}"))?;
+            let response = self
+                .http
+                .request(request)
+                .await
+                .with_context(|| format!("cannot reach {url} (is a node running there? --url names another)"))?;
             let status = response.status();
             let bytes = response.into_body().collect().await.with_context(|| format!("connection to {url} broke"))?;
             anyhow::Ok((status, bytes.to_bytes()))

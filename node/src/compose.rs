@@ -40,6 +40,7 @@ use crate::adapters::fatal::AbortProcess;
 use crate::adapters::network::TcpNetwork;
 use crate::adapters::offload::Threads;
 use crate::adapters::tls_network::{TlsNetwork, host_of};
+use crate::bind;
 use crate::descriptors::room_for_clients;
 use crate::first_key::{FirstKey, Settling};
 use crate::jwks::Jwks;
@@ -276,7 +277,8 @@ impl Node {
         };
         let mut listeners = Vec::new();
         for (listen, face, connections) in faces {
-            let listener = TcpListener::bind(listen).await.with_context(|| format!("cannot listen on {listen}"))?;
+            let option = if face == Face::Operators { "--admin HOST:PORT" } else { "--listen HOST:PORT" };
+            let listener = TcpListener::bind(listen).await.map_err(|error| bind::explain(&error, listen, option))?;
             listeners.push((listener.local_addr()?, listener, face, connections));
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
@@ -368,23 +370,24 @@ async fn recover(
         }
         Storage::Ephemeral => Arc::new(MemoryDisk::default()),
     };
+    let unbound = |error| bind::explain(&error, peer, "--peer HOST:PORT");
     let listening = async {
         anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match peer_files {
             None => {
-                let network = TcpNetwork::listen(peer).await?;
+                let network = TcpNetwork::listen(peer).await.map_err(unbound)?;
                 let address = network.address()?;
                 (Arc::new(network), address)
             }
             Some(files) => {
                 let host = peer_host?;
                 let certificates = follow(files.all(), move || files.read(&host))?;
-                let network = TlsNetwork::listen(peer, certificates).await?;
+                let network = TlsNetwork::listen(peer, certificates).await.map_err(unbound)?;
                 let address = network.address();
                 (Arc::new(network), address)
             }
         })
     };
-    let (network, peer) = listening.await.with_context(|| format!("cannot listen for other nodes on {peer}"))?;
+    let (network, peer) = listening.await.context("the port for other nodes does not open")?;
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
     let ports = cluster::Ports {
         disk,

@@ -1,6 +1,7 @@
 //! The `proffer` binary's parts: composition root, command line, adapters to the real world, sample data.
 
 pub mod adapters;
+mod bind;
 pub mod cli;
 pub mod client;
 pub mod compose;

@@ -1,11 +1,12 @@
 //! `proffer`: one binary, the whole system.
 
+use std::io::Write;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
 use proffer_node::cli::{
     Cli, Command, audit, backup, bench, catalog, certs, cluster, config, decide, demo, demo_cluster, import, keys,
-    manual, recover_meta, replay, serve,
+    manual, recover_meta, replay, serve, welcome,
 };
 use proffer_node::log;
 #[cfg(feature = "otel")]
@@ -16,6 +17,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    if std::env::args_os().len() <= 1 {
+        return std::io::stdout().write_all(welcome().as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     let (cli, matches) = config::parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
     match run(cli, &matches).await {
         Ok(()) => ExitCode::SUCCESS,

@@ -87,6 +87,11 @@ impl NodeProcess {
         &self.url
     }
 
+    /// Returns the id of its process, until that has been waited for.
+    pub fn pid(&self) -> Option<u32> {
+        self.child.id()
+    }
+
     /// Whether it has ended, and how.
     ///
     /// # Errors

@@ -181,7 +181,10 @@ pub(crate) fn read_catalogue(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batc
                 batches.push(Batch { name: name.to_string(), kind, lines: read_items(items, bad) });
             }
             (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
-            (None, _) => faults.add_at(name, "unknown kind"),
+            (None, _) => {
+                let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
+                faults.add_at(name, format!("unknown kind; the kinds are profiles, rows:SCHEMA, {}", kinds.join(", ")));
+            }
         }
     }
     if batches.iter().map(|batch| batch.lines.len()).sum::<usize>() > BULK_LINES_MAX {

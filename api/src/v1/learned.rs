@@ -83,9 +83,7 @@ pub async fn get(asked: Arc<Asked>) -> Answered {
     let id = asked.param("id");
     let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
     let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() else {
-        return Err(
-            Problem::not_found(format!("what algorithm model {id:?}, which is no online_learner, learned")).into()
-        );
+        return Err(Problem::not_found(format!("an online_learner with the id {id:?}")).into());
     };
     let learned = asked.handle().learned(asked.tenant());
     let mine = learned.tallies().receptions_of(row.key);

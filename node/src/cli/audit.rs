@@ -120,5 +120,8 @@ fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow:
             said += "; whether that is your cluster's key was not asked (--signer)";
         }
     }
+    if part.first > 1 {
+        said += &format!("; entries before {} are NOT in this file, and were not checked", part.first);
+    }
     Ok(said)
 }

@@ -66,7 +66,7 @@ pub struct BenchArgs {
     /// Connections.
     #[arg(long, default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
     clients: usize,
-    /// Body template; `{n}` becomes a number below `--customers`.
+    /// Body template. An `n` in braces becomes a number below `--customers`.
     #[arg(long, default_value = r#"{"customerId":"member-{n}","channel":"web","limit":5}"#)]
     body: String,
     /// Different customers.

@@ -206,7 +206,7 @@ pub fn status(answer: &Value) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(
         out,
-        "cluster {} · {} shards · redundancy: {} · catalogue: revision {}, led by {}",
+        "cluster {} · {} shards · redundancy: {}\ncatalogue: revision {}, led by {}",
         table::text(&answer["cluster"]),
         table::text(&answer["shards"]),
         table::text(&answer["redundancy"]),

@@ -4,8 +4,9 @@ use std::io::Write;
 
 use serde_json::{Map, Value, json};
 
+use crate::cli::import::segment;
 use crate::cli::table;
-use crate::client::{Client, Target};
+use crate::client::{Client, Problem, Target};
 
 /// Arguments of `proffer decide`.
 #[derive(Debug, clap::Args)]
@@ -85,14 +86,27 @@ impl DecideArgs {
 pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target.clone())?;
     let (path, body) = args.call();
+    let is_unknown = !args.json && lacks_profile(&client, &args.customer).await;
     let answer = client.post(path, &body).await?;
     let mut out = std::io::stdout().lock();
     if args.json {
         writeln!(out, "{}", serde_json::to_string_pretty(&answer)?)?;
     } else {
         write!(out, "{}", table::decision(&client, &answer).await)?;
+        if is_unknown {
+            writeln!(out, "{} had no profile: this is the decision for an unknown customer.", args.customer)?;
+        }
+        if !args.simulate {
+            writeln!(out, "This was a real decision: it counts against caps. --simulate only looks.")?;
+        }
     }
     Ok(())
+}
+
+/// Returns whether the node says that it has no such profile. A key that may not read profiles gives `false`.
+async fn lacks_profile(client: &Client, customer: &str) -> bool {
+    let profile = client.get(&format!("/profiles/{}", segment(customer))).await;
+    profile.is_err_and(|error| error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == 404))
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     };
     writeln!(
         std::io::stdout(),
-        "Still serving. Ask it yourself (Ctrl-C ends it):\n\n  curl -s {url}/api/v1/recommend?explain=true -H 'X-API-Key: {DEV_KEY}' \\\n    -H 'Content-Type: application/json' -d '{example}'\n"
+        "Still serving. Ask it yourself (Ctrl-C ends it):\n\n  curl -s '{url}/api/v1/recommend?explain=true' -H 'X-API-Key: {DEV_KEY}' \\\n    -H 'Content-Type: application/json' \\\n    -d '{example}'\n"
     )?;
     serve::stop_signal().await?;
     node.stop().await
@@ -88,10 +88,15 @@ async fn show_rewards(client: &Client, members: Option<Vec<Value>>) -> anyhow::R
     for (member, channel) in members.iter().zip(["web", "email", "mobile"]) {
         let customer = member["customerId"].as_str().context("a member has an id")?;
         let answer = client.post("/recommend?explain=true", &coffee::request(customer, channel)).await?;
-        writeln!(out, "{} on {channel}: {}", customer, member["attributes"])?;
+        writeln!(out, "{} on {channel}:\n{}", customer, member["attributes"])?;
         writeln!(out, "{}", table::decision(client, &answer).await)?;
     }
     let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
+    let url = &client.target().url;
+    writeln!(
+        out,
+        "For any member:\n\n  proffer decide --simulate --flow rewards --channel web \\\n    --url {url} --customer {customer}\n"
+    )?;
     Ok(coffee::request(customer, "web").to_string())
 }
 
@@ -106,8 +111,8 @@ async fn show_open_bandit(client: &Client) -> anyhow::Result<String> {
     progress.finish_and_clear();
     writeln!(
         std::io::stdout(),
-        "{} logged visits replayed, {} propositions, {} of them the logged item at its position ({} clicks recorded).\n\
-         No offer twice in an answer, none above its cap. A click rate could not be read off this log: it shows what another policy chose.\n",
+        "{} logged visits replayed, {} propositions,\n{} of them the logged item at its position ({} clicks recorded).\n\
+         No offer twice in an answer, none above its cap.\nA click rate could not be read off this log: it shows what another policy chose.\n",
         replayed.rows,
         replayed.propositions,
         replayed.matches,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use tokio::time::sleep;
 
+use crate::bind;
 use crate::cli::{cluster, serve};
 use crate::compose::DEFAULT_SHARDS;
 use crate::demo::coffee;
@@ -58,6 +59,10 @@ pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
 /// Starts the nodes, loads the sample data through the last of them, and says how to go on.
 async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
     let addresses = addresses(args.port, args.nodes).await?;
+    // A node would name its own options, which this command does not have.
+    for address in addresses.iter().flatten() {
+        std::net::TcpListener::bind(address).map_err(|error| bind::explain(&error, *address, "--port PORT"))?;
+    }
     let mut entrance = Entrance::Founds { shards: DEFAULT_SHARDS };
     for (number, pair) in (1..).zip(&addresses) {
         nodes.push(NodeProcess::start(number, *pair, entrance, directory).await?);
@@ -74,21 +79,25 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     writeln!(out, "{}", cluster::status(&status))?;
     writeln!(
         out,
-        "10 offers, {} members, loaded through {}. The same answer from every node:\n",
+        "10 offers, {} members, loaded through {}. Ask any node.\nThey share the caps: an offer drops out on all of them when its cap is reached.\n",
         members.len(),
         last.url()
     )?;
     for node in &*nodes {
         writeln!(
             out,
-            "  curl -s {}/api/v1/recommend -H 'X-API-Key: {DEV_KEY}' -H 'Content-Type: application/json' -d '{}'",
+            "  curl -s {}/api/v1/recommend -H 'X-API-Key: {DEV_KEY}' \\\n    -H 'Content-Type: application/json' \\\n    -d '{}'",
             node.url(),
             coffee::request(customer, "web")
         )?;
     }
+    writeln!(out, "\nKill a node and ask another:\n")?;
+    for node in &*nodes {
+        writeln!(out, "  kill -9 {}    # {}", node.pid().context("the node has ended")?, node.url())?;
+    }
     writeln!(
         out,
-        "\nWatch it with `proffer cluster status --url {}`. Kill a node and ask another. Data and logs: {}. Ctrl-C ends it.",
+        "\nWatch it with `proffer cluster status --url {}`.\nData and logs: {}. Ctrl-C ends it.",
         last.url(),
         directory.display()
     )?;
@@ -101,7 +110,11 @@ async fn watch(nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
         let mut left = Vec::new();
         for mut node in nodes.drain(..) {
             match node.ended()? {
-                Some(status) => eprintln!("the node at {} has ended: {status}\n{}", node.url(), node.last_words()),
+                Some(status) => eprintln!(
+                    "the node at {} has ended: {status}. Its log ends with:\n{}",
+                    node.url(),
+                    node.last_words()
+                ),
                 None => left.push(node),
             }
         }

@@ -27,9 +27,26 @@ pub mod replay;
 pub mod serve;
 pub mod table;
 
-/// Proffer: the best offer for this customer, here, now.
+/// The first line of the help.
+const ABOUT: &str = "Proffer is an offer decisioning server: ask it over HTTP for a customer's best offer.";
+
+/// Returns the text that `proffer` prints without arguments.
+pub fn welcome() -> String {
+    format!(
+        "{ABOUT}
+
+  proffer demo            Start a node with sample data and explain its decisions
+  proffer demo-cluster    Start three nodes with sample data; kill one, ask another
+  proffer serve --dev     Start an empty node for your own offers
+
+`proffer --help` lists all commands.
+"
+    )
+}
+
+/// The arguments of `proffer`.
 #[derive(Debug, Parser)]
-#[command(name = "proffer", version, about, disable_help_subcommand = true)]
+#[command(name = "proffer", version, about = ABOUT, disable_help_subcommand = true)]
 pub struct Cli {
     /// How the log is written on stderr.
     #[arg(

@@ -365,7 +365,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
 /// Says where the node listens, and loudly that it is open if it is.
 pub fn announce(node: &Node, dev: bool) -> anyhow::Result<()> {
     if dev {
-        eprintln!("!! development mode: anyone who can reach this port has all rights with the API key {DEV_KEY}");
+        eprintln!("development mode: anyone who reaches this port has all rights with the API key {DEV_KEY}");
     }
     let mut out = std::io::stdout().lock();
     writeln!(out, "listening on {}", node.url())?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use comfy_table::{ContentArrangement, Table, presets};
+use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use crate::client::Client;
@@ -13,6 +13,23 @@ pub fn new_table(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::UTF8_BORDERS_ONLY).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(header.iter().copied());
+    table
+}
+
+/// Most columns of a decision's tables.
+const WIDTH_MAX: u16 = 100;
+
+/// Wraps a table to the terminal, and to [`WIDTH_MAX`] columns at most. Columns without any value are hidden.
+fn fitted(mut table: Table) -> Table {
+    table.set_width(table.width().map_or(WIDTH_MAX, |terminal| terminal.min(WIDTH_MAX)));
+    let is_blank = |index| table.column_cells_iter(index).flatten().all(|cell| cell.content().is_empty());
+    let blank: Vec<bool> = (0..table.column_iter().count()).map(|index| !table.is_empty() && is_blank(index)).collect();
+    for (column, is_blank) in table.column_iter_mut().zip(blank) {
+        column.set_padding((u16::from(column.index == 0), 1));
+        if is_blank {
+            column.set_constraint(ColumnConstraint::Hidden);
+        }
+    }
     table
 }
 
@@ -27,6 +44,11 @@ pub fn text(value: &Value) -> String {
 
 fn number(value: &Value) -> String {
     value.as_f64().map_or_else(String::new, |number| format!("{number:.3}"))
+}
+
+/// Formats a factor that multiplies the score. 1 changes nothing, and is left out.
+fn modifier(value: &Value) -> String {
+    if value.as_f64() == Some(1.0) { String::new() } else { number(value) }
 }
 
 /// Most removed offers whose names are looked up for a table.
@@ -68,9 +90,9 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
             number(&factors["relevance"]),
             number(&factors["impact"]),
             number(&factors["emphasis"]),
-            number(&factors["match"]),
-            number(&factors["fatigue"]),
-            number(&factors["boost"]),
+            modifier(&factors["match"]),
+            modifier(&factors["fatigue"]),
+            modifier(&factors["boost"]),
             how.to_owned(),
         ]);
     }
@@ -78,7 +100,7 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(
         out,
-        "{} · flow {} v{} · {} candidates → {} qualified → {} not suppressed → {} within contact policy → {} proposed",
+        "{} · flow {} v{}\n{} candidates → {} qualified → {} not suppressed → {} within contact policy → {} proposed",
         text(&answer["customerId"]),
         answer["decisionFlowKey"].as_str().unwrap_or("base"),
         text(&answer["decisionFlowVersion"]),
@@ -88,15 +110,17 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
         text(&meta["afterContactPolicy"]),
         text(&answer["count"]),
     );
-    let _ = writeln!(out, "{table}");
+    let _ = writeln!(out, "{}", fitted(table));
+    let _ = writeln!(out, "P propensity · R relevance · I impact (business value) · E emphasis (priority)");
     if removed(answer).next().is_some() {
-        let mut table = new_table(&["not proposed", "removed at", "detail", "rule or policy"]);
+        let mut table = new_table(&["not proposed", "removed at", "why"]);
         for entry in removed(answer) {
             let id = text(&entry["offerId"]);
             let name = names.get(&id).cloned().unwrap_or(id);
-            table.add_row([name, text(&entry["stage"]), text(&entry["detail"]), text(&entry["ruleId"])]);
+            let why = if entry["detail"].is_null() { &entry["ruleId"] } else { &entry["detail"] };
+            table.add_row([name, text(&entry["stage"]), text(why)]);
         }
-        let _ = writeln!(out, "{table}");
+        let _ = writeln!(out, "{}", fitted(table));
     }
     out
 }
