@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,6 +18,29 @@ use crate::proxy::{Links, Proxy};
 
 /// The key that `--dev` sets.
 pub const DEV_KEY: &str = "proffer-dev-key";
+
+/// A loopback port that stays free for a node, also while that node is down.
+///
+/// It is bound with `SO_REUSEADDR` and does not listen. Linux lets the node bind it by number, and gives it to nobody who asks for any port.
+#[derive(Debug)]
+pub struct ReservedPort {
+    /// The address for the node.
+    pub address: SocketAddr,
+    _socket: Option<TcpSocket>,
+}
+
+impl ReservedPort {
+    /// Reserves a free port until it is dropped. Other systems than Linux would refuse the node, so there it is only chosen.
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub fn new() -> std::io::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+        Ok(ReservedPort { address: socket.local_addr()?, _socket: cfg!(target_os = "linux").then_some(socket) })
+    }
+}
 
 /// See the module. Nodes are numbered from 0; the first has founded the cluster.
 #[derive(Debug)]
@@ -29,6 +52,7 @@ pub struct Cluster {
     advertised: Arc<Vec<String>>,
     links: Links,
     _proxies: Vec<Proxy>,
+    _ports: Vec<[ReservedPort; 2]>,
     /// Nodes that ended though nobody told them to.
     deaths: Vec<String>,
 }
@@ -67,15 +91,14 @@ impl Cluster {
     pub async fn new(binary: &Path, directory: &Path, shards: u16) -> anyhow::Result<Cluster> {
         std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        // Held until all are drawn, so that they differ.
         let (mut held, mut proxies) = (Vec::new(), Vec::new());
         for _ in 0..NODES_MAX {
-            held.push((TcpListener::bind(local).await?, TcpListener::bind(local).await?));
+            held.push([ReservedPort::new()?, ReservedPort::new()?]);
             proxies.push(TcpListener::bind(local).await?);
         }
         let mut nodes = Vec::new();
-        for (http, peer) in held {
-            nodes.push(Node { http: http.local_addr()?, peer: peer.local_addr()?, standing: Standing::Absent });
+        for [http, peer] in &held {
+            nodes.push(Node { http: http.address, peer: peer.address, standing: Standing::Absent });
         }
         let advertised = proxies.iter().map(|proxy| Ok(proxy.local_addr()?.to_string()));
         let advertised = Arc::new(advertised.collect::<anyhow::Result<Vec<_>>>()?);
@@ -85,7 +108,17 @@ impl Cluster {
         };
         let proxies = proxies.into_iter().zip(&nodes).enumerate().map(start).collect();
         let (binary, directory) = (binary.to_owned(), directory.to_owned());
-        Ok(Cluster { binary, directory, shards, nodes, advertised, links, _proxies: proxies, deaths: Vec::new() })
+        Ok(Cluster {
+            binary,
+            directory,
+            shards,
+            nodes,
+            advertised,
+            links,
+            _proxies: proxies,
+            _ports: held,
+            deaths: Vec::new(),
+        })
     }
 
     /// The ways between the nodes.

@@ -9,7 +9,7 @@ use reqwest::StatusCode;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::nodes::{Nodes, insist};
+use crate::nodes::{Nodes, insist, retry};
 use crate::process::BINARY;
 use crate::shoppers::{LIMIT, Shoppers};
 
@@ -39,7 +39,8 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
     assert!(!again.status.success() && said(&again).contains("is there already"), "{}", said(&again));
     sleep(Duration::from_secs(3)).await;
     println!("{}", shoppers.end(&nodes).await);
-    let lost = nodes.client(2).post("/recommend", &json!({"customerId": "ann", "channel": "web"})).await;
+    let lost =
+        retry(async || nodes.client(2).post("/recommend", &json!({"customerId": "ann", "channel": "web"})).await).await;
     let lost = lost.expect("a decision")["recommendationId"].clone();
 
     let verified = backup(&nodes, &["verify", &file]);
@@ -74,7 +75,8 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
     assert_eq!(units.iter().sum::<u64>(), LIMIT, "{budget}");
     assert!(units[4] > 0, "some were sold before: {budget}");
     let shown = json!({"customerId": "ann", "recommendationId": lost, "rank": 1, "outcome": "impression", "idempotencyKey": "1"});
-    let refused = client.post("/respond", &shown).await.expect_err("it was given in a time that is lost");
+    let refused =
+        retry(async || client.post("/respond", &shown).await).await.expect_err("it was given in a time that is lost");
     let status = refused.downcast_ref::<Problem>().map(|problem| problem.status);
     assert_eq!(status, Some(StatusCode::GONE), "{refused:#}");
 }

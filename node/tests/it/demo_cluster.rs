@@ -6,11 +6,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use proffer_node::client::{Client, Target};
+use proffer_node::processes::wait_whole;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::nodes::ALONE;
+use crate::nodes::{ALONE, PATIENCE};
 use crate::process::{BINARY, children};
 
 /// Ends the demo, and with it its nodes, when dropped.
@@ -49,6 +50,9 @@ async fn the_demo_cluster_survives_a_node_says_which_and_takes_the_others_with_i
     assert_eq!(urls.len(), 3, "one for each node");
     let directory = std::path::PathBuf::from(directory.expect("it says where its data lies"));
     assert!(directory.is_dir());
+    let client = Client::new(Target::dev(urls[0].clone())).expect("a client can be built");
+    let status = wait_whole(&client, 3, PATIENCE).await.expect("the cluster is whole");
+    assert_eq!([0, 1, 2].map(|number| &status["nodes"][number]["node"]), ["n1", "n2", "n3"]);
     let nodes = children(&demo.0);
     assert_eq!(nodes.len(), 3);
     kill_process(nodes[2], Signal::KILL).expect("it runs");

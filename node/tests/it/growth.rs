@@ -1,7 +1,6 @@
 //! From three nodes to five and back under load, and restarts of all one after the other: nobody is refused for longer than their deadline, the shards
 //! are spread evenly each time, and nothing that was acknowledged is lost.
 
-use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -9,54 +8,10 @@ use reqwest::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::nodes::{Nodes, PATIENCE, insist};
+use crate::nodes::{Nodes, PATIENCE, even, insist, spread};
 use crate::shoppers::Shoppers;
 
 const SHARDS: u16 = 8;
-
-/// Replicas of shards and leaderships of shards by node.
-fn spread(status: &Value, shards: &Value) -> BTreeMap<String, [usize; 2]> {
-    let nodes = status["nodes"].as_array().into_iter().flatten();
-    let mut spread: BTreeMap<_, _> =
-        nodes.filter_map(|node| Some((node["node"].as_str()?.to_owned(), [0; 2]))).collect();
-    let mut count = |node: &Value, which: usize| {
-        if let Some(counts) = node.as_str().and_then(|node| spread.get_mut(node)) {
-            counts[which] += 1;
-        }
-    };
-    for shard in shards["shards"].as_array().into_iter().flatten().filter(|shard| shard["shard"] != "meta") {
-        let members = [&shard["voters"], &shard["learners"]];
-        members.into_iter().flat_map(|members| members.as_array()).flatten().for_each(|node| count(node, 0));
-        count(&shard["leader"], 1);
-    }
-    spread
-}
-
-fn is_even(spread: &BTreeMap<String, [usize; 2]>) -> bool {
-    [0, 1].into_iter().all(|which| {
-        let counts = || spread.values().map(|counts| counts[which]);
-        counts().max().unwrap_or(0) - counts().min().unwrap_or(0) <= 1
-    })
-}
-
-/// Waits until all shards have three voters and nothing else, nothing moves, and all is spread evenly.
-async fn even(nodes: &Nodes) -> BTreeMap<String, [usize; 2]> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let status = nodes.whole().await;
-        let shards = nodes.cluster(nodes.running()[0], "/cluster/shards").await;
-        let is_settled = |shard: &Value| {
-            let is_meta = shard["shard"] == "meta";
-            shard["target"].is_null() && (is_meta || shard["voters"].as_array().is_some_and(|voters| voters.len() == 3))
-        };
-        let spread = spread(&status, &shards);
-        if shards["shards"].as_array().is_some_and(|shards| shards.iter().all(is_settled)) && is_even(&spread) {
-            return spread;
-        }
-        assert!(Instant::now() < deadline, "not even: {spread:?} {shards}");
-        sleep(Duration::from_millis(100)).await;
-    }
-}
 
 /// Waits for what a node says of the cluster.
 async fn until(nodes: &Nodes, number: usize, what: &str, is_so: impl Fn(&Value, &Value) -> bool) {

@@ -1,8 +1,9 @@
 //! The first key of a cluster, and those after it, as an operator meets them.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
+
+use proffer_chaos::supervisor::ReservedPort;
 
 use crate::process::{BINARY, Node};
 
@@ -91,8 +92,8 @@ fn whoever_would_open_or_close_a_cluster_by_entering_it_does_not_get_in() {
     let (open, closed) = (&["--dev"][..], &["--bootstrap", "--admin-key-file", &file][..]);
     for (name, founded, entered, told) in [("a", open, &[][..], "--admin-key-file"), ("b", closed, open, "without it")]
     {
-        let peer = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("there is a port");
-        let peer = peer.to_string();
+        let port = ReservedPort::new().expect("there is a port");
+        let peer = port.address.to_string();
         let founder = Node::spawn(serve(&place(name), &[founded, &["--peer", &peer]].concat()));
         for number in 0..2 {
             let data = place(&format!("{name}{number}"));

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::nodes::{Nodes, PATIENCE};
+use crate::nodes::{Nodes, PATIENCE, insist};
 
 async fn refused(client: &Client, method: Method, path: &str, body: &Value) -> (u16, Value) {
     let error = client.call(method, path, body).await.expect_err("it is refused");
@@ -60,6 +60,6 @@ async fn a_node_alone_of_three_says_what_it_misses_and_decides_nothing_until_it_
     assert_eq!((status, &problem["retryable"]), (503, &json!(true)), "{problem}");
     nodes.start_all();
     nodes.whole().await;
-    let decided = client.post("/recommend", &ask).await.expect("it is decided again");
+    let decided = insist(async || client.post("/recommend", &ask).await).await;
     assert_eq!(decided["decisions"][0]["offerName"], "kept", "{decided}");
 }

@@ -1,12 +1,14 @@
 //! A cluster of `proffer serve` processes on loopback, each of which can be killed, stopped and started again.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use proffer_chaos::supervisor::ReservedPort;
 use proffer_node::client::{Client, Problem, Target};
-use proffer_node::processes::{addresses, wait_whole};
+use proffer_node::processes::wait_whole;
 use reqwest::Method;
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
@@ -34,11 +36,12 @@ pub struct Nodes {
     /// What all of them are told besides.
     options: &'static [&'static str],
     directory: TempDir,
+    _ports: Vec<[ReservedPort; 2]>,
     _alone: MutexGuard<'static, ()>,
 }
 
 impl Nodes {
-    /// So many nodes with so many shards, whole.
+    /// So many nodes with so many shards. It returns when no shard moves any more.
     pub async fn start(count: usize, shards: u16) -> Nodes {
         Nodes::with(count, shards, &[]).await
     }
@@ -47,12 +50,14 @@ impl Nodes {
     pub async fn with(count: usize, shards: u16, options: &'static [&'static str]) -> Nodes {
         let _alone = ALONE.lock().await;
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let addresses = addresses(0, NODES_MAX).await.expect("there are free ports");
-        let mut nodes = Nodes { running: Vec::new(), addresses, shards, options, directory, _alone };
+        let reserve = || ReservedPort::new().expect("there are free ports");
+        let _ports: Vec<_> = (0..NODES_MAX).map(|_| [reserve(), reserve()]).collect();
+        let addresses = _ports.iter().map(|[listen, peer]| [listen.address, peer.address]).collect();
+        let mut nodes = Nodes { running: Vec::new(), addresses, shards, options, directory, _ports, _alone };
         for _ in 0..count {
             nodes.add();
         }
-        nodes.whole().await;
+        even(&nodes).await;
         nodes
     }
 
@@ -212,17 +217,68 @@ impl Nodes {
     }
 }
 
-/// Asks until the cluster has found who answers.
-pub async fn insist<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
+/// Replicas of shards and leaderships of shards by node.
+pub fn spread(status: &Value, shards: &Value) -> BTreeMap<String, [usize; 2]> {
+    let nodes = status["nodes"].as_array().into_iter().flatten();
+    let mut spread: BTreeMap<_, _> =
+        nodes.filter_map(|node| Some((node["node"].as_str()?.to_owned(), [0; 2]))).collect();
+    let mut count = |node: &Value, which: usize| {
+        if let Some(counts) = node.as_str().and_then(|node| spread.get_mut(node)) {
+            counts[which] += 1;
+        }
+    };
+    for shard in shards["shards"].as_array().into_iter().flatten().filter(|shard| shard["shard"] != "meta") {
+        let members = [&shard["voters"], &shard["learners"]];
+        members.into_iter().flat_map(|members| members.as_array()).flatten().for_each(|node| count(node, 0));
+        count(&shard["leader"], 1);
+    }
+    spread
+}
+
+fn is_even(spread: &BTreeMap<String, [usize; 2]>) -> bool {
+    [0, 1].into_iter().all(|which| {
+        let counts = || spread.values().map(|counts| counts[which]);
+        counts().max().unwrap_or(0) - counts().min().unwrap_or(0) <= 1
+    })
+}
+
+/// Waits until all shards have their voters and nothing else, nothing moves, and all is spread evenly.
+pub async fn even(nodes: &Nodes) -> BTreeMap<String, [usize; 2]> {
+    let wanted = if nodes.running().len() < 3 { 1 } else { 3 };
     let deadline = Instant::now() + PATIENCE;
     loop {
-        match ask().await {
-            Ok(answer) => return answer,
-            Err(error) => {
-                let is_retryable = error.downcast_ref::<Problem>().is_some_and(Problem::is_retryable);
-                assert!(is_retryable && Instant::now() < deadline, "{error:#}");
-                sleep(Duration::from_millis(10)).await;
-            }
+        let status = nodes.whole().await;
+        let shards = nodes.cluster(nodes.running()[0], "/cluster/shards").await;
+        let is_settled = |shard: &Value| {
+            let is_meta = shard["shard"] == "meta";
+            shard["target"].is_null()
+                && (is_meta || shard["voters"].as_array().is_some_and(|voters| voters.len() == wanted))
+        };
+        let spread = spread(&status, &shards);
+        // Of two nodes, one leads everything.
+        let is_spread = wanted == 1 || is_even(&spread);
+        if shards["shards"].as_array().is_some_and(|shards| shards.iter().all(is_settled)) && is_spread {
+            return spread;
         }
+        assert!(Instant::now() < deadline, "not even: {spread:?} {shards}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Asks until the cluster has found who answers.
+pub async fn insist<T>(ask: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
+    retry(ask).await.unwrap_or_else(|error| panic!("{error:#}"))
+}
+
+/// Repeats a call while its error is retryable, for [`PATIENCE`] at most. Returns the last result.
+pub async fn retry<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let result = ask().await;
+        let problem = result.as_ref().err().and_then(anyhow::Error::downcast_ref);
+        if !problem.is_some_and(Problem::is_retryable) || Instant::now() >= deadline {
+            return result;
+        }
+        sleep(Duration::from_millis(10)).await;
     }
 }

@@ -12,14 +12,14 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::nodes::Nodes;
+use crate::nodes::{self, Nodes};
 
 const GLOBAL_LIMIT: u64 = 10_000;
 const PROFILE_LIMIT: u64 = 3;
 const CLIENTS: usize = 64;
 const CUSTOMERS: usize = 5_000;
-/// Faults end after this; then the rest is sold.
-const FAULTS: Duration = Duration::from_secs(25);
+/// Leaders that are killed; then the rest is sold.
+const KILLS: usize = 7;
 
 /// What the clients know.
 #[derive(Default)]
@@ -110,9 +110,8 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
     let workers: Vec<_> = (0..CLIENTS)
         .map(|worker| tokio::spawn(buy(Arc::clone(&clients), worker, Arc::clone(&stop), Arc::clone(&known))))
         .collect();
-    let begun = Instant::now();
     let mut kills = 0;
-    while begun.elapsed() < FAULTS {
+    while kills < KILLS {
         sleep(Duration::from_secs(2)).await;
         // Whichever leads most: all of its shards change their leader under the load.
         let status = nodes.cluster(kills % 3, "/cluster/status").await;
@@ -152,10 +151,9 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
         acknowledged.len(),
         last_fault.elapsed(),
     );
-    assert!(kills >= 5, "only {kills} leaders were killed");
 
     sleep(Duration::from_secs(5).saturating_sub(last_fault.elapsed())).await;
-    let budget = spent().await.expect("budget");
+    let budget = nodes::insist(spent).await;
     assert_eq!(budget["spent"], GLOBAL_LIMIT, "{budget}");
     assert_eq!(budget["inFlight"], 0, "{budget}");
     let held = sum(&budget, "free") + sum(&budget, "reserved") + sum(&budget, "spent");
@@ -172,7 +170,7 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
     }
     assert!(acknowledged.len() as u64 <= GLOBAL_LIMIT, "{} were acknowledged", acknowledged.len());
     for customer in 0..CUSTOMERS {
-        match clients[customer % 3].get(&format!("/profiles/c{customer}")).await {
+        match nodes::retry(async || clients[customer % 3].get(&format!("/profiles/c{customer}")).await).await {
             Ok(profile) => {
                 let seen = profile["exposures"]["count"].as_u64().unwrap_or(0);
                 assert!(seen <= PROFILE_LIMIT, "c{customer} saw it {seen} times");

@@ -65,7 +65,11 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
     let offer = offer["id"].as_str().expect("id").to_owned();
 
     let mut acknowledged = Acknowledged::new();
-    for round in 0..3 {
+    for round in 0..30 {
+        // A slow machine needs more rounds until something is acknowledged.
+        if round >= 3 && !acknowledged.is_empty() {
+            break;
+        }
         let stop = Arc::new(AtomicBool::new(false));
         let workers: Vec<_> =
             (0..CLIENTS).map(|worker| tokio::spawn(press(node.client(), worker, round, Arc::clone(&stop)))).collect();

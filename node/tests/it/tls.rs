@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use proffer_chaos::supervisor::ReservedPort;
 use proffer_node::client::{Client, Target};
-use proffer_node::processes::{addresses, wait_whole};
+use proffer_node::processes::wait_whole;
 
 use crate::nodes::{ALONE, PATIENCE};
 use crate::process::{BINARY, Node};
@@ -22,9 +23,9 @@ async fn nodes_with_certificates_find_each_other_and_clients_that_trust_them() {
     let directory = directory.path();
     std::fs::write(directory.join("admin.key"), run(directory, &["keys", "draw"]).stdout).expect("written");
     run(directory, &["certs", "init", "node-1", "node-2"]);
-    let listen = addresses(0, 2).await.expect("there are free ports");
+    let listen = [[(); 2]; 2].map(|pair| pair.map(|()| ReservedPort::new().expect("there are free ports")));
     let start = |number: usize, more: &[&str]| {
-        let [http, peer] = listen[number - 1].map(|address| address.to_string());
+        let [http, peer] = listen[number - 1].each_ref().map(|port| port.address.to_string());
         let [data, certificate, key] =
             ["data-N", "certs/node-N.pem", "certs/node-N-key.pem"].map(|name| name.replace('N', &number.to_string()));
         let mut command = Command::new(BINARY);
@@ -34,7 +35,7 @@ async fn nodes_with_certificates_find_each_other_and_clients_that_trust_them() {
         Node::spawn(command)
     };
     let first = start(1, &["--bootstrap", "--admin-key-file", "admin.key"]);
-    let second = start(2, &["--join", &listen[0][1].to_string()]);
+    let second = start(2, &["--join", &listen[0][1].address.to_string()]);
     assert!(first.url.starts_with("https://"), "{}", first.url);
     let key = std::fs::read_to_string(directory.join("admin.key")).expect("it was written").trim().to_owned();
     let target = Target { key, ca: Some(directory.join("certs/ca.pem")), ..Target::dev(second.url.clone()) };
