@@ -1,13 +1,17 @@
 # An image of one node: docker build -f ops/Dockerfile -t proffer .
 FROM rust:1.95-trixie AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends cmake musl-tools && rustup target add "$(uname -m)-unknown-linux-musl"
+RUN apt-get update && apt-get install --yes --no-install-recommends cmake jq musl-tools && rustup target add "$(uname -m)-unknown-linux-musl"
+RUN cargo install --locked cargo-deny@0.19.0
 WORKDIR /source
 COPY . .
 RUN target=$(uname -m)-unknown-linux-musl \
-    && cargo build --release --locked --package proffer-node --target "$target" \
-    && mv "target/$target/release/proffer" / && mkdir /data
+    && cargo build --profile dist --locked --package proffer-node --target "$target" \
+    && ops/licenses "$target" >THIRD-PARTY-LICENSES \
+    && mv "target/$target/dist/proffer" / && mkdir /data
 
 FROM scratch
+LABEL org.opencontainers.image.licenses=Apache-2.0
+COPY --from=build /source/LICENSE /source/NOTICE /source/THIRD-PARTY-LICENSES /usr/share/doc/proffer/
 COPY --from=build /proffer /usr/bin/proffer
 COPY --from=build --chown=65532:65532 /data /data
 USER 65532:65532

@@ -1,4 +1,6 @@
-//! What the files in `ops/` start a node with are options that it has.
+//! The files in `ops/` that package, install and start a node.
+
+use std::process::Command;
 
 use proffer_node::cli::config::variables;
 
@@ -15,4 +17,11 @@ fn packages_set_variables_that_a_node_reads() {
         let unknown: Vec<&&str> = named.iter().filter(|name| !known.iter().any(|known| known == *name)).collect();
         assert!(unknown.is_empty(), "{file} sets {unknown:?}");
     }
+}
+
+#[test]
+fn only_a_package_with_the_right_checksum_is_installed() {
+    let script = root().join("tests/scripts/install.sh");
+    let output = Command::new("bash").arg(script).arg(root().join("ops/install")).output().expect("there is a bash");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
