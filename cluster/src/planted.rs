@@ -62,8 +62,13 @@ impl Bug {
     ];
 }
 
+/// The fault of this process, or 0. `PROFFER_PLANTED=SyncSkipped` sets it for any test (`ops/planted-faults`).
 #[cfg(feature = "planted")]
-static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
+static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::LazyLock::new(|| {
+    let named =
+        |name| Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name).expect("PROFFER_PLANTED names a fault");
+    std::env::var("PROFFER_PLANTED").map_or(0, |name: String| named(name) as u8).into()
+});
 
 /// Whether this program can be given a fault.
 pub const CAN_PLANT: bool = cfg!(feature = "planted");

@@ -6,6 +6,7 @@ mod study;
 use study::{BASELINE, LEARNERS, RANKINGS, coverage, mean};
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn ranking_by_uplift_brings_more_and_puts_fewer_off() {
     let runs = [study::run(1, 20_000)];
     let worth = |place: usize| mean(&runs, |run| run.results[place].incremental).0;

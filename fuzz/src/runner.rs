@@ -57,6 +57,11 @@ fn name_of(path: &str) -> &str {
     path.split_once("::").map_or(path, |(_, name)| name)
 }
 
+/// Returns the number of cases for a costly random test: `cases`, times the environment's `SOAK`. `ops/test-long` sets that.
+pub fn soak(cases: u32) -> u32 {
+    cases * variable("SOAK", |times| times.parse().ok()).unwrap_or(1)
+}
+
 fn variable<T>(name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
     let given = std::env::var(name).ok()?;
     Some(read(&given).unwrap_or_else(|| panic!("{name} is {given:?}, which is none")))

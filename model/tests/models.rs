@@ -52,6 +52,7 @@ fn merges_hold() {
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn every_rule_of_the_merges_that_is_left_out_is_missed() {
     for rule in merges::Rule::ALL {
         let found = amiss(Merges { bounds: bounds::merges_without(rule), left_out: Some(rule) });
@@ -61,6 +62,7 @@ fn every_rule_of_the_merges_that_is_left_out_is_missed() {
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn every_rule_of_the_escrow_that_is_left_out_is_missed() {
     for rule in escrow::Rule::ALL {
         let found = amiss(Escrow { bounds: bounds::escrow_without(rule), left_out: Some(rule) });

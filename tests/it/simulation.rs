@@ -58,26 +58,37 @@ fn two_at_a_time<T: Copy + Send + Sync>(of: &[T], each: impl Fn(T) + Sync) {
 }
 
 #[test]
-fn whole_clusters_keep_their_promises_under_faults_and_a_seed_is_one_run_in_every_process() {
-    let fresh = RandomState::new().hash_one(FRESH) % 1_000_000_000;
-    let seeds: Vec<u64> = FIXED.chain(FINDERS).chain(fresh..fresh + FRESH).chain([TWICE]).collect();
-    tell(&format!("simulate --seconds {SECONDS} --seed each of {seeds:?}"));
-    let reports = Mutex::new(Vec::new());
-    two_at_a_time(&seeds, |seed| {
-        let report = simulate(seed, SECONDS, &[]);
-        assert_eq!(report["violations"], json!([]), "simulate --seconds {SECONDS} --seed {seed}");
-        assert!(report["looks"].as_u64().unwrap() > 20, "states were looked at: {report}");
-        reports.lock().unwrap().push(report);
-    });
-    let reports = reports.into_inner().unwrap();
-    let sum = |name: &str| reports.iter().filter_map(|report| report[name].as_u64()).sum::<u64>();
-    assert!(sum("ok") > 50 * seeds.len() as u64, "clients were answered");
-    let of_one: Vec<&Value> = reports.iter().filter(|report| report["seed"] == TWICE).collect();
-    assert_eq!(of_one.len(), 2);
-    assert_eq!(of_one[0], of_one[1], "with the hash over every byte that crossed the network");
+fn a_seed_is_the_same_clean_run_in_every_process() {
+    let reports = run_clean(&[TWICE; 2], 2, &["--nodes", "3"]);
+    assert_eq!(reports[0], reports[1], "with the hash over every byte that crossed the network");
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
+fn whole_clusters_keep_their_promises_under_faults() {
+    let fresh = RandomState::new().hash_one(FRESH) % 1_000_000_000;
+    let seeds: Vec<u64> = FIXED.chain(FINDERS).chain(fresh..fresh + FRESH).collect();
+    tell(&format!("simulate --seconds {SECONDS} --seed each of {seeds:?}"));
+    run_clean(&seeds, SECONDS, &[]);
+}
+
+/// Runs each seed, checks that nothing was violated, and returns the reports.
+fn run_clean(seeds: &[u64], seconds: u64, more: &[&str]) -> Vec<Value> {
+    let reports = Mutex::new(Vec::new());
+    two_at_a_time(seeds, |seed| {
+        let report = simulate(seed, seconds, more);
+        assert_eq!(report["violations"], json!([]), "simulate --seconds {seconds} --seed {seed} {}", more.join(" "));
+        assert!(report["looks"].as_u64().expect("a number") > 20, "states were looked at: {report}");
+        reports.lock().expect("no holder panics").push(report);
+    });
+    let reports = reports.into_inner().expect("no holder panics");
+    let sum = |name: &str| reports.iter().filter_map(|report| report[name].as_u64()).sum::<u64>();
+    assert!(sum("ok") > 50 * seeds.len() as u64, "clients were answered");
+    reports
+}
+
+#[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn planted_faults_are_found() {
     let table = Mutex::new(BTreeMap::new());
     two_at_a_time(&Bug::ALL, |bug| {

@@ -127,7 +127,7 @@ async fn a_dry_run_takes_nothing_and_needs_the_roles_of_simulate() {
     assert_eq!(node.call_as(Role::Editor, "POST", PATH, &wet).await.status, StatusCode::FORBIDDEN);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn closing_the_connection_stops_a_batch() {
     let node = shop(400, 1_000).await;
     let body = json!({"request": {"channel": "email"}}).to_string();

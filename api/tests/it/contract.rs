@@ -1,8 +1,7 @@
 //! Every answer in these tests is held to the interface's document: status, type and members.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex};
 
 use boon::{Compiler, SchemaIndex, Schemas};
 use proffer_api::openapi::document;
@@ -64,24 +63,22 @@ fn operation(method: &str, path: &str) -> Option<(String, &'static Value)> {
     Some((format!("{method} {template}"), item.get(method.to_lowercase())?))
 }
 
-thread_local! {
-    static KNOWN: RefCell<BTreeMap<String, (Schemas, SchemaIndex)>> = const { RefCell::new(BTreeMap::new()) };
-}
+/// Compiled schemas by their text, shared by all tests: compiling one takes longer than most tests.
+static COMPILED: Mutex<BTreeMap<String, (Schemas, SchemaIndex)>> = Mutex::new(BTreeMap::new());
 
-/// What keeps `value` from being what `schema` says, which is called `name`.
-fn wrong(name: String, schema: &Value, value: &Value) -> Option<String> {
-    KNOWN.with_borrow_mut(|known| {
-        let (schemas, index) = known.entry(name).or_insert_with(|| {
-            let mut root = schema.clone();
-            close(&mut root);
-            root["components"] = COMPONENTS.clone();
-            let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
-            compiler.add_resource("http://here/schema", root).unwrap();
-            let index = compiler.compile("http://here/schema", &mut schemas).unwrap();
-            (schemas, index)
-        });
-        schemas.validate(value, *index).err().map(|error| error.to_string())
-    })
+/// Returns why `value` does not match `schema`, if it does not.
+fn wrong(schema: &Value, value: &Value) -> Option<String> {
+    let mut compiled = COMPILED.lock().unwrap();
+    let (schemas, index) = compiled.entry(schema.to_string()).or_insert_with(|| {
+        let mut root = schema.clone();
+        close(&mut root);
+        root["components"] = COMPONENTS.clone();
+        let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
+        compiler.add_resource("http://here/schema", root).unwrap();
+        let index = compiler.compile("http://here/schema", &mut schemas).unwrap();
+        (schemas, index)
+    });
+    schemas.validate(value, *index).err().map(|error| error.to_string())
 }
 
 /// Panics if the document does not say that this call is answered so.
@@ -110,7 +107,7 @@ pub fn check(method: &str, path: &str, reply: &Reply) {
         _ => return,
     };
     for answer in answers {
-        if let Some(wrong) = wrong(format!("{name} {status} {content_type}"), &schema["schema"], &answer) {
+        if let Some(wrong) = wrong(&schema["schema"], &answer) {
             panic!("{name} is not answered {status} as the document says: {wrong}\n{answer}");
         }
     }

@@ -321,7 +321,7 @@ async fn a_call_is_passed_on_once_more_and_then_given_back() {
     assert!(entry_ways.sent() > 1, "the entry looks again");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_in_between_neither_waits_nor_repeats() {
     let (middle, leader, on, _) = entry_and_leader(Place::Nowhere, &[]).await;
     let start = Node::start().await;

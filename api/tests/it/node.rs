@@ -211,7 +211,10 @@ impl Node {
 }
 
 fn config(clock: &Arc<ManualClock>, seed: u64) -> Config {
-    Config::new(clock.clone(), Arc::new(SeededEntropy::new(seed)), Arc::new(InlineOffload), token_keys())
+    let defaults =
+        Config::new(clock.clone(), Arc::new(SeededEntropy::new(seed)), Arc::new(InlineOffload), token_keys());
+    // Unoptimised code on a busy machine must not run into the deadline.
+    Config { request_timeout: Duration::from_secs(10), ..defaults }
 }
 
 /// What signs ids and traces.

@@ -124,7 +124,7 @@ async fn unknown_query_parameters_are_refused() {
     assert_eq!(reply.pointers(), ["/query/staus"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revision_that_does_not_come_is_unavailable() {
     let node = Node::start().await;
     let request = |revision: &str| {

@@ -117,6 +117,7 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
     let cluster = Cluster::of("copied-merging", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;

@@ -274,7 +274,7 @@ async fn run(seed: u64) -> Seen {
 #[tokio::test(start_paused = true)]
 async fn no_cap_is_exceeded_and_a_key_counts_once_whatever_the_log_does() {
     let (mut proposals, mut unknown) = (0, 0);
-    for seed in 1..=12 {
+    for seed in 1..=u64::from(proffer_fuzz::soak(3)) {
         let seen = run(seed).await;
         proposals += seen.proposals;
         unknown += seen.unknown;

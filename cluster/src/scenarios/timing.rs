@@ -50,6 +50,7 @@ async fn a_node_with_another_timing_profile_is_not_let_in() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_node_that_is_silent_for_800_ms_keeps_its_leaderships_in_a_slow_cluster_and_not_in_a_fast_one() {
     for (name, timing) in [("slow-silence", Timing::Slow), ("fast-silence", Timing::Fast)] {
         let cluster = Cluster::timed(name, timing).await;

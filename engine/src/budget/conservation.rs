@@ -214,7 +214,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(64)))]
 
     #[test]
     fn no_unit_is_made_or_lost_and_the_last_one_can_be_sold(

@@ -99,7 +99,7 @@ fn pasts(most: usize, wait: i64) -> impl Strategy<Value = Vec<(i64, u32, i64)>> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(38)))]
 
     #[test]
     fn metrics_are_what_happened_in_their_window(
@@ -142,7 +142,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 6, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(2)))]
 
     #[test]
     fn a_crowded_rolling_window_reaches_at_most_a_64th_too_far_back(past in pasts(800, HOUR_MS / 12)) {

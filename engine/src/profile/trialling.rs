@@ -242,7 +242,7 @@ fn sum(shards: &[ShardState], asked: u8, slice: Slice) -> ExperimentTally {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(38)))]
 
     #[test]
     fn the_result_over_several_shards_is_a_recount_of_all_calls(steps in prop::collection::vec(step(), 1..120)) {

@@ -1,6 +1,6 @@
 //! The kernel gives the same decision as the naive evaluation, over random catalogues, profiles and requests.
 //!
-//! A case is one request; each catalogue is asked many, so that [`CATALOGUES`] × [`REQUESTS`] ≥ 10,000 cases cost seconds.
+//! A case is one request; each catalogue is asked many, so that [`CATALOGUES`] × [`REQUESTS`] cases cost seconds.
 //! What fails is shrunk to few commands and kept in `proptest-regressions/`.
 
 mod catalogue;
@@ -41,7 +41,7 @@ use catalogue::{Made, Plan};
 use world::World;
 
 /// Random catalogues, each with a profile.
-const CATALOGUES: u32 = 340;
+const CATALOGUES: u32 = 85;
 /// Requests asked of each catalogue and profile, on average.
 const REQUESTS: usize = 32;
 
@@ -327,8 +327,7 @@ fn check_replayed(
 
 /// So many catalogues, times `SOAK` if that is set.
 fn config(catalogues: u32) -> ProptestConfig {
-    let times = std::env::var("SOAK").ok().and_then(|times| times.parse().ok()).unwrap_or(1);
-    ProptestConfig { cases: catalogues * times, max_shrink_iters: 3_000, ..ProptestConfig::default() }
+    ProptestConfig { cases: proffer_fuzz::soak(catalogues), max_shrink_iters: 3_000, ..ProptestConfig::default() }
 }
 
 proptest! {
@@ -352,7 +351,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(config(12))]
+    #![proptest_config(config(3))]
 
     #[test]
     fn kernel_decides_as_the_naive_evaluation_over_many_offers(
@@ -461,6 +460,7 @@ impl Seen {
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn random_catalogues_are_rich() {
     let mut runner = TestRunner::deterministic();
     let (mut accepted, mut refused, mut seen) = (0, 0, Seen::default());

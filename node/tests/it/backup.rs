@@ -23,6 +23,7 @@ fn said(output: &Output) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_under_load() {
     let mut nodes = Nodes::start(3, 4).await;
     let ann = json!({"attributes": {"age": 41}});

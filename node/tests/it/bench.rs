@@ -11,6 +11,7 @@ use crate::nodes::{ALONE, PATIENCE};
 use crate::process::{BINARY, children};
 
 #[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_bench_that_is_told_to_stop_takes_its_nodes_with_it() {
     let _alone = ALONE.lock().await;
     let mut command = Command::new(BINARY);

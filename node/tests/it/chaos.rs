@@ -10,6 +10,7 @@ use crate::nodes::ALONE;
 use crate::process::BINARY;
 
 #[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
 async fn no_fault_loses_what_was_acknowledged_or_sells_a_unit_twice() {
     let _alone = ALONE.lock().await;
     let out = tempfile::tempdir().expect("a temporary directory");

@@ -41,6 +41,7 @@ async fn batched(client: &Client) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn every_node_gives_the_same_decision_and_sees_what_another_has_written() {
     let cluster = Nodes::start(NODES, SHARDS).await;
     let first = cluster.client(0);
@@ -83,6 +84,7 @@ async fn every_node_gives_the_same_decision_and_sees_what_another_has_written() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn the_profiles_of_a_killed_leader_are_served_again_at_once() {
     let mut cluster = Nodes::start(NODES, SHARDS).await;
     let mut times = Vec::new();
@@ -128,6 +130,7 @@ async fn write(client: Client, worker: usize, stop: Arc<AtomicBool>) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn what_was_acknowledged_outlives_the_death_of_all() {
     let mut cluster = Nodes::start(NODES, SHARDS).await;
     let first = cluster.client(0);

@@ -140,6 +140,7 @@ async fn a_file_of_kinds_that_refer_to_each_other_is_imported_whole_or_not_at_al
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn bench_starts_its_own_node_and_ends_with_both_loads_beside_the_ceiling() {
     let arguments = ["bench", "--offers", "50", "--seconds", "1", "--clients", "2"];
     let output = Command::new(BINARY).args(arguments).output().expect("the binary runs");
@@ -219,6 +220,7 @@ async fn decide_prints_a_table_with_what_was_removed_and_why() {
     let said = text(&output.stdout);
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert!(said.contains("for all") && said.contains("2 candidates → 1 qualified"), "{said}");
+    assert!(said.contains("ann had no profile") && said.contains("--simulate only looks"), "{said}");
     let gold = run(&node, &["decide", "--customer", "ann", "--segment", "gold", "--json"]);
     assert!(text(&gold.stdout).contains("for gold"), "{}", text(&gold.stdout));
 }

@@ -268,6 +268,7 @@ async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn an_acknowledged_exclusion_binds_nodes_that_are_stopped_and_continued() {
     let faults = [
         Fault::FollowerStopped,
@@ -287,6 +288,7 @@ async fn an_acknowledged_exclusion_binds_nodes_that_are_stopped_and_continued() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn an_acknowledged_exclusion_binds_whoever_leads_the_catalogue_next() {
     let (_, told) = exclude_under(&[
         Fault::LeaderKilled,

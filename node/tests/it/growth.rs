@@ -33,6 +33,7 @@ async fn id_of(nodes: &Nodes, number: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails() {
     let mut nodes = Nodes::start(3, SHARDS).await;
     let shoppers = Shoppers::begin(&nodes).await;
@@ -88,6 +89,7 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn nodes_are_restarted_one_after_the_other_and_no_call_fails() {
     let mut nodes = Nodes::start(3, SHARDS).await;
     let shoppers = Shoppers::begin(&nodes).await;
@@ -107,6 +109,7 @@ async fn nodes_are_restarted_one_after_the_other_and_no_call_fails() {
 
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_newer_release_takes_the_place_of_an_older_one_node_by_node_and_keeps_it_out_from_then_on() {
     const NEWER: &[&str] = &["--level", "2"];
     let mut nodes = Nodes::start(3, SHARDS).await;

@@ -36,6 +36,7 @@ async fn lets_in(node: &Node, token: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_provider_changes_its_keys_while_the_node_runs() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("jwks.json");

@@ -63,6 +63,7 @@ fn memory_kb(node: &Node) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: ops/test-long runs it"]
 fn whatever_strangers_send_the_node_goes_on_and_keeps_none_of_it() {
     let requests = std::env::var("PROFFER_MALFORMED").map_or(REQUESTS, |count| count.parse().expect("a number"));
     let node = Node::start(None);

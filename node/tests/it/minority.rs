@@ -34,6 +34,7 @@ async fn says(client: &Client, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_node_alone_of_three_says_what_it_misses_and_decides_nothing_until_it_is_back() {
     let mut nodes = Nodes::start(3, 4).await;
     let client = nodes.client(2);

@@ -5,6 +5,7 @@ use proffer_node::demo::open_bandit;
 use crate::process::Node;
 
 #[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
 async fn ten_thousand_visits_replay_without_error_repetition_or_cap_overrun() {
     let node = Node::start(None);
     let client = node.client();

@@ -52,6 +52,7 @@ fn names(shard: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_and_sell_nothing_twice() {
     let mut nodes = Nodes::start(5, SHARDS).await;
     let first = nodes.client(0);
@@ -123,6 +124,7 @@ async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn the_last_disk_of_three_is_made_all_there_is_and_others_join_it_with_empty_ones() {
     let mut nodes = Nodes::start(3, 4).await;
     let caps = json!([{"scope": "global", "limit": LIMIT}]);

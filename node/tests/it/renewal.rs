@@ -93,6 +93,7 @@ async fn renewed(cluster: &Nodes) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn in_memory_nodes_that_are_killed_one_after_the_other_lose_nothing_that_was_acknowledged() {
     let mut cluster = Nodes::with(NODES, SHARDS, &["--durability", "memory"]).await;
     assert!(cluster.remarks(0).await.iter().any(|remark| remark.starts_with("durability memory")));
@@ -113,6 +114,7 @@ async fn in_memory_nodes_that_are_killed_one_after_the_other_lose_nothing_that_w
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_node_with_flipped_bytes_in_its_log_comes_back_and_gets_what_it_lacks_from_the_others() {
     let mut cluster = Nodes::start(NODES, SHARDS).await;
     let client = cluster.client(0);

@@ -9,6 +9,7 @@ const MEMBERS: usize = 17_000;
 const ASKED: usize = 1_000;
 
 #[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
 async fn rules_over_income_age_and_membership_hold_for_every_member_asked() {
     let node = Node::start(None);
     let client = node.client();

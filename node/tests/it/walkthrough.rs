@@ -30,6 +30,7 @@ fn elsewhere(script: &str, first: u32) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
 async fn the_way_from_nothing_to_a_cluster_with_tls_is_as_the_document_says() {
     let _alone = ALONE.lock().await;
     let document = include_str!("../../../docs/operations.md");

@@ -272,6 +272,7 @@ async fn replay_all(run: &Run, from: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after_a_restart() {
     let decisions = std::env::var("PROFFER_REPLAY_DECISIONS").map_or(DECISIONS, |many| many.parse().expect("a number"));
     let rounds = decisions.div_ceil(DECISIONS_A_ROUND).max(ROUNDS_MIN);
