@@ -22,8 +22,6 @@ use workload::{Extra, NoEscrow, Workload};
 
 /// Decisions a row, unless the environment says otherwise.
 const DECISIONS: usize = 20_000;
-/// Decisions before those that count: caches fill, and the allocator is done with what making the catalogue left behind.
-const WARM_UP: usize = 20_000;
 /// Longer decisions count as this long.
 const LONGEST_NS: u64 = 1_000_000_000;
 /// Customers they are for, in turn.
@@ -153,16 +151,22 @@ impl Bench {
         let evidence = row.learned.then(|| evidence(&self.load));
         let learned = evidence.as_ref().unwrap_or(&NOTHING);
         let mut last = None;
-        for (number, customer) in customers.iter().cycle().take(WARM_UP + decisions).enumerate() {
-            let subject = Subject { profile: Some(customer), symbols: &self.load.symbols };
-            let start = Clock::now();
-            let decision =
-                decide(&self.snapshot, subject, &mut binding, &NoEscrow, learned, &request, &at, 0, &mut scratch);
-            if number >= WARM_UP {
+        let mut run = |times: &mut Histogram<u64>| {
+            for customer in customers.iter().cycle().take(decisions) {
+                let subject = Subject { profile: Some(customer), symbols: &self.load.symbols };
+                let start = Clock::now();
+                let decision =
+                    decide(&self.snapshot, subject, &mut binding, &NoEscrow, learned, &request, &at, 0, &mut scratch);
                 times.saturating_record(start.elapsed().as_nanos() as u64);
+                last = Some(decision);
             }
-            last = Some(decision);
-        }
+        };
+        // The first run warms up: caches fill, and the allocator is done with what making the catalogue left behind.
+        run(&mut times);
+        times.reset();
+        instrument("on");
+        measured(&mut || run(&mut times));
+        instrument("off");
         let us = |quantile: f64| times.value_at_quantile(quantile) as f64 / 1e3;
         let target = row.target.map_or(String::new(), |target| format!("≤ {target}"));
         let answered = last.map_or(0, |decision| decision.propositions.len());
@@ -175,6 +179,22 @@ impl Bench {
             us(0.99),
         );
     }
+}
+
+/// Switches callgrind on or off, if `CALLGRIND` is set. Building a catalogue under it would take minutes.
+fn instrument(state: &str) {
+    if std::env::var_os("CALLGRIND").is_some() {
+        let arguments = ["-i", state, &std::process::id().to_string()];
+        std::process::Command::new("callgrind_control").args(arguments).output().expect("valgrind is installed");
+    }
+}
+
+/// Marks the run that counts. `ops/compare` has callgrind count the instructions inside this function.
+#[inline(never)]
+fn measured(run: &mut dyn FnMut()) {
+    run();
+    // Prevents a tail call, which would leave the function before the work is done.
+    std::hint::black_box(());
 }
 
 fn main() {
