@@ -8,6 +8,7 @@ mod commands;
 mod cross_sell;
 mod demo_cluster;
 mod exclusion;
+mod first_steps;
 mod growth;
 mod jwt;
 mod keys;

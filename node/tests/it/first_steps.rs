@@ -1,0 +1,67 @@
+//! The commands that a newcomer types first.
+
+use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
+use std::process::{Command, Output, Stdio};
+
+use crate::process::{BINARY, Node};
+
+fn run(line: &str) -> Output {
+    Command::new(BINARY).args(line.split_whitespace()).output().expect("the binary runs")
+}
+
+#[test]
+fn no_arguments_show_the_product_and_three_commands() {
+    let [welcome, help] = ["", "--help"].map(|line| String::from_utf8(run(line).stdout).unwrap());
+    assert!(help.starts_with("Proffer is an offer decisioning server"), "{help}");
+    assert_eq!(welcome.lines().next(), help.lines().next());
+    let commands = welcome.lines().filter_map(|line| line.strip_prefix("  proffer ")?.split("  ").next());
+    assert_eq!(commands.filter(|command| run(&format!("{command} --help")).status.success()).count(), 3, "{welcome}");
+}
+
+#[test]
+fn a_port_in_use_is_told_with_the_option_that_changes_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = listener.local_addr().unwrap();
+    for (command, option, value) in [
+        ("demo", "--listen", taken.to_string()),
+        ("demo-cluster", "--port", taken.port().to_string()),
+        ("serve --dev --ephemeral", "--listen", taken.to_string()),
+        ("serve --dev --ephemeral --listen 127.0.0.1:0", "--admin", taken.to_string()),
+        ("serve --dev --ephemeral --listen 127.0.0.1:0", "--peer", taken.to_string()),
+    ] {
+        let said = String::from_utf8(run(&format!("{command} {option} {value}")).stderr).unwrap();
+        assert!(said.contains(&format!("{taken}:")) && said.contains(&format!("another port with {option}")), "{said}");
+    }
+}
+
+#[test]
+fn the_demo_fits_100_columns_and_logs_no_warning() {
+    let mut command = Command::new(BINARY);
+    command.args(["demo", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut demo = command.spawn().expect("the binary runs");
+    let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let shown: Vec<_> = lines.by_ref().take_while(|line| !line.starts_with("Still serving")).collect();
+    demo.kill().unwrap();
+    let log = String::from_utf8(demo.wait_with_output().unwrap().stderr).unwrap();
+    assert!(shown.iter().any(|line| line.contains("ranked")), "{shown:#?}");
+    assert!(shown.iter().all(|line| line.chars().count() <= 100), "{shown:#?}");
+    assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
+}
+
+#[test]
+fn the_readmes_first_calls_work_as_they_stand() {
+    let node = Node::start(None);
+    let section =
+        include_str!("../../../README.md").split("\n## ").find(|part| part.starts_with("First calls")).unwrap();
+    let blocks: String = section.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+    let strict = format!(
+        "set -euo pipefail; curl() {{ command curl --fail-with-body \"$@\"; }}; proffer() {{ '{BINARY}' \"$@\"; }}\n"
+    );
+    let script = strict + &blocks.replace("http://127.0.0.1:7070", &node.url);
+    let directory = tempfile::tempdir().unwrap();
+    let mut bash = Command::new("bash");
+    let output = bash.args(["-c", &script]).current_dir(&directory).env("PROFFER_URL", &node.url).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success() && said.contains("\"duplicate\":false") && said.contains("2 proposed"), "{said}");
+}
