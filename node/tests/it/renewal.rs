@@ -17,8 +17,6 @@ use crate::nodes::{Nodes, PATIENCE, insist};
 const NODES: usize = 3;
 const SHARDS: u16 = 4;
 const WRITERS: usize = 4;
-/// Profiles that each writer writes, however slow the machine is.
-const WRITES_MIN: usize = 21;
 
 /// Clients that write without a break, each to its own profiles, at one node after the other.
 struct Load {
@@ -43,13 +41,14 @@ impl Load {
         for writer in self.writers {
             written.push(writer.await.expect("no panic"));
         }
+        assert!(written.iter().all(|count| *count > 20), "the load was none: {written:?}");
         written
     }
 }
 
 async fn write(clients: Vec<Client>, writer: usize, stop: Arc<AtomicBool>) -> usize {
     let (mut number, mut turn) = (0, writer);
-    while !stop.load(Ordering::Relaxed) || number < WRITES_MIN {
+    while !stop.load(Ordering::Relaxed) {
         let body = json!({"attributes": {"number": number}});
         // A write of the same again changes nothing: whatever became of the one before, this one counts.
         while clients[turn % NODES].put(&format!("/profiles/w{writer}-{number}"), &body).await.is_err() {

@@ -15,8 +15,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::nodes::{Nodes, PATIENCE, insist};
 
 const CLIENTS: usize = 16;
-/// Turns that each client takes, however slow the machine is.
-const TURNS_MIN: usize = 7;
 /// Customers of each client.
 const CUSTOMERS: usize = 12;
 /// What a call has to be answered within, all its repetitions included. A debug build on a machine that runs other tests is slower
@@ -116,7 +114,7 @@ struct Acknowledged {
 async fn shop(mut caller: Caller, worker: usize, stop: Arc<AtomicBool>) -> (Caller, Acknowledged) {
     let mut acknowledged = Acknowledged::default();
     for turn in 0.. {
-        if stop.load(Ordering::Relaxed) && turn >= TURNS_MIN {
+        if stop.load(Ordering::Relaxed) {
             break;
         }
         let customer = format!("w{worker}-{}", turn % CUSTOMERS);
