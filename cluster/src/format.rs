@@ -1,9 +1,8 @@
-//! The one number that versions the data directory and the peer protocol.
+//! The one number that versions the data directory, backups and the peer protocol.
 
 /// The format that this build stores and sends. Raise it when bytes change, or when a log entry gets another meaning.
-pub(crate) const FORMAT: u8 = 5;
+pub(crate) const FORMAT: u8 = 6;
 
-/// The remedy for data or a peer of another format. Reword it when a new format cannot read older backups.
-pub(crate) const MIGRATION: &str = "run `proffer backup create` with the older build and `proffer backup restore` \
-    with the newer one. Or start empty, with only the catalogue (`proffer catalog export`, then `apply`) and your own \
-    files of profiles (`proffer import`)";
+/// The remedy for data, a backup or a peer of another format.
+pub(crate) const MIGRATION: &str = "run `proffer catalog export` with the older build. Start the newer one empty, run \
+    `proffer catalog apply`, and `proffer import` your own files of profiles and opt-outs. Histories and counts do not move";

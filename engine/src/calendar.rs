@@ -30,6 +30,41 @@ const MINUTE_MS: i64 = 60 * SECOND_MS;
 const EARLIEST_MS: i64 = -300_000_000_000_000;
 const LATEST_MS: i64 = 200_000_000_000_000;
 
+/// The calendar of a tenant that has set none.
+pub static UTC: Calendar = Calendar { zone: TimeZone::UTC, week_start: Weekday::Monday };
+
+/// An ISO 8601 text in an attribute or a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IsoDate {
+    /// A whole day: `2026-01-31`.
+    Day(Date),
+    /// A time in the tenant's zone: `2026-01-31T09:30`.
+    Local(DateTime),
+    /// A time with an offset: `2026-01-31T09:30:15.25+01:00`.
+    Instant(Timestamp),
+}
+
+impl IsoDate {
+    /// Reads `text`. Most other texts are refused after a look at two bytes.
+    #[inline]
+    pub fn parse(text: &str) -> Option<Self> {
+        let bytes = text.as_bytes();
+        if bytes.len() >= 10 && bytes[4] == b'-' && bytes[7] == b'-' { Self::parse_candidate(text) } else { None }
+    }
+
+    fn parse_candidate(text: &str) -> Option<Self> {
+        // A time zone in brackets would be read, and then ignored.
+        if text.contains('[') {
+            return None;
+        }
+        if text.len() == 10 {
+            return text.parse().ok().map(IsoDate::Day);
+        }
+        let instant = text.parse().map(|at: jiff::Timestamp| IsoDate::Instant(Timestamp(at.as_millisecond())));
+        instant.or_else(|_| text.parse().map(IsoDate::Local)).ok()
+    }
+}
+
 impl Calendar {
     /// The calendar of an IANA zone.
     ///
@@ -88,11 +123,34 @@ impl Calendar {
         self.midnight(date)
     }
 
-    /// The first instant after an authored end: the moment itself, but an end at …:59 means the whole minute.
+    /// The first instant after an authored end: a date includes its day, and an end at …:59 its minute.
     pub fn resolve_end(&self, moment: &Moment) -> Timestamp {
+        if !moment.0.contains(['T', 't', ' '])
+            && let Ok(day) = moment.0.parse()
+        {
+            return self.span_of(Period::Day, day).until;
+        }
         let end = self.resolve(moment);
         let into_minute = end.0.rem_euclid(MINUTE_MS);
         if into_minute >= 59 * SECOND_MS { end.plus_ms(MINUTE_MS - into_minute) } else { end }
+    }
+
+    /// Returns the day that `date` falls on in this zone.
+    pub fn day_of(&self, date: IsoDate) -> Date {
+        match date {
+            IsoDate::Day(day) => day,
+            IsoDate::Local(local) => local.date(),
+            IsoDate::Instant(at) => self.local(at).date(),
+        }
+    }
+
+    /// Returns the first instant of `date` in this zone.
+    pub fn start_of(&self, date: IsoDate) -> Timestamp {
+        match date {
+            IsoDate::Day(day) => self.midnight(day),
+            IsoDate::Local(local) => self.instant(local),
+            IsoDate::Instant(at) => at,
+        }
     }
 
     /// The period that `at` lies in.

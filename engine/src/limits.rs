@@ -210,3 +210,6 @@ pub const PAGE_ITEMS_DEFAULT: usize = 100;
 pub const FATIGUE_STRENGTH_MAX: f64 = 100.0;
 /// Half-life of an exposure, in hours.
 pub const HALF_LIFE_HOURS_MAX: f64 = 87_600.0;
+
+/// Different placeholders in one creative.
+pub const PLACEHOLDERS_MAX: usize = 100;

@@ -54,6 +54,11 @@ impl Value {
         matches!(self, Value::Null)
     }
 
+    /// True for null and the empty text, which conditions treat as missing.
+    pub fn is_missing(&self) -> bool {
+        self.is_null() || self.as_text().is_some_and(str::is_empty)
+    }
+
     /// The number, if it is one.
     pub fn as_number(&self) -> Option<f64> {
         if let Value::Number(number) = self { Some(*number) } else { None }

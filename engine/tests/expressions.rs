@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use proffer_engine::calendar::{Calendar, UTC};
 use proffer_engine::expr::{self, Environment, Name, Resolver, Source, Type};
 use proffer_engine::keys::Slot;
 use proffer_engine::time::Timestamp;
@@ -56,6 +57,10 @@ impl Environment for Given {
 
     fn now(&self) -> Timestamp {
         NOW
+    }
+
+    fn calendar(&self) -> &Calendar {
+        &UTC
     }
 }
 

@@ -181,7 +181,7 @@ fn check_rights(asked: &Asked, roles: &[Role]) -> Result<(), Problem> {
 }
 
 fn instant(asked: &Asked, moment: &Moment) -> Timestamp {
-    Calendar::of(asked.view.catalog.settings()).resolve(moment)
+    Calendar::of(asked.view.catalog.settings()).resolve_end(moment)
 }
 
 fn tell(status: StatusCode, key: &KeyText, revision: Revision) -> Response {

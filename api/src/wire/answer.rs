@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::decision::{
-    Arm, EmptyReason, Explanation, Factors, Funnel, PROPERTIES, Proposition, PropositionKind, RemovalReason, Removed,
-    SlotOutcome,
+    Arm, EmptyReason, Explanation, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind,
+    RemovalReason, Removed, SlotOutcome,
 };
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, OfferKey};
@@ -365,14 +365,16 @@ impl<'a> Words<'a> {
         })))
     }
 
-    /// A creative's content, filled with what it lists: computed fields of the offer, or stored ones.
+    /// A creative's content, with its placeholders filled.
     pub fn content(self, chosen: &'a Proposition, offer: &Offer, creative: &'a Creative) -> Content<'a> {
-        if creative.personalization.is_empty() {
+        if template::placeholders(&creative.content).is_empty() {
             return Content::Authored(&creative.content);
         }
         let computed = self.personalization(chosen);
+        let evaluated = chosen.computed.iter().find(|(index, _)| *index == PLACEHOLDERS);
         let value = |name: &str| {
             let found = computed.0.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).clone());
+            let found = found.or_else(|| evaluated?.1.as_map()?.get(name).cloned());
             found.or_else(|| offer.custom_fields.get(name).cloned()).unwrap_or_default()
         };
         Content::Filled(template::fill(&creative.content, Escape::of(&creative.content_type), &value))

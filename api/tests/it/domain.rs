@@ -192,10 +192,10 @@ async fn content_is_filled_from_the_fields_that_the_creative_lists_and_escaped_b
     let patch = json!({"content": ["{{colour}}", "{{"]}).to_string();
     let reply = node.call("PUT", &format!("/api/v1/creatives/{id}"), &patch).await;
     assert_eq!(reply.pointers(), ["/content/0", "/content/1"]);
-    // Without a list nothing is a template.
+    // Placeholders are filled without a list, too.
     creative["personalization"] = json!([]);
     creative["content"] = json!("{{title}}");
     creative.as_object_mut().unwrap().remove("name");
     node.ok("PUT", &format!("/api/v1/creatives/{id}"), &creative.to_string()).await;
-    assert_eq!(content().await, json!("{{title}}"));
+    assert_eq!(content().await, json!("For &lt;you&gt;"));
 }

@@ -273,7 +273,7 @@ async fn every_field_of_eligibility_budget_and_schedule_has_its_type_default_and
             Value::Null,
             &[
                 (schedule("endDate", json!("never")), end),
-                (json!({"schedule": {"startDate": "2026-03-15", "endDate": "2026-03-15"}}), end),
+                (json!({"schedule": {"startDate": "2026-03-15", "endDate": "2026-03-14"}}), end),
             ],
         ),
         line(

@@ -6,7 +6,7 @@
 //! footer = 0 u32, xxh3-128 of everything before it
 //! ```
 //!
-//! The first block is the [`Manifest`]; then come the groups, the catalogue's first: a [`GroupHead`], and as many pieces of state as
+//! The first block is the format number and the [`Manifest`]; then come the groups, the catalogue's first: a [`GroupHead`], and as many pieces of state as
 //! it says. All numbers are little endian. Written and read in one pass, so that it can come from a network and go into a pipe.
 
 use std::io::Read;
@@ -17,6 +17,7 @@ use proffer_engine::profile::command::Position;
 use proffer_engine::time::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::format::{FORMAT, MIGRATION};
 use crate::group::Group;
 use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use crate::meta::command::Founding;
@@ -59,7 +60,10 @@ pub enum ArchiveError {
     /// Its parts were not cut as they stood at one time: leaders changed, or a profile was being merged.
     #[error("the parts of this backup do not fit together: {0}")]
     Torn(String),
-    /// It is of another release.
+    /// A build with another format number wrote it.
+    #[error("this backup is not of format {FORMAT}, which this build reads: {MIGRATION}")]
+    OtherFormat,
+    /// A part cannot be decoded.
     #[error("this backup cannot be read: {0}")]
     Unreadable(#[from] DecodeError),
 }
@@ -78,7 +82,7 @@ impl Writer {
     pub(super) fn begin(manifest: &Manifest) -> (Writer, Vec<u8>) {
         let mut writer = Writer { hash: Xxh3::new() };
         writer.hash.update(&MAGIC);
-        let manifest = writer.block(&codec::encode(manifest));
+        let manifest = writer.block(&[&[FORMAT], &codec::encode(manifest)[..]].concat());
         (writer, [&MAGIC[..], &manifest].concat())
     }
 
@@ -123,7 +127,8 @@ impl<R: Read> Reader<R> {
         let mut hash = Xxh3::new();
         hash.update(&magic);
         let block = next_block(&mut from, &mut hash)?.ok_or_else(|| corrupt("it says nothing of itself"))?;
-        let manifest = codec::decode("a backup's manifest", &block)?;
+        let manifest = block.strip_prefix(&[FORMAT]).ok_or(ArchiveError::OtherFormat)?;
+        let manifest = codec::decode("a backup's manifest", manifest)?;
         Ok(Reader { from, hash, manifest })
     }
 
@@ -192,6 +197,13 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_backup_of_another_format_is_refused_with_the_remedy() {
+        let file = [&MAGIC[..], &Writer { hash: Xxh3::new() }.block(&[0, 1, 2])].concat();
+        let error = Reader::open(&file[..]).err().unwrap().to_string();
+        assert!(error.contains("export") && error.contains("import"), "{error}");
+    }
+
     const POSITION: Position = Position { leader: Leader { term: 4, replica: 5 }, index: 300 };
 
     fn archive() -> Vec<u8> {
@@ -217,13 +229,15 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_version_1() {
+    fn a_backup_keeps_its_bytes() {
         let hex: String = archive().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN.concat().replace(' ', ""));
     }
 
     const GOLDEN: [&str; 6] = [
-        "50524f46424b5550 14000000 74ca7a9c 00 09090909090909090909090909090909 01 00 0a",
+        "50524f46424b555015000000b5f0d8c006000909090909090909090909090909090901000a080000001b04fa0000000405fb\
+             2c010203000000e9b2942a6f6e6503000000a3b3d85274776f09000000e2d3309f0001000405fb2c010000000000116a5921\
+             76b2e4c12357c1bed2bc7a30",
         "08000000 1b04fa00 00 00 04 05 fb2c01 02",
         "03000000 e9b2942a 6f6e65",
         "03000000 a3b3d852 74776f",

@@ -235,10 +235,9 @@ impl<'a, 'b> Spotting<'a, 'b> {
             [] => Show::Nothing,
             [only] => Show::Creative(only),
             several => {
-                let splits: smallvec::SmallVec<[f64; 4]> = several.iter().map(|content| content.split).collect();
-                let id = &segment.offers[position as usize].id;
+                let variants = several.iter().map(|content| (content.entity.id.as_str(), content.split));
                 let request = self.case.request;
-                let index = variant::choose(&request.tenant, id, &request.customer, &splits).unwrap_or(0);
+                let index = variant::choose(&request.tenant, &request.customer, variants).unwrap_or(0);
                 Show::Creative(several[index])
             }
         }

@@ -3,20 +3,23 @@
 use std::sync::Arc;
 
 use crate::decide::case::Case;
-use crate::decide::decision::PROPERTIES;
+use crate::decide::decision::{PLACEHOLDERS, PROPERTIES};
 use crate::decide::qualify::Track;
+use crate::keys::CreativeKey;
 use crate::snapshot::world::OfferWorld;
 use crate::value::Value;
 
-/// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, and the
-/// properties that the flow sets.
-pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32) -> Vec<(u16, Value)> {
+/// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, the
+/// properties that the flow sets, and the placeholders of `creative`.
+pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32, creative: CreativeKey) -> Vec<(u16, Value)> {
     let numbers = case.category(global).and_then(|category| case.shared.computed_of.get(&category));
     let properties = &track.flow.properties;
-    if numbers.is_none() && properties.is_empty() {
+    let (part, position) = case.locate(global);
+    let placeholders = part.segment.placeholders.get(&creative);
+    if numbers.is_none() && placeholders.is_none() && properties.is_empty() {
         return Vec::new();
     }
-    let (part, position) = case.locate(global);
+
     let at = OfferWorld::new(&track.world, case.shared, &part.segment, position);
     let wanted = &track.flow.computed;
     let asked = numbers.into_iter().flatten().map(|number| (*number, &case.shared.computed[*number as usize]));
@@ -24,6 +27,10 @@ pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32) -> Vec<(u
         .filter(|(_, field)| wanted.is_empty() || wanted.contains(&field.name))
         .map(|(number, field)| (field.index, at.computed(number)))
         .collect();
+    if let Some(placeholders) = placeholders {
+        let members = placeholders.iter().map(|(source, program)| (source, program.eval(&at)));
+        computed.push((PLACEHOLDERS, Value::map(members)));
+    }
     if !properties.is_empty() {
         let members = properties.iter().map(|(name, program)| (Arc::clone(name), program.eval(&at)));
         computed.push((PROPERTIES, Value::Map(Arc::new(members.collect()))));

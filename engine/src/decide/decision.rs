@@ -110,6 +110,9 @@ pub struct Proposition {
 /// fields.
 pub const PROPERTIES: u16 = u16::MAX;
 
+/// The same for the values of the creative's placeholders, as one map by their source.
+pub const PLACEHOLDERS: u16 = u16::MAX - 1;
+
 /// How a proposition came in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropositionKind {

@@ -267,7 +267,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         filled.picks.push(Pick { global, creative, kind, score, factors });
     }
 
-    /// Puts the fallback offer of an empty slot in, if it may be shown: it obeys status, exclusion and what the request
+    /// Puts the fallback offer of an empty slot in, if it may be shown: it obeys status, opt-outs, exclusion and what the request
     /// excludes, nothing else.
     pub(super) fn fall_back(&mut self, lane: &Lane, spotting: &Spotting<'a, 'b>, filled: &mut Filled, had_room: bool) {
         if !had_room {
@@ -283,7 +283,8 @@ impl<'a, 'b> Filling<'a, 'b> {
             let (part, position) = case.locate(global);
             let barred = !part.live.has(position)
                 || part.excluded.has(position)
-                || case.request.exclude_offers.contains(&fallback);
+                || case.request.exclude_offers.contains(&fallback)
+                || suppress::is_opted_out(case, global, lane.spot);
             match spotting.show_fallback(global) {
                 Show::Creative(content) if !barred => Some((global, content.key)),
                 Show::Creative(_) | Show::Nothing | Show::LostToRule | Show::LostToRequest => None,

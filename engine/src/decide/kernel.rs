@@ -219,7 +219,7 @@ fn propositions(case: &Case<'_>, track: &Track<'_>, lanes: &[Lane], outcomes: &[
                 PropositionKind::Regular | PropositionKind::Mandatory => effects::takes(case, pick.global, lane.spot),
                 PropositionKind::Fallback => Vec::new(),
             },
-            computed: compute(case, track, pick.global),
+            computed: compute(case, track, pick.global, pick.creative),
         }));
     }
     propositions

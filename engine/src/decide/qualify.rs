@@ -264,6 +264,7 @@ pub(crate) fn look<'a>(
         facts,
         segments,
         now: case.at.now,
+        calendar: &case.shared.calendar,
         measures: case.measures(),
         learned: case.learned,
         models: Models::new(case.shared, case.seed, case.request),

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use crate::decide::case::{Case, Chosen, Scratch, Sheet, Spot};
 use crate::decide::counting::cap_window;
 use crate::decide::decision::RemovalReason;
-use crate::keys::{CapKey, OfferKey, PlacementKey};
+use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::model::offer::CapScope;
 use crate::profile::command::{CountEvent, OptOut};
 use crate::snapshot::CapPlan;
@@ -49,7 +49,17 @@ impl Suppression {
 }
 
 fn is_opted_out_of_channel(case: &Case<'_>, spot: Spot) -> bool {
-    case.profile.is_some_and(|profile| profile.opt_outs().contains(&OptOut::Channel(spot.channel)))
+    case.profile.is_some_and(|profile| {
+        profile
+            .opt_outs()
+            .iter()
+            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(spot, *channel)))
+    })
+}
+
+/// A request that names no channel may be for any.
+fn may_go_to(spot: Spot, channel: ChannelKey) -> bool {
+    spot.channel == channel || spot.channel == ChannelKey::NONE
 }
 
 /// Finds what opt-outs, excludes and profile caps suppress.
@@ -146,7 +156,7 @@ pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, spot: Spot) -> bool {
         profile.opt_outs().iter().any(|opt_out| match opt_out {
             OptOut::Offer(barred) => *barred == case.offer(global),
             OptOut::Category(category) => case.category(global) == Some(*category),
-            OptOut::Channel(channel) => *channel == spot.channel,
+            OptOut::Channel(channel) => may_go_to(spot, *channel),
             OptOut::All => true,
         })
     })

@@ -3,29 +3,19 @@
 use crate::decide::stable_hash::draw;
 use crate::keys::{CustomerId, TenantId};
 
-/// Index of the variant for (offer, customer) among creatives with these `splits`, given in creative key order. Each gets
-/// its share of customers; a customer keeps the variant while the set is the same. All splits 0: the first.
+/// Returns the index of the customer's variant among `(creative id, split)`; `None` for an empty list. If all splits are 0 it is the first.
 ///
-/// `None` only for an empty list.
-pub fn choose(tenant: &TenantId, offer_id: &str, customer: &CustomerId, splits: &[f64]) -> Option<usize> {
-    if splits.len() < 2 {
-        return (!splits.is_empty()).then_some(0);
-    }
-    let total: f64 = splits.iter().sum();
-    let drawn = draw(tenant, "creative", offer_id, customer) * total;
-    let mut cumulative = 0.0;
-    let mut last_shown = 0;
-    for (index, split) in splits.iter().enumerate() {
-        cumulative += split;
-        if drawn < cumulative {
-            return Some(index);
-        }
-        if *split > 0.0 {
-            last_shown = index;
-        }
-    }
-    // All splits are 0, or the draw rounded up to the total.
-    Some(last_shown)
+/// Weighted rendezvous hashing (Schindelhauer and Schomaker, 2005): the smallest `-ln(draw) / split` wins. Each variant gets its share,
+/// and a change to one moves customers only to or from that one. O(variants).
+pub fn choose<'a>(
+    tenant: &TenantId,
+    customer: &CustomerId,
+    variants: impl Iterator<Item = (&'a str, f64)>,
+) -> Option<usize> {
+    let distances = variants.map(|(id, split)| {
+        if split > 0.0 { -libm::log(draw(tenant, "creative", id, customer)) / split } else { f64::INFINITY }
+    });
+    distances.enumerate().min_by(|left, right| left.1.total_cmp(&right.1)).map(|(index, _)| index)
 }
 
 #[cfg(test)]
@@ -37,7 +27,7 @@ mod tests {
         let mut counts = vec![0; splits.len()];
         for n in 0..8_000 {
             let customer = CustomerId::new(n.to_string());
-            counts[choose(&tenant, "offer-1", &customer, splits).unwrap()] += 1;
+            counts[choose(&tenant, &customer, ["a", "b", "c"].into_iter().zip(splits.iter().copied())).unwrap()] += 1;
         }
         counts
     }
@@ -60,7 +50,7 @@ mod tests {
 
     #[test]
     fn without_creatives_there_is_no_variant() {
-        assert_eq!(choose(&TenantId::new("t"), "o", &CustomerId::new("c"), &[]), None);
-        assert_eq!(choose(&TenantId::new("t"), "o", &CustomerId::new("c"), &[0.0]), Some(0));
+        assert_eq!(choose(&TenantId::new("t"), &CustomerId::new("c"), [].into_iter()), None);
+        assert_eq!(choose(&TenantId::new("t"), &CustomerId::new("c"), [("a", 0.0)].into_iter()), Some(0));
     }
 }

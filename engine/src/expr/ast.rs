@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 
 use super::functions::Function;
+use super::lexer::skip_name;
 use super::names::Name;
 use super::numbers;
 use crate::value::Value;
@@ -208,7 +209,7 @@ impl Ast {
         }
         match kind {
             NodeKind::Literal(value) => write_literal(value, out)?,
-            NodeKind::Name(name) => write!(out, "{name}")?,
+            NodeKind::Name(name) => write_name(name, out)?,
             NodeKind::List(items) => {
                 out.write_char('[')?;
                 self.write_separated(items, out)?;
@@ -264,6 +265,17 @@ impl fmt::Display for Ast {
     /// Canonical layout: one space around binary operators, no needless parentheses. Parses back to an equal tree.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write(self.root(), CONDITIONAL, f)
+    }
+}
+
+fn write_name(name: &Name, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match name.namespace.prefix() {
+        Some(prefix) if skip_name(&name.path) != Some("") => {
+            write!(out, "{prefix}[")?;
+            write_literal(&Value::text(&name.path), out)?;
+            out.write_char(']')
+        }
+        Some(_) | None => write!(out, "{name}"),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::ast::{Ast, BinaryOperator, Node, NodeId, NodeKind, Position, UnaryOperator};
+use super::formatting;
 use super::functions::Function;
 use super::names::Name;
 use crate::value::Value;
@@ -80,7 +81,7 @@ pub struct TypeError {
 /// The type of `ast`, given those of its names. Linear in the tree.
 ///
 /// # Errors
-/// Every operation that could never yield anything but null (or, for `==` and `!=`, always the same), in the order of the
+/// Every operation that could never yield anything but null, in the order of the
 /// source's operations.
 pub fn check(ast: &Ast, types: &dyn Fn(&Name) -> Type) -> Result<Type, Vec<TypeError>> {
     let mut checker = Checker { ast, known: Vec::with_capacity(ast.nodes().len()), errors: Vec::new() };
@@ -176,9 +177,26 @@ impl Checker<'_> {
         {
             self.require(*part, &[Type::Text], "contains in a string");
         }
+        if function == Function::FormatNumber {
+            self.require_literal(arguments.get(1), |count| formatting::decimals(count).is_some(), "0 to 10 decimals");
+            self.require_literal(
+                arguments.get(2),
+                |tag| formatting::locale(tag).is_some(),
+                "a locale such as de or en-GB",
+            );
+        }
         function.yields().unwrap_or_else(|| {
             arguments.iter().map(|argument| self.known(*argument)).reduce(Type::join).unwrap_or(Type::Null)
         })
+    }
+
+    /// Notes an error if `argument` is a literal that is not valid.
+    fn require_literal(&mut self, argument: Option<&NodeId>, is_valid: fn(&Value) -> bool, expected: &str) {
+        if let Some(Node { kind: NodeKind::Literal(value), position }) = argument.map(|id| self.ast.node(*id))
+            && !is_valid(value)
+        {
+            self.note(*position, format!("expected {expected}"));
+        }
     }
 
     fn known(&self, id: NodeId) -> Type {

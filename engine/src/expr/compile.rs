@@ -6,6 +6,7 @@ use super::ast::{Ast, BinaryOperator, NodeId, NodeKind, UnaryOperator};
 use super::eval::{binary, unary};
 use super::functions::Function;
 use super::names::Name;
+use crate::calendar::{IsoDate, UTC};
 use crate::keys::Slot;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -163,7 +164,8 @@ fn fold(operation: &NodeKind, parts: &[Part]) -> Option<Value> {
         NodeKind::List(items) => Some(Value::List(all(items)?.into_iter().map(Cow::into_owned).collect())),
         NodeKind::Unary(operator, operand) => Some(unary(*operator, known(*operand)?)),
         NodeKind::Binary(operator, left, right) => match (known(*left), known(*right)) {
-            (Some(left), Some(right)) => Some(binary(*operator, left, right)),
+            (Some(left), Some(right)) if has_date(left) && has_date(right) => None,
+            (Some(left), Some(right)) => Some(binary(*operator, left, right, &UTC)),
             (Some(operand), None) | (None, Some(operand)) => absorb(*operator, operand),
             (None, None) => None,
         },
@@ -171,7 +173,20 @@ fn fold(operation: &NodeKind, parts: &[Part]) -> Option<Value> {
             known(if *known(*condition)? == Value::Bool(true) { *then } else { *otherwise }).cloned()
         }
         NodeKind::Call(function, _) if function.reads_time() => None,
-        NodeKind::Call(function, arguments) => Some(function.apply(&all(arguments)?, Timestamp::default())),
+        NodeKind::Call(function, arguments) => {
+            let arguments = all(arguments).filter(|known| !known.iter().any(|value| has_date(value)))?;
+            Some(function.apply(&arguments, Timestamp::default(), &UTC))
+        }
+    }
+}
+
+/// Returns true if `value` holds a date. Its meaning depends on the tenant's zone, which the compiler does not know.
+fn has_date(value: &Value) -> bool {
+    match value {
+        Value::Text(text) => IsoDate::parse(text).is_some(),
+        Value::List(items) => items.iter().any(has_date),
+        Value::Map(members) => members.values().any(has_date),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 

@@ -12,7 +12,7 @@ use super::functions::Function;
 use super::limits::{LIST_DEPTH_MAX, LIST_VALUES_MAX, TEXT_BYTES_MAX};
 use super::numbers;
 use crate::keys::Slot;
-use crate::time::Timestamp;
+use crate::time::{Calendar, Timestamp};
 use crate::value::Value;
 
 /// Where a program's inputs come from. What is missing is null.
@@ -25,6 +25,8 @@ pub trait Environment {
 
     /// The time of the decision.
     fn now(&self) -> Timestamp;
+    /// The tenant's calendar, for dates without a zone.
+    fn calendar(&self) -> &Calendar;
 }
 
 /// An operand in flight. Copied freely: what needs an owner is lent by program and environment, or kept by the machine.
@@ -94,7 +96,7 @@ impl<'a> Machine<'a> {
         self.push(result);
     }
 
-    fn binary(&mut self, operator: BinaryOperator) {
+    fn binary(&mut self, operator: BinaryOperator, calendar: &Calendar) {
         let right = self.pop();
         let left = self.pop();
         let result = match (left, right) {
@@ -113,17 +115,17 @@ impl<'a> Machine<'a> {
                 | BinaryOperator::Subtract
                 | BinaryOperator::Multiply
                 | BinaryOperator::Divide
-                | BinaryOperator::Remainder => binary(operator, &self.value(left), &self.value(right)),
+                | BinaryOperator::Remainder => binary(operator, &self.value(left), &self.value(right), calendar),
             },
         };
         self.push(result);
     }
 
-    fn call(&mut self, function: Function, count: usize, now: Timestamp) {
+    fn call(&mut self, function: Function, count: usize, now: Timestamp, calendar: &Calendar) {
         let base = self.stack.len() - count;
         let arguments: SmallVec<[Cow<'_, Value>; 4]> =
             self.stack[base..].iter().map(|operand| self.value(*operand)).collect();
-        let result = function.apply(&arguments, now);
+        let result = function.apply(&arguments, now, calendar);
         drop(arguments);
         self.stack.truncate(base);
         self.push(result);
@@ -151,9 +153,11 @@ impl Program {
                 Instruction::Fact(slot) => machine.stack.push(Operand::lent(environment.fact(slot))),
                 Instruction::Offer(field) => machine.push(environment.offer(field)),
                 Instruction::Unary(operator) => machine.unary(operator),
-                Instruction::Binary(operator) => machine.binary(operator),
+                Instruction::Binary(operator) => machine.binary(operator, environment.calendar()),
                 Instruction::List(count) => machine.list(usize::from(count)),
-                Instruction::Call(function, count) => machine.call(function, usize::from(count), environment.now()),
+                Instruction::Call(function, count) => {
+                    machine.call(function, usize::from(count), environment.now(), environment.calendar())
+                }
                 Instruction::KeepIf(decided, target) => {
                     if machine.stack.last().and_then(|top| top.truth()) == Some(decided) {
                         next = usize::from(target);
@@ -212,22 +216,22 @@ pub(super) fn unary(operator: UnaryOperator, operand: &Value) -> Value {
 }
 
 /// Applies a binary operator to both its operands.
-pub(super) fn binary(operator: BinaryOperator, left: &Value, right: &Value) -> Value {
+pub(super) fn binary(operator: BinaryOperator, left: &Value, right: &Value, calendar: &Calendar) -> Value {
     if let (Value::Number(left), Value::Number(right)) = (left, right) {
         return numeric(operator, *left, *right);
     }
     match operator {
         BinaryOperator::Or => either(true, truth(left), truth(right)),
         BinaryOperator::And => either(false, truth(left), truth(right)),
-        BinaryOperator::Equal => both(left, right, |left, right| Some(compare::equal(left, right))),
-        BinaryOperator::NotEqual => both(left, right, |left, right| Some(!compare::equal(left, right))),
-        BinaryOperator::Less => ordered(left, right, Ordering::is_lt),
-        BinaryOperator::LessOrEqual => ordered(left, right, Ordering::is_le),
-        BinaryOperator::Greater => ordered(left, right, Ordering::is_gt),
-        BinaryOperator::GreaterOrEqual => ordered(left, right, Ordering::is_ge),
-        BinaryOperator::In => {
-            both(left, right, |left, right| right.as_list().map(|list| compare::has_member(list, left)))
+        BinaryOperator::Equal => both(left, right, |left, right| compare::equal(left, right, calendar)),
+        BinaryOperator::NotEqual => {
+            both(left, right, |left, right| compare::not(compare::equal(left, right, calendar)))
         }
+        BinaryOperator::Less => ordered(left, right, calendar, Ordering::is_lt),
+        BinaryOperator::LessOrEqual => ordered(left, right, calendar, Ordering::is_le),
+        BinaryOperator::Greater => ordered(left, right, calendar, Ordering::is_gt),
+        BinaryOperator::GreaterOrEqual => ordered(left, right, calendar, Ordering::is_ge),
+        BinaryOperator::In => both(left, right, |left, right| compare::is_listed(left, right.as_list()?, calendar)),
         BinaryOperator::Add => match (left, right) {
             (Value::Text(left), Value::Text(right)) if left.len() + right.len() <= TEXT_BYTES_MAX => {
                 Value::text([&**left, &**right].concat())
@@ -279,6 +283,6 @@ fn both(left: &Value, right: &Value, holds: impl FnOnce(&Value, &Value) -> Optio
     holds(left, right).map_or(Value::Null, Value::Bool)
 }
 
-fn ordered(left: &Value, right: &Value, holds: fn(Ordering) -> bool) -> Value {
-    compare::order(left, right).map_or(Value::Null, |order| Value::Bool(holds(order)))
+fn ordered(left: &Value, right: &Value, calendar: &Calendar, holds: fn(Ordering) -> bool) -> Value {
+    compare::order(left, right, calendar).map_or(Value::Null, |order| Value::Bool(holds(order)))
 }

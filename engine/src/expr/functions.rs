@@ -3,10 +3,14 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
+use jiff::civil::Date;
+
 use super::check::Type;
 use super::compare;
+use super::formatting;
 use super::limits::TEXT_BYTES_MAX;
 use super::numbers;
+use crate::calendar::{Calendar, IsoDate};
 use crate::time::{DAY_MS, Timestamp};
 use crate::value::Value;
 
@@ -53,6 +57,22 @@ pub enum Function {
     Ln,
     /// `exp(x)`.
     Exp,
+    /// `trim(text)`: without white space at its ends.
+    Trim,
+    /// `titleCase(text)`: `ANN-MARIE o'neil` gives `Ann-Marie O'Neil`.
+    TitleCase,
+    /// `urlEncode(x)`: percent-encoded, for a path segment or a query value.
+    UrlEncode,
+    /// `formatNumber(x, decimals[, locale])`: `formatNumber(1234.5, 2, "de")` gives `1.234,50`.
+    FormatNumber,
+    /// `today()`: the date in the tenant's zone.
+    Today,
+    /// `day(date)`: 1 to 31.
+    Day,
+    /// `month(date)`: 1 to 12.
+    Month,
+    /// `year(date)`.
+    Year,
 }
 
 /// What one argument may be.
@@ -66,7 +86,7 @@ const SIZED: Accepts = &[Type::Text, Type::List];
 
 impl Function {
     /// Every function.
-    pub const ALL: [Function; 20] = [
+    pub const ALL: [Function; 28] = [
         Function::Min,
         Function::Max,
         Function::Round,
@@ -87,6 +107,14 @@ impl Function {
         Function::Pow,
         Function::Ln,
         Function::Exp,
+        Function::Trim,
+        Function::TitleCase,
+        Function::UrlEncode,
+        Function::FormatNumber,
+        Function::Today,
+        Function::Day,
+        Function::Month,
+        Function::Year,
     ];
 
     /// The function called `name`, if there is one.
@@ -117,6 +145,14 @@ impl Function {
             Function::Pow => "pow",
             Function::Ln => "ln",
             Function::Exp => "exp",
+            Function::Trim => "trim",
+            Function::TitleCase => "titleCase",
+            Function::UrlEncode => "urlEncode",
+            Function::FormatNumber => "formatNumber",
+            Function::Today => "today",
+            Function::Day => "day",
+            Function::Month => "month",
+            Function::Year => "year",
         }
     }
 
@@ -136,7 +172,15 @@ impl Function {
             | Function::Exists
             | Function::DaysSince
             | Function::Ln
-            | Function::Exp => 1..=1,
+            | Function::Exp
+            | Function::Trim
+            | Function::TitleCase
+            | Function::Day
+            | Function::Month
+            | Function::Year
+            | Function::UrlEncode => 1..=1,
+            Function::Today => 0..=0,
+            Function::FormatNumber => 2..=3,
         }
     }
 
@@ -152,11 +196,22 @@ impl Function {
             | Function::Pow
             | Function::Ln
             | Function::Exp => NUMBER,
-            Function::Lower | Function::Upper | Function::StartsWith | Function::EndsWith | Function::DaysSince => TEXT,
-            Function::Concat => SCALAR,
+            Function::FormatNumber if index < 2 => NUMBER,
+            Function::Lower
+            | Function::Upper
+            | Function::StartsWith
+            | Function::EndsWith
+            | Function::DaysSince
+            | Function::Trim
+            | Function::TitleCase
+            | Function::Day
+            | Function::Month
+            | Function::Year
+            | Function::FormatNumber => TEXT,
+            Function::Concat | Function::UrlEncode => SCALAR,
             Function::Size => SIZED,
             Function::Contains if index == 0 => SIZED,
-            Function::Contains | Function::Coalesce | Function::IsNull | Function::Exists => ANYTHING,
+            Function::Contains | Function::Coalesce | Function::IsNull | Function::Exists | Function::Today => ANYTHING,
         }
     }
 
@@ -173,8 +228,18 @@ impl Function {
             | Function::DaysSince
             | Function::Pow
             | Function::Ln
-            | Function::Exp => Type::Number,
-            Function::Concat | Function::Lower | Function::Upper => Type::Text,
+            | Function::Exp
+            | Function::Day
+            | Function::Month
+            | Function::Year => Type::Number,
+            Function::Concat
+            | Function::Lower
+            | Function::Upper
+            | Function::Trim
+            | Function::TitleCase
+            | Function::UrlEncode
+            | Function::FormatNumber
+            | Function::Today => Type::Text,
             Function::Contains | Function::StartsWith | Function::EndsWith | Function::IsNull | Function::Exists => {
                 Type::Bool
             }
@@ -184,11 +249,11 @@ impl Function {
 
     /// Whether it reads the time of the decision, so that equal arguments may give different results.
     pub(super) fn reads_time(self) -> bool {
-        self == Function::DaysSince
+        matches!(self, Function::DaysSince | Function::Today)
     }
 
     /// Applies it. A missing argument, or one of the wrong kind, gives null. Only functions that make text allocate.
-    pub(super) fn apply(self, arguments: &[Cow<'_, Value>], now: Timestamp) -> Value {
+    pub(super) fn apply(self, arguments: &[Cow<'_, Value>], now: Timestamp, calendar: &Calendar) -> Value {
         let first = || arguments.first().map(|argument| &**argument);
         let second = || arguments.get(1).map(|argument| &**argument);
         let number = |apply: fn(f64) -> f64| match first() {
@@ -203,6 +268,9 @@ impl Function {
             (Some(Value::Text(text)), Some(Value::Text(part))) => Value::Bool(apply(text, part)),
             _ => Value::Null,
         };
+        let date = || IsoDate::parse(first()?.as_text()?);
+        let date_part =
+            |part: fn(Date) -> f64| date().map_or(Value::Null, |date| Value::Number(part(calendar.day_of(date))));
         match self {
             Function::Min => extreme(arguments, f64::min),
             Function::Max => extreme(arguments, f64::max),
@@ -218,7 +286,7 @@ impl Function {
             Function::Upper => text(str::to_uppercase),
             Function::Contains => match (first(), second()) {
                 (Some(whole), Some(part)) if !part.is_null() => {
-                    compare::contains(whole, part).map_or(Value::Null, Value::Bool)
+                    compare::contains(whole, part, calendar).map_or(Value::Null, Value::Bool)
                 }
                 _ => Value::Null,
             },
@@ -231,10 +299,9 @@ impl Function {
             },
             Function::IsNull => Value::Bool(first().is_none_or(Value::is_null)),
             Function::Exists => Value::Bool(first().is_some_and(|argument| !argument.is_null())),
-            Function::DaysSince => match first() {
-                Some(Value::Text(date)) => days_since(date, now),
-                _ => Value::Null,
-            },
+            Function::DaysSince => {
+                date().map_or(Value::Null, |date| numbers::value(days_since(date, now, calendar) as f64))
+            }
             Function::Pow => match (first(), second()) {
                 (Some(Value::Number(base)), Some(Value::Number(exponent))) => {
                     numbers::value(libm::pow(*base, *exponent))
@@ -243,6 +310,14 @@ impl Function {
             },
             Function::Ln => number(libm::log),
             Function::Exp => number(libm::exp),
+            Function::Trim => text(|text| text.trim().to_owned()),
+            Function::TitleCase => text(formatting::title_case),
+            Function::UrlEncode => first().and_then(formatting::url_encode).map_or(Value::Null, short),
+            Function::FormatNumber => formatting::format_number(arguments).map_or(Value::Null, short),
+            Function::Today => Value::text(calendar.day_of(IsoDate::Instant(now)).to_string()),
+            Function::Day => date_part(|date| date.day().into()),
+            Function::Month => date_part(|date| date.month().into()),
+            Function::Year => date_part(|date| date.year().into()),
         }
     }
 }
@@ -296,12 +371,10 @@ fn short(text: String) -> Value {
     if text.len() > TEXT_BYTES_MAX { Value::Null } else { Value::text(text) }
 }
 
-fn days_since(date: &str, now: Timestamp) -> Value {
-    match compare::instant(date) {
-        Some(then) => {
-            let elapsed = now.0.saturating_sub(then.as_millisecond());
-            numbers::value(elapsed.div_euclid(DAY_MS) as f64)
-        }
-        None => Value::Null,
+/// Counts calendar days since a date, and whole periods of 24 hours since a time.
+fn days_since(date: IsoDate, now: Timestamp, calendar: &Calendar) -> i64 {
+    match date {
+        IsoDate::Day(day) => calendar.day_of(IsoDate::Instant(now)).duration_since(day).as_hours() / 24,
+        IsoDate::Local(_) | IsoDate::Instant(_) => now.since_ms(calendar.start_of(date)).div_euclid(DAY_MS),
     }
 }

@@ -10,6 +10,7 @@ use super::eval::{binary, may_be_yielded, unary};
 use super::limits::{SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
 use super::properties::{NAMES, Surroundings};
 use super::*;
+use crate::calendar::UTC;
 use crate::value::Value;
 
 proffer_fuzz::targets!(text, words, tree);
@@ -121,13 +122,13 @@ fn by_hand(ast: &Ast, surroundings: &Surroundings) -> Value {
             NodeKind::Name(name) => surroundings.value_of(name),
             NodeKind::List(items) => Value::list(items.iter().map(of)),
             NodeKind::Unary(operator, operand) => unary(*operator, &of(operand)),
-            NodeKind::Binary(operator, left, right) => binary(*operator, &of(left), &of(right)),
+            NodeKind::Binary(operator, left, right) => binary(*operator, &of(left), &of(right), &UTC),
             NodeKind::Conditional(condition, then, otherwise) => {
                 of(if of(condition) == Value::Bool(true) { then } else { otherwise })
             }
             NodeKind::Call(function, arguments) => {
                 let arguments: Vec<Cow<'_, Value>> = arguments.iter().map(|id| Cow::Owned(of(id))).collect();
-                function.apply(&arguments, surroundings.now())
+                function.apply(&arguments, surroundings.now(), &UTC)
             }
         };
         values.push(value);

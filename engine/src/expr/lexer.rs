@@ -122,7 +122,7 @@ fn skip_number(source: &str) -> Option<&str> {
     Some(exponent.and_then(skip_digits).unwrap_or(rest))
 }
 
-fn skip_string(source: &str) -> Option<&str> {
+pub(crate) fn skip_string(source: &str) -> Option<&str> {
     let mut characters = source.chars();
     let quote = characters.next()?;
     while let Some(character) = characters.next() {
@@ -136,7 +136,7 @@ fn skip_string(source: &str) -> Option<&str> {
     None
 }
 
-fn skip_name(source: &str) -> Option<&str> {
+pub(super) fn skip_name(source: &str) -> Option<&str> {
     let mut rest = skip_run(source, is_xid_continue)?;
     while let Some(further) = rest.strip_prefix('.').and_then(|part| skip_run(part, is_xid_continue)) {
         rest = further;

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use super::ast::NodeKind;
+use super::parser::parse;
+
 /// A dotted name, split at its first dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
@@ -46,8 +49,33 @@ impl Namespace {
 }
 
 impl From<&str> for Name {
-    /// Splits any text at its first dot; never fails, so that attribute names of conditions can be read the same way.
+    /// Reads the attribute of a condition: `age`, `customer.age` or `customer["Postal Code"]`. Any other text is split at its first dot.
     fn from(text: &str) -> Self {
+        if text.ends_with(']')
+            && let Ok(ast) = parse(text)
+            && let NodeKind::Name(name) = &ast.node(ast.root()).kind
+        {
+            return name.clone();
+        }
+        Name::split(text)
+    }
+}
+
+impl Name {
+    /// Names a metric, or one of its groups.
+    pub fn of_metric(metric: &str, group: Option<&str>) -> Self {
+        let path = group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"));
+        Name { namespace: Namespace::Metric, path }
+    }
+
+    /// Moves a bare name into `namespace`.
+    #[must_use]
+    pub fn or_in(self, namespace: Namespace) -> Self {
+        if self.namespace == Namespace::Bare { Name { namespace, ..self } } else { self }
+    }
+
+    /// Splits `text` at its first dot.
+    pub(super) fn split(text: &str) -> Self {
         let Some((prefix, path)) = text.split_once('.') else {
             return Name { namespace: Namespace::Bare, path: text.to_owned() };
         };

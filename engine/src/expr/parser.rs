@@ -106,7 +106,7 @@ impl<'t, 's> Parser<'t, 's> {
             Token::False => self.push(NodeKind::Literal(Value::Bool(false)), position),
             Token::Null => self.push(NodeKind::Literal(Value::Null), position),
             Token::Name(name) => match self.accept(Token::ParenOpen) {
-                None => self.push(NodeKind::Name(Name::from(name)), position),
+                None => self.name(name, position),
                 Some(_) => self.call(name, position),
             },
             Token::Not => self.unary(UnaryOperator::Not, position),
@@ -139,6 +139,19 @@ impl<'t, 's> Parser<'t, 's> {
             | Token::Slash
             | Token::Percent => Err(unexpected(lexeme)),
         }
+    }
+
+    /// The rest of a name: nothing, or a last part in brackets, as in `customer["Postal Code"]`.
+    fn name(&mut self, start: &str, position: Position) -> Parsed {
+        let Some(bracket) = self.accept(Token::BracketOpen) else {
+            return self.push(NodeKind::Name(Name::split(start)), position);
+        };
+        let Some(Token::Text(quoted)) = self.advance().map(|lexeme| lexeme.token) else {
+            return Err(SyntaxError::at(bracket.position, "expected a name in quotes after '['"));
+        };
+        let last = unescape(quoted).map_err(|message| SyntaxError::at(bracket.position, message))?;
+        self.expect(Token::BracketClose, "']'")?;
+        self.push(NodeKind::Name(Name::split(&format!("{start}.{last}"))), position)
     }
 
     fn unary(&mut self, operator: UnaryOperator, position: Position) -> Parsed {

@@ -2,6 +2,7 @@
 
 use regex::{Regex, RegexBuilder};
 
+use super::compare::any_value;
 use crate::value::Value;
 
 /// Bytes that one compiled pattern may take.
@@ -31,9 +32,9 @@ impl Pattern {
         })
     }
 
-    /// Whether `value` is a text that the pattern matches anywhere.
+    /// Returns true if the pattern matches anywhere in `value`, or in any of its members.
     pub fn is_in(&self, value: &Value) -> bool {
-        value.as_text().is_some_and(|text| self.0.is_match(text))
+        !value.is_missing() && any_value(value, |item| Some(self.0.is_match(item.as_text()?))) == Some(true)
     }
 }
 
@@ -48,11 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_matches_anywhere_in_a_text_and_in_nothing_else() {
+    fn a_pattern_matches_anywhere_in_a_text_or_a_list_of_texts() {
         let pattern = Pattern::new("g.ld").unwrap();
         assert!(pattern.is_in(&Value::text("marigold card")));
         assert!(!pattern.is_in(&Value::text("silver")));
-        assert!(!pattern.is_in(&Value::list([Value::text("gold")])));
+        assert!(pattern.is_in(&Value::list([Value::text("gold")])));
         assert!(!pattern.is_in(&Value::Null));
         assert!(!Pattern::new("^gold$").unwrap().is_in(&Value::text("marigold")));
     }

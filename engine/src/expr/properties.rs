@@ -7,6 +7,7 @@ use super::ast::Position;
 use super::compile::{Folding, compile_with};
 use super::limits::{DEPTH_MAX, LIST_DEPTH_MAX, LIST_VALUES_MAX, NODES_MAX, SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
 use super::*;
+use crate::calendar::{Calendar, UTC};
 use crate::keys::Slot;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -48,6 +49,10 @@ impl Environment for Surroundings {
 
     fn now(&self) -> Timestamp {
         Timestamp(1_773_576_000_000)
+    }
+
+    fn calendar(&self) -> &Calendar {
+        &UTC
     }
 }
 

@@ -20,3 +20,10 @@ record! {
         pub offer_ids: Vec<Ref> => "offerIds" = Vec::new(),
     }
 }
+
+impl Collection {
+    /// Returns true if it names no tag and no offer, and so holds every general offer.
+    pub fn is_everything(&self) -> bool {
+        self.all_of.is_empty() && self.any_of.is_empty() && self.offer_ids.is_empty()
+    }
+}

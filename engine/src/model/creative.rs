@@ -21,9 +21,9 @@ record! {
         pub placement_id: Option<Ref> => "placementId" = None,
         /// Type of the content, for the placement's check.
         pub content_type: String => "contentType" = "text".to_owned(),
-        /// The content itself.
+        /// The content. Its texts may hold placeholders: `Hi {{customer.firstName|there}}`.
         pub content: Value => "content" = Value::Null,
-        /// Names of computed fields that fill the content.
+        /// Custom fields that the content uses. Optional: placeholders work without being listed.
         pub personalization: Vec<String> => "personalization" = Vec::new(),
         /// Score multiplier, percent.
         pub weight: Percent => "weight" = Percent(100),

@@ -5,7 +5,7 @@ use bincode::de::Decoder;
 use bincode::error::{AllowedEnumVariants, DecodeError};
 
 use crate::codec::Level;
-use crate::expr::{Name, Namespace};
+use crate::expr::{Condition, Name, Namespace, Pattern};
 use crate::model::fault::Faults;
 use crate::model::record::{Field, choice, record};
 use crate::model::rule::Operator;
@@ -50,6 +50,8 @@ record! {
         pub operator: FilterOperator => "operator",
         /// With what; a list for in and not_in; absent for is_null and is_not_null.
         pub value: Value => "value" = Value::Null,
+        /// Texts that differ by case alone are equal.
+        pub ignore_case: bool => "ignoreCase" = false,
     }
 }
 
@@ -82,6 +84,14 @@ choice! {
         IsNull => "is_null",
         /// Present and not null.
         IsNotNull => "is_not_null",
+        /// Neither a substring nor a member of a list.
+        NotContains => "not_contains",
+        /// Suffix of a string.
+        EndsWith => "ends_with",
+        /// A list has at least one of these values. The same as `in`.
+        AnyOf => "any_of",
+        /// A list has all of these values.
+        AllOf => "all_of",
     }
 }
 
@@ -99,6 +109,10 @@ impl FilterOperator {
             FilterOperator::NotIn => Operator::NotIn,
             FilterOperator::Contains => Operator::Contains,
             FilterOperator::StartsWith => Operator::StartsWith,
+            FilterOperator::NotContains => Operator::NotContains,
+            FilterOperator::EndsWith => Operator::EndsWith,
+            FilterOperator::AnyOf => Operator::AnyOf,
+            FilterOperator::AllOf => Operator::AllOf,
             FilterOperator::Regex => return None,
             FilterOperator::IsNull => Operator::NotExists,
             FilterOperator::IsNotNull => Operator::Exists,
@@ -109,8 +123,24 @@ impl FilterOperator {
 impl FilterCondition {
     /// The name it reads: a bare one is a field of the offer.
     pub fn name(&self) -> Name {
-        let name = Name::from(self.field.as_str());
-        if name.namespace == Namespace::Bare { Name { namespace: Namespace::Offer, ..name } } else { name }
+        Name::from(self.field.as_str()).or_in(Namespace::Offer)
+    }
+
+    /// Returns the condition on that name; `None` for `regex`.
+    pub fn condition(&self) -> Option<Condition> {
+        Some(Condition {
+            ignore_case: self.ignore_case,
+            ..Condition::new(self.operator.as_rule_operator()?, &self.value)
+        })
+    }
+
+    /// Compiles the value of a `regex` condition.
+    ///
+    /// # Errors
+    /// The value is no pattern, or too large a one.
+    pub fn pattern(&self) -> Result<Pattern, String> {
+        let flags = if self.ignore_case { "(?i)" } else { "" };
+        Pattern::new(&format!("{flags}{}", self.value.as_text().unwrap_or_default()))
     }
 }
 

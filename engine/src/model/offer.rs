@@ -117,7 +117,7 @@ record! {
     pub struct Schedule {
         /// First instant.
         pub start_date: Option<Moment> => "startDate" = None,
-        /// First instant no more (an end at …:59 means one second later).
+        /// The end. A date includes its day, and a time at second 59 its minute.
         pub end_date: Option<Moment> => "endDate" = None,
         /// Allowed weekdays, 0 = Sunday; empty = all.
         pub days_of_week: Vec<u8> => "daysOfWeek" = Vec::new(),

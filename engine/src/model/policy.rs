@@ -1,5 +1,6 @@
 //! Contact policies: has this profile been contacted too much? (domain.md §4)
 
+use crate::expr::{Condition, Name};
 use crate::model::moment::MinuteOfDay;
 use crate::model::offer::{CapWindow, Enforcement};
 use crate::model::record::{Field, choice, record};
@@ -251,6 +252,13 @@ record! {
         pub operator: Operator => "operator",
         /// With what.
         pub value: Value => "value" = Value::Null,
+    }
+}
+
+impl PolicyMetric {
+    /// Returns the name that is read, and the condition on it.
+    pub fn condition(&self) -> (Name, Condition) {
+        (Name::of_metric(&self.metric, self.group.as_deref()), Condition::new(self.operator, &self.value))
     }
 }
 

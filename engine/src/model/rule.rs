@@ -1,5 +1,6 @@
 //! Qualification rules: may this profile get this offer? (domain.md §4)
 
+use crate::expr::{Condition, Name, Namespace};
 use crate::model::record::{Field, choice, record};
 use crate::model::{Ref, Status};
 use crate::value::Value;
@@ -126,6 +127,14 @@ choice! {
         NotExists => "not_exists",
         /// Inclusive range `[low, high]`.
         Between => "between",
+        /// Neither a substring nor a member of a list.
+        NotContains => "not_contains",
+        /// Suffix of a string.
+        EndsWith => "ends_with",
+        /// A list has at least one of these values. The same as `in`.
+        AnyOf => "any_of",
+        /// A list has all of these values.
+        AllOf => "all_of",
     }
 }
 
@@ -173,7 +182,7 @@ record! {
 record! {
     /// Config of `attribute_condition`.
     pub struct AttributeCondition {
-        /// Name; a bare one is `customer.x`.
+        /// Name; a bare one is `customer.x`. Any attribute can be named as `customer["Postal Code"]`.
         pub attribute: String => "attribute",
         /// How it is compared.
         pub operator: Operator => "operator",
@@ -181,6 +190,8 @@ record! {
         pub value: Value => "value" = Value::Null,
         /// What a missing attribute does.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
+        /// Texts that differ by case alone are equal.
+        pub ignore_case: bool => "ignoreCase" = false,
         /// Score factor of a failure at stage match, 0.1–1.
         pub multiplier: Option<f64> => "multiplier" = None,
         /// Score factor of a pass at stage ranking, 0–10.
@@ -253,10 +264,37 @@ record! {
         pub value: Value => "value" = Value::Null,
         /// What a missing field does.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
+        /// Texts that differ by case alone are equal.
+        pub ignore_case: bool => "ignoreCase" = false,
         /// Score factor of a failure at stage match, 0.1–1.
         pub multiplier: Option<f64> => "multiplier" = None,
         /// Score factor of a pass at stage ranking, 0–10.
         pub boost: Option<f64> => "boost" = None,
+    }
+}
+
+impl AttributeCondition {
+    /// Returns the name that is read, and the condition on it.
+    pub fn condition(&self) -> (Name, Condition) {
+        let Self { operator, on_missing, ignore_case, .. } = *self;
+        let name = Name::from(self.attribute.as_str()).or_in(Namespace::Customer);
+        (name, Condition { operator, expected: self.value.clone(), on_missing, ignore_case })
+    }
+}
+
+impl OfferAttribute {
+    /// Returns the name that is read, and the condition on it.
+    pub fn condition(&self) -> (Name, Condition) {
+        let Self { operator, on_missing, ignore_case, .. } = *self;
+        let name = Name::from(self.field.as_str()).or_in(Namespace::Offer);
+        (name, Condition { operator, expected: self.value.clone(), on_missing, ignore_case })
+    }
+}
+
+impl MetricCondition {
+    /// Returns the name that is read, and the condition on it.
+    pub fn condition(&self) -> (Name, Condition) {
+        (Name::of_metric(&self.metric, self.group.as_deref()), Condition::new(self.operator, &self.value))
     }
 }
 

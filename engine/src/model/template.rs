@@ -1,5 +1,6 @@
-//! Templates: content in which `{{name}}` stands for a value of the offer, or of what is computed for the customer.
-//! `{{name|text}}` says what stands there where that has none.
+//! Templates: content in which `{{expression}}` stands for a value, and `{{expression|text}}` shows `text` where that is blank.
+
+use std::collections::BTreeSet;
 
 use crate::expr;
 use crate::value::Value;
@@ -11,7 +12,7 @@ pub enum Piece<'a> {
     Text(&'a str),
     /// A value.
     Slot {
-        /// Of this field.
+        /// The expression, often just a name.
         name: &'a str,
         /// What stands for a missing one; nothing unless given.
         fallback: &'a str,
@@ -25,11 +26,11 @@ pub enum Piece<'a> {
 pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
     let (mut pieces, mut rest) = (Vec::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
-        let Some((slot, after)) = after.split_once("}}") else { return Err("{{ is not closed by }}".to_owned()) };
-        let (name, fallback) = slot.split_once('|').unwrap_or((slot, ""));
-        let name = name.trim();
-        if name.is_empty() || name.contains(['{', '}']) {
-            return Err(format!("{{{{{slot}}}}} holds no name of a field"));
+        let (name, after) = after.split_at(expression_end(after));
+        let Some((fallback, after)) = after.split_once("}}") else { return Err("{{ is not closed by }}".to_owned()) };
+        let (name, fallback) = (name.trim(), fallback.strip_prefix('|').unwrap_or(fallback));
+        if name.is_empty() {
+            return Err("{{ is followed by no name".to_owned());
         }
         if !before.is_empty() {
             pieces.push(Piece::Text(before));
@@ -41,6 +42,43 @@ pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
         pieces.push(Piece::Text(rest));
     }
     Ok(pieces)
+}
+
+/// Finds the first `}}` or single `|` outside of quotes, else the end of `text`.
+fn expression_end(text: &str) -> usize {
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        rest = match first {
+            '|' if rest.starts_with("||") => &rest[2..],
+            '|' => break,
+            '}' if rest.starts_with("}}") => break,
+            '"' | '\'' => expr::skip_string(rest).unwrap_or_default(),
+            _ => &rest[first.len_utf8()..],
+        };
+    }
+    text.len() - rest.len()
+}
+
+/// Returns the expressions of all placeholders in `content`, each once.
+pub fn placeholders(content: &Value) -> BTreeSet<&str> {
+    let expression = |piece| if let Piece::Slot { name, .. } = piece { Some(name) } else { None };
+    match content {
+        Value::Text(text) if text.contains("{{") => pieces(text).into_iter().flatten().filter_map(expression).collect(),
+        Value::List(items) => items.iter().flat_map(placeholders).collect(),
+        Value::Map(members) => members.values().flat_map(placeholders).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Text(_) => BTreeSet::new(),
+    }
+}
+
+/// Returns true if a placeholder is just the name of a custom field. Its value is looked up, and needs no program.
+pub fn is_field(source: &str) -> bool {
+    source.chars().all(unicode_ident::is_xid_continue)
+}
+
+/// Returns true if a reader would see nothing of `text`.
+fn is_blank(text: &str) -> bool {
+    let has_no_width = |letter| matches!(letter, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    text.chars().all(|letter| letter.is_whitespace() || letter.is_control() || has_no_width(letter))
 }
 
 /// How values are written into content, so that they stay values there.
@@ -94,8 +132,8 @@ pub fn fill(content: &Value, escape: Escape, value: &dyn Fn(&str) -> Value) -> V
                     match piece {
                         Piece::Text(text) => filled.push_str(text),
                         Piece::Slot { name, fallback } => match expr::readable(&value(name)) {
-                            Some(text) => escape.write(&text, &mut filled),
-                            None => filled.push_str(fallback),
+                            Some(text) if fallback.is_empty() || !is_blank(&text) => escape.write(&text, &mut filled),
+                            Some(_) | None => filled.push_str(fallback),
                         },
                     }
                 }
@@ -122,7 +160,7 @@ mod tests {
         );
         assert_eq!(pieces("plain").unwrap(), [Piece::Text("plain")]);
         assert_eq!(pieces("").unwrap(), []);
-        for faulty in ["{{", "a {{b", "{{}}", "{{ |x}}", "{{a{b}}"] {
+        for faulty in ["{{", "a {{b", "{{}}", "{{ |x}}", "{{'a}}"] {
             assert!(pieces(faulty).is_err(), "{faulty}");
         }
     }

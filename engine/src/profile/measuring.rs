@@ -5,19 +5,17 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::decide::counting::cap_window;
 use crate::decide::view::Instant;
-use crate::expr::compare::condition_holds;
 use crate::expr::readable;
 use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
 use crate::limits::METRIC_GROUP_BYTES;
 use crate::model::Status;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
-use crate::model::rule::OnMissing;
 use crate::profile::command::{Idempotency, Respond, ShardOp, Take};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::metrics::{Feed, Group, GroupRef, Metrics, Trigger, aggregate};
 use crate::profile::state::Profile;
-use crate::time::Timestamp;
+use crate::time::{Calendar, Timestamp};
 use crate::value::{Members, Value};
 
 /// Numbers beyond this, either side of 0, are counted by no metric but a count.
@@ -245,6 +243,5 @@ fn holds(catalog: &TenantCatalog, happening: &Happening<'_>, condition: &FilterC
         }
     };
     // The catalogue holds no filter of a metric with a regular expression.
-    let operator = condition.operator.as_rule_operator();
-    operator.is_some_and(|operator| condition_holds(&actual, operator, &condition.value, OnMissing::Fail))
+    condition.condition().is_some_and(|condition| condition.holds(&actual, &Calendar::of(catalog.settings())))
 }

@@ -221,9 +221,10 @@ impl ShardState {
         enough: usize,
     ) -> (Vec<CustomerId>, Option<u16>) {
         let Some(number) = self.numbers.get(tenant).copied() else { return (Vec::new(), None) };
-        let segment = segment.map(|name| self.tenants[number as usize].symbols.find(name));
+        let segment = segment.map(|name| self.tenants[number as usize].symbols.find_ignoring_case(name));
         let is_meant = |entry: &&Entry| {
-            let is_in = segment.is_none_or(|segment| segment.is_some_and(|of| entry.profile.segments.contains(&of)));
+            let is_in =
+                segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
             entry.tenant == number
                 && is_in
                 && !entry.profile.is_deleted()

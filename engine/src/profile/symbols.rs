@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use crate::expr::compare::fold_case;
 use crate::keys::Symbol;
 
 /// Names of attributes, columns and segments, numbered in the order they were first seen. Grows only.
@@ -30,6 +31,12 @@ impl Symbols {
     /// The symbol of `name`, if it has one.
     pub fn find(&self, name: &str) -> Option<Symbol> {
         self.numbers.get(name).copied()
+    }
+
+    /// Returns the symbols of all spellings of `name`. O(names).
+    pub fn find_ignoring_case(&self, name: &str) -> Vec<Symbol> {
+        let wanted = fold_case(name);
+        self.numbers.iter().filter(|(known, _)| fold_case(known) == wanted).map(|(_, symbol)| *symbol).collect()
     }
 
     /// The name of `symbol`.

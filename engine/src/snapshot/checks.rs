@@ -3,11 +3,8 @@
 use std::sync::Arc;
 
 use super::world::{World, is_true};
-use crate::expr::Program;
-use crate::expr::compare;
+use crate::expr::{Condition, Program};
 use crate::keys::Slot;
-use crate::model::rule::{OnMissing, Operator};
-use crate::value::Value;
 
 /// A question that one request answers once for all offers.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,12 +13,8 @@ pub enum Check {
     Condition {
         /// The fact.
         slot: Slot,
-        /// How it is compared.
-        operator: Operator,
-        /// With what.
-        expected: Value,
-        /// What a missing fact does.
-        on_missing: OnMissing,
+        /// The test of it.
+        condition: Condition,
     },
     /// The customer is in all of these segments.
     Segments(Box<[u32]>),
@@ -35,9 +28,7 @@ impl Check {
     /// The answer.
     pub fn holds(&self, world: &World<'_>) -> bool {
         match self {
-            Check::Condition { slot, operator, expected, on_missing } => {
-                compare::condition_holds(world.value(*slot), *operator, expected, *on_missing)
-            }
+            Check::Condition { slot, condition } => condition.holds(world.value(*slot), world.calendar),
             Check::Segments(segments) => segments.iter().all(|segment| world.is_in(*segment)),
             Check::Program(program) => is_true(&program.eval(world)),
             Check::Constant(answer) => *answer,
@@ -47,9 +38,7 @@ impl Check {
     /// Bytes that are equal exactly for checks that always answer alike by construction.
     pub(crate) fn identity(&self) -> Vec<u8> {
         match self {
-            Check::Condition { slot, operator, expected, on_missing } => {
-                format!("c{} {operator:?} {on_missing:?} {expected:?}", slot.0).into_bytes()
-            }
+            Check::Condition { slot, condition } => format!("c{} {condition:?}", slot.0).into_bytes(),
             Check::Segments(segments) => format!("s{segments:?}").into_bytes(),
             Check::Program(program) => format!("p{program:?}").into_bytes(),
             Check::Constant(answer) => format!("k{answer}").into_bytes(),

@@ -14,7 +14,7 @@ use crate::keys::{CategoryKey, ModelKey, Slot};
 use crate::model::flow::{Relevance, ScoreMethod};
 use crate::model::objective::Objectives;
 use crate::model::offer::Offer;
-use crate::time::Timestamp;
+use crate::time::{Calendar, Timestamp};
 use crate::value::Value;
 
 /// Offers per block: eight words of a bitset.
@@ -200,6 +200,10 @@ impl Environment for Scored<'_, '_, '_> {
 
     fn now(&self) -> Timestamp {
         self.at.now()
+    }
+
+    fn calendar(&self) -> &Calendar {
+        self.at.calendar()
     }
 }
 

@@ -10,9 +10,11 @@ use hashbrown::HashMap;
 use super::bitset::{Bits, Members, put};
 use super::checks::Check;
 use super::columns::FULL_WEIGHT;
-use super::rules::{Effect, Question, Rule, require_segments};
+use super::rules::{Effect, Question, Rule, program, require_segments};
 use super::schedule::Schedules;
-use super::segment::{CapPlan, ChannelContent, Collected, Content, Lists, Positions, Segment, TypedContent};
+use super::segment::{
+    CapPlan, ChannelContent, Collected, Content, Lists, Placeholders, Positions, Segment, TypedContent,
+};
 use super::shared::Shared;
 use super::slots::Names;
 use crate::catalog::tenant::OfferUser;
@@ -21,7 +23,7 @@ use crate::decide::score::Personal;
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
 use crate::model::creative::Creative;
 use crate::model::offer::{CapScope, CountOn, Enforcement, Offer, OfferKind};
-use crate::model::{Entity, Percent, Status};
+use crate::model::{Entity, Percent, Status, template};
 use crate::profile::command::CountEvent;
 
 type OfferRow = Arc<Entity<OfferKey, Offer>>;
@@ -69,6 +71,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
             .flat_map(|position| contents.range(position).map(move |_| position))
             .collect(),
         content_of,
+        placeholders: Arc::new(placeholders(names, contents.items())),
         has_weights: contents.items().iter().any(|content| content.weight != FULL_WEIGHT),
         on_channel: Arc::new(on_channel(len, &contents)),
         at_placement: Arc::new(at_placement(len, &contents)),
@@ -238,6 +241,18 @@ fn content(catalog: &TenantCatalog, creative: &Arc<Entity<CreativeKey, Creative>
         split: body.split,
         entity: Arc::clone(creative),
     })
+}
+
+fn placeholders(names: &mut Names, contents: &[Content]) -> BTreeMap<CreativeKey, Placeholders> {
+    let compiled = contents.iter().map(|content| {
+        let sources = template::placeholders(&content.entity.body.content)
+            .into_iter()
+            .filter(|source| !template::is_field(source));
+        let programs: Placeholders =
+            sources.filter_map(|source| Some((source.into(), program(names, source)?))).collect();
+        (content.key, programs)
+    });
+    compiled.filter(|(_, programs)| !programs.is_empty()).collect()
 }
 
 /// Rules that name offers or creatives, each compiled once.

@@ -27,7 +27,7 @@ impl Segment {
     /// Makes the columns that follow from `shared`. Those made from `was` stay, shared with whoever has them, where
     /// nothing they are made of has changed. O(shared + stale columns).
     pub(crate) fn derive(&mut self, catalog: &TenantCatalog, names: &Names, shared: &Shared, was: Option<&Shared>) {
-        if was.is_none_or(|was| was.calendar != shared.calendar) {
+        if was.is_none() {
             self.follow_calendar(shared);
         }
         if was.is_none_or(|was| was.fatigue != shared.fatigue) {
@@ -66,7 +66,7 @@ impl Segment {
         for (position, offer) in self.by_key() {
             hours[position as usize] = open_hours(shared, &offer.body);
             if let Some(expires) = offer.body.mandatory_expires_at.as_ref().filter(|_| offer.body.mandatory) {
-                mandatory.push((position, shared.calendar.resolve(expires)));
+                mandatory.push((position, shared.calendar.resolve_end(expires)));
             }
         }
         mandatory.sort_unstable();

@@ -1,6 +1,7 @@
 //! Contact policies, compiled.
 
-use super::rules::{Question, Scopes, ask_metric};
+use super::checks::Check;
+use super::rules::{Question, Scopes, compare_name};
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
 use crate::decide::counting::{days_ms, hours_ms, rolling_ms};
@@ -272,8 +273,11 @@ fn restrain(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -
         }
         PolicyConfig::CategorySuppression(config) => Restraint::Category { lookback_ms: days_ms(config.lookback_days) },
         PolicyConfig::MetricCondition(config) => {
-            let group = config.group.as_deref();
-            Restraint::Asked(ask_metric(names, &config.metric, group, config.operator, &config.value))
+            // Pausing a metric must not lift a policy.
+            let is_counted =
+                catalog.metrics().by_name(&config.metric).is_some_and(|row| row.body.status == Status::Active);
+            let question = compare_name(names, config.condition());
+            Restraint::Asked(if is_counted { question } else { Question::Request(Check::Constant(true)) })
         }
     }
 }

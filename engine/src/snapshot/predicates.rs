@@ -14,7 +14,8 @@ use smallvec::SmallVec;
 use super::bitset::{self, Bits, Members};
 use super::checks::Check;
 use super::world::World;
-use crate::expr::compare;
+use crate::calendar::IsoDate;
+use crate::expr::Condition;
 use crate::keys::Slot;
 use crate::model::rule::{OnMissing, Operator};
 use crate::value::Value;
@@ -125,7 +126,7 @@ impl Thresholds {
     fn failing(&self, value: &Value) -> Failing<'_> {
         let value = match value {
             Value::Number(number) => *number,
-            Value::Null if self.missing_passes => return Failing::default(),
+            _ if self.missing_passes && value.is_missing() => return Failing::default(),
             Value::Null | Value::Bool(_) | Value::Text(_) | Value::List(_) | Value::Map(_) => {
                 return Failing { row: &self.all.0, ..Failing::default() };
             }
@@ -173,14 +174,22 @@ struct Memberships {
 impl Memberships {
     #[inline]
     fn fail_into(&self, value: &Value, into: &mut [u64], spare: &mut Vec<u64>) {
-        let answered = match value {
-            Value::Null if self.missing_passes => return,
+        if let Value::List(items) = value {
+            fail_asking(&self.asking, items.iter().filter_map(|item| self.answered(item)), into, spare);
+        } else if !(self.missing_passes && value.is_missing()) {
+            fail_asking(&self.asking, self.answered(value).into_iter(), into, spare);
+        }
+    }
+
+    /// Returns the positions that list `value`.
+    #[inline(always)]
+    fn answered(&self, value: &Value) -> Option<&Members> {
+        match value {
             Value::Null | Value::List(_) | Value::Map(_) => None,
             Value::Text(text) => self.texts.get(&**text),
             Value::Number(number) => self.numbers.get(&number_key(*number)),
             Value::Bool(flag) => self.flags[usize::from(*flag)].as_ref(),
-        };
-        fail_asking(&self.asking, answered.into_iter(), into, spare);
+        }
     }
 }
 
@@ -306,9 +315,7 @@ impl Builder {
     /// `position` must pass `test`.
     pub fn require(&mut self, test: &Check, position: u32) {
         match test {
-            Check::Condition { slot, operator, expected, on_missing } => {
-                self.require_condition(test, *slot, *operator, expected, *on_missing, position);
-            }
+            Check::Condition { slot, condition } => self.require_condition(test, *slot, condition, position),
             Check::Segments(segments) => segments.iter().for_each(|segment| self.require_segment(*segment, position)),
             Check::Constant(true) => {}
             Check::Constant(false) => {
@@ -319,16 +326,8 @@ impl Builder {
         }
     }
 
-    fn require_condition(
-        &mut self,
-        test: &Check,
-        slot: Slot,
-        operator: Operator,
-        expected: &Value,
-        on_missing: OnMissing,
-        position: u32,
-    ) {
-        let missing_passes = on_missing == OnMissing::Pass;
+    fn require_condition(&mut self, test: &Check, slot: Slot, condition: &Condition, position: u32) {
+        let missing_passes = condition.on_missing == OnMissing::Pass;
         let mut bound = |threshold: f64, past: bool, is_lower: bool| {
             // −0 and 0 are one bound.
             let threshold = if threshold == 0.0 { 0.0 } else { threshold };
@@ -336,7 +335,8 @@ impl Builder {
             let list = self.thresholds.entry(ThresholdKey { slot, missing_passes }).or_default();
             list.push(Bound { key, position, is_lower });
         };
-        match (operator, expected) {
+        match (condition.operator, &condition.expected) {
+            _ if condition.ignore_case => self.require_other(test, position),
             (Operator::Gt, Value::Number(threshold)) => bound(*threshold, true, true),
             (Operator::Gte, Value::Number(threshold)) => bound(*threshold, false, true),
             (Operator::Lt, Value::Number(threshold)) => bound(*threshold, false, false),
@@ -348,7 +348,7 @@ impl Builder {
             (Operator::Eq, value) if is_plain(value) => {
                 self.require_membership(slot, missing_passes, std::slice::from_ref(value), position);
             }
-            (Operator::In, Value::List(values)) if values.iter().all(is_plain) => {
+            (Operator::In | Operator::AnyOf, Value::List(values)) if values.iter().all(is_plain) => {
                 self.require_membership(slot, missing_passes, values, position);
             }
             _ => self.require_other(test, position),
@@ -414,7 +414,7 @@ impl Builder {
 fn is_plain(value: &Value) -> bool {
     match value {
         Value::Number(_) | Value::Bool(_) => true,
-        Value::Text(text) => compare::instant(text).is_none(),
+        Value::Text(text) => !text.is_empty() && IsoDate::parse(text).is_none(),
         Value::Null | Value::List(_) | Value::Map(_) => false,
     }
 }
@@ -424,6 +424,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::calendar::UTC;
 
     const SLOTS: u16 = 3;
     const SEGMENTS: u32 = 4;
@@ -434,7 +435,8 @@ mod tests {
             any::<bool>().prop_map(Value::Bool),
             (-3i8..4).prop_map(|number| Value::Number(f64::from(number) / 2.0)),
             Just(Value::Number(-0.0)),
-            prop::sample::select(vec!["a", "b", "ab", "2026-01-31", "2026-01-31T00:00:00Z"]).prop_map(Value::text),
+            prop::sample::select(vec!["", "A", "a", "b", "ab", "2026-01-31", "2026-01-31T00:00:00Z"])
+                .prop_map(Value::text),
             Just(Value::list([Value::Number(1.0), Value::text("a")])),
         ]
     }
@@ -443,13 +445,11 @@ mod tests {
         let expected = prop_oneof![value(), prop::collection::vec(value(), 0..4).prop_map(Value::list)];
         let operator = prop::sample::select(Operator::ALL);
         let on_missing = prop::sample::select(OnMissing::ALL);
-        let condition = (0..SLOTS, operator, expected, on_missing);
+        let condition = (0..SLOTS, operator, expected, on_missing, prop::bool::weighted(0.2));
         prop_oneof![
-            12 => condition.prop_map(|(slot, operator, expected, on_missing)| Check::Condition {
+            12 => condition.prop_map(|(slot, operator, expected, on_missing, ignore_case)| Check::Condition {
                 slot: Slot(slot),
-                operator,
-                expected,
-                on_missing,
+                condition: Condition { operator, expected, on_missing, ignore_case },
             }),
             2 => prop::collection::vec(0..SEGMENTS, 1..3).prop_map(|segments| Check::Segments(segments.into())),
             1 => any::<bool>().prop_map(Check::Constant),
@@ -476,7 +476,7 @@ mod tests {
                 let world = World {
                     facts: facts.iter().collect(),
                     segments: segments.into_iter().collect(),
-                    ..World::of_nothing()
+                    ..World::of_nothing(&UTC)
                 };
                 let mut failing = vec![0; words];
                 index.fail_into(&world, &mut failing, &mut spare);
@@ -500,16 +500,14 @@ mod tests {
         let mut builder = Builder::new(len);
         let check = |bound: u32| Check::Condition {
             slot: Slot(0),
-            operator: Operator::Gte,
-            expected: Value::Number(f64::from(bound)),
-            on_missing: OnMissing::Fail,
+            condition: Condition::new(Operator::Gte, &Value::Number(f64::from(bound))),
         };
         (0..len as u32).for_each(|position| builder.require(&check(position), position));
         let index = builder.build();
         let mut spare = vec![0; bitset::words_for(len)];
         for value in [-1, 0, 63, 64, 777, 4_998, 4_999, 6_000] {
             let fact = Value::Number(f64::from(value));
-            let world = World { facts: smallvec::smallvec![&fact], segments: Vec::new(), ..World::of_nothing() };
+            let world = World { facts: smallvec::smallvec![&fact], segments: Vec::new(), ..World::of_nothing(&UTC) };
             let mut failing = vec![0; bitset::words_for(len)];
             index.fail_into(&world, &mut failing, &mut spare);
             let passing = (0..len as u32).filter(|position| !bitset::has(&failing, *position)).count() as i32;

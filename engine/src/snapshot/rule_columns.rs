@@ -222,7 +222,7 @@ impl WideColumn {
 
 /// The answer for an offer, if its stored fields alone decide it.
 fn settle(segment: &Segment, shared: &Shared, question: &Question, position: u32) -> Option<bool> {
-    let world = World::of_nothing();
+    let world = World::of_nothing(&shared.calendar);
     question.settled(&OfferWorld::new(&world, shared, segment, position))
 }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use super::checks::Check;
 use super::slots::{Field, Names};
 use super::world::{OfferWorld, is_true};
+use crate::calendar::UTC;
 use crate::catalog::TenantCatalog;
-use crate::expr::{self, Name, Namespace, Program, Resolver, Source, compare};
+use crate::expr::{self, Condition, Name, Namespace, Program, Resolver, Source};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
 use crate::model::Entity;
-use crate::model::rule::{OnMissing, Operator, QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
+use crate::model::rule::{QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
 use crate::profile::state::Profile;
 use crate::time::DAY_MS;
 use crate::value::Value;
@@ -42,12 +43,8 @@ pub enum Question {
     Field {
         /// Number of the field.
         field: u16,
-        /// How.
-        operator: Operator,
-        /// With what.
-        expected: Value,
-        /// What a missing field does.
-        on_missing: OnMissing,
+        /// The test of it.
+        condition: Condition,
     },
     /// The offer was not shown for so many days.
     Recency {
@@ -67,8 +64,8 @@ impl Question {
         match self {
             Question::Request(check) => check.holds(at.world),
             Question::Program(program) => is_true(&program.eval(at)),
-            Question::Field { field, operator, expected, on_missing } => {
-                compare::condition_holds(&expr::Environment::offer(at, *field), *operator, expected, *on_missing)
+            Question::Field { field, condition } => {
+                condition.holds(&expr::Environment::offer(at, *field), at.world.calendar)
             }
             Question::Recency { days } => {
                 let last = profile.and_then(|profile| profile.last_shown(at.segment.keys[at.position as usize]));
@@ -150,13 +147,7 @@ impl Rule {
 fn ask(names: &mut Names, config: &RuleConfig) -> Question {
     match config {
         RuleConfig::SegmentRequired(config) => Question::Request(require_segments(names, &config.required_segments)),
-        RuleConfig::AttributeCondition(config) => {
-            let mut name = Name::from(config.attribute.as_str());
-            if name.namespace == Namespace::Bare {
-                name.namespace = Namespace::Customer;
-            }
-            compare_name(names, name, config.operator, &config.value, config.on_missing)
-        }
+        RuleConfig::AttributeCondition(config) => compare_name(names, config.condition()),
         RuleConfig::Expression(config) => ask_expression(names, &config.expression),
         RuleConfig::PropensityThreshold(config) => {
             // 0 is below every P.
@@ -166,29 +157,9 @@ fn ask(names: &mut Names, config: &RuleConfig) -> Question {
             }
         }
         RuleConfig::RecencyCheck(config) => Question::Recency { days: config.min_days },
-        RuleConfig::MetricCondition(config) => {
-            ask_metric(names, &config.metric, config.group.as_deref(), config.operator, &config.value)
-        }
-        RuleConfig::OfferAttribute(config) => {
-            let mut name = Name::from(config.field.as_str());
-            if name.namespace == Namespace::Bare {
-                name.namespace = Namespace::Offer;
-            }
-            compare_name(names, name, config.operator, &config.value, config.on_missing)
-        }
+        RuleConfig::MetricCondition(config) => compare_name(names, config.condition()),
+        RuleConfig::OfferAttribute(config) => compare_name(names, config.condition()),
     }
-}
-
-/// `metric operator expected`, as a question.
-pub(crate) fn ask_metric(
-    names: &mut Names,
-    metric: &str,
-    group: Option<&str>,
-    operator: Operator,
-    expected: &Value,
-) -> Question {
-    let path = group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"));
-    compare_name(names, Name { namespace: Namespace::Metric, path }, operator, expected, OnMissing::Fail)
 }
 
 /// Whether an expression is true.
@@ -212,35 +183,13 @@ pub(crate) fn require_segments(names: &mut Names, segments: &[String]) -> Check 
 }
 
 /// `name operator expected`, as a question.
-pub(crate) fn compare_name(
-    names: &mut Names,
-    name: Name,
-    operator: Operator,
-    expected: &Value,
-    on_missing: OnMissing,
-) -> Question {
-    let expected = || expected.clone();
-    if name.namespace == Namespace::Metric {
-        return match names.metric(&name.path) {
-            Some(Source::Offer(field)) => Question::Field { field, operator, expected: expected(), on_missing },
-            Some(Source::Fact(slot)) => {
-                Question::Request(Check::Condition { slot, operator, expected: expected(), on_missing })
-            }
-            Some(Source::Constant(_)) | None => {
-                let holds = compare::condition_holds(&Value::Null, operator, &expected(), on_missing);
-                Question::Request(Check::Constant(holds))
-            }
-        };
+pub(crate) fn compare_name(names: &mut Names, (name, condition): (Name, Condition)) -> Question {
+    match names.resolve(&name) {
+        Source::Offer(field) => Question::Field { field, condition },
+        Source::Fact(slot) => Question::Request(Check::Condition { slot, condition }),
+        // An unknown name is null, in any zone.
+        Source::Constant(null) => Question::Request(Check::Constant(condition.holds(&null, &UTC))),
     }
-    if name.namespace == Namespace::Offer
-        && let Some(field) = names.field(Field::of_offer(&name.path, true))
-    {
-        return Question::Field { field, operator, expected: expected(), on_missing };
-    }
-    Question::Request(match names.fact(&name) {
-        Some(slot) => Check::Condition { slot, operator, expected: expected(), on_missing },
-        None => Check::Constant(compare::condition_holds(&Value::Null, operator, &expected(), on_missing)),
-    })
 }
 
 /// Compiles an expression of the catalogue; `None` for one that does not parse (none is stored).

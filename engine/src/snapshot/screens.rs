@@ -13,7 +13,6 @@ use super::world::{OfferWorld, World};
 use crate::decide::decision::RemovalReason;
 use crate::expr::{Environment, Pattern, Resolver, Source};
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
-use crate::model::rule::OnMissing;
 
 /// One test of one filter, or a hard guardrail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,11 +66,11 @@ impl Test {
     }
 
     fn of_condition(names: &mut Names, condition: &FilterCondition) -> Test {
-        if let Some(operator) = condition.operator.as_rule_operator() {
-            return Test::Ask(compare_name(names, condition.name(), operator, &condition.value, OnMissing::Fail));
+        if let Some(test) = condition.condition() {
+            return Test::Ask(compare_name(names, (condition.name(), test)));
         }
         let source = names.resolve(&condition.name());
-        match Pattern::new(condition.value.as_text().unwrap_or_default()) {
+        match condition.pattern() {
             Ok(pattern) => Test::Matches { source, pattern },
             // None is stored that does not compile.
             Err(_) => Test::Ask(Question::Request(Check::Constant(false))),
@@ -170,7 +169,7 @@ pub struct TestColumn {
 
 impl TestColumn {
     fn new(segment: &Segment, shared: &Shared, test: &Test) -> Self {
-        let world = World::of_nothing();
+        let world = World::of_nothing(&shared.calendar);
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in 0..segment.len as u32 {
             match test.settled(&OfferWorld::new(&world, shared, segment, position)) {

@@ -16,6 +16,7 @@ use super::schedule::Schedules;
 use super::screens::TestColumn;
 use crate::catalog::CapOrigin;
 use crate::decide::schedule::OpenHours;
+use crate::expr::Program;
 use crate::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, SubCategoryKey};
 use crate::model::Entity;
 use crate::model::creative::Creative;
@@ -181,6 +182,9 @@ pub struct Content {
     pub entity: Arc<Entity<CreativeKey, Creative>>,
 }
 
+/// The placeholders of one creative: source and program.
+pub(crate) type Placeholders = Vec<(Arc<str>, Program)>;
+
 /// A cap of an offer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CapPlan {
@@ -263,6 +267,8 @@ pub struct Segment {
     pub(crate) mandatory: Arc<[(u32, Timestamp)]>,
     /// Active creatives by position, by key.
     pub(crate) contents: Lists<Content>,
+    /// Compiled placeholders of the creatives that have any.
+    pub(crate) placeholders: Arc<BTreeMap<CreativeKey, Placeholders>>,
     /// Position by place in `contents`.
     pub(crate) content_positions: Arc<[u32]>,
     /// Position and place in `contents` by creative key, sorted.

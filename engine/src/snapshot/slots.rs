@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use super::metrics::Reading;
 use super::schedule::OpenCache;
 use crate::catalog::TenantCatalog;
+use crate::expr::compare::fold_case;
 use crate::expr::{Name, Namespace, Source};
 use crate::keys::{MetricKey, Slot};
 use crate::profile::symbols::Symbols;
@@ -160,7 +161,7 @@ impl Names {
         }
         let known = Arc::make_mut(&mut self.0);
         let number = known.segments.len() as u32;
-        known.segments.insert(name.into(), number);
+        known.segments.insert(fold_case(name).into(), number);
         number
     }
 
@@ -201,9 +202,9 @@ impl Names {
         self.0.namespaces[usize::from(namespace)].1.get(path).copied()
     }
 
-    /// The number of a segment, if anything compiled asks for it.
+    /// The number of a segment, if anything compiled asks for it. Names ignore case.
     pub fn find_segment(&self, name: &str) -> Option<u32> {
-        self.0.segments.get(name).copied()
+        self.0.segments.get(&*fold_case(name)).copied()
     }
 
     /// Number of facts.

@@ -121,7 +121,10 @@ fn a_write_makes_anew_what_follows_from_it_and_nothing_else() {
         (edit(EntityKind::Collection, "reds", r#"{"name":"crimsons"}"#), &["collections"]),
         (create(EntityKind::Rule, "wide_2", &wide_rule("wide_2", "margin", 5)), &["rules"]),
         (Op::UpdateSettings { patch: json(r#"{"fatigueStrength":0.9}"#) }, &["fatigue"]),
-        (Op::UpdateSettings { patch: json(r#"{"timeZone":"Europe/Berlin"}"#) }, &["hours"]),
+        (
+            Op::UpdateSettings { patch: json(r#"{"timeZone":"Europe/Berlin"}"#) },
+            &["hours", "fatigue", "collections", "stocks", "plans", "fields", "wide", "rules", "offers"],
+        ),
     ];
     for (write, stale) in writes {
         let (mut world, before) = scene();

@@ -48,7 +48,8 @@ impl Snapshot {
         if is_shared_stale {
             let shared = Shared::new(catalog, &mut names);
             // What read a prefix before any flow loaded rows under it was compiled as null.
-            if names.namespace_count() != self.names.namespace_count() {
+            // Any column may have compared dates in the old zone.
+            if names.namespace_count() != self.names.namespace_count() || shared.calendar != self.shared.calendar {
                 return Snapshot::compile(&self.tenant, catalog, revision);
             }
             next.policies = Arc::new(PolicyTable::new(catalog, &mut names));

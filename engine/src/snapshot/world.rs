@@ -10,11 +10,10 @@ use super::models::Models;
 use super::segment::Segment;
 use super::shared::{ComputedField, Shared};
 use crate::expr::Environment;
-use crate::expr::compare;
 use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
 use crate::learn::{Learned, NOTHING, Propensity, Uplift};
 use crate::model::category::OutputType;
-use crate::time::Timestamp;
+use crate::time::{Calendar, Timestamp};
 use crate::value::Value;
 
 /// Stands for every missing value.
@@ -29,6 +28,8 @@ pub struct World<'a> {
     pub(crate) segments: Vec<u32>,
     /// The decision's instant.
     pub(crate) now: Timestamp,
+    /// The tenant's calendar.
+    pub(crate) calendar: &'a Calendar,
     /// What the customer's metrics are worth.
     pub(crate) measures: Measures<'a>,
     /// What is known of how offers are received.
@@ -41,13 +42,14 @@ pub struct World<'a> {
     pub(crate) uplift: OnceCell<Uplift<'a>>,
 }
 
-impl World<'_> {
+impl<'a> World<'a> {
     /// A world without facts: what is settled there is settled for everybody.
-    pub(crate) fn of_nothing() -> Self {
+    pub(crate) fn of_nothing(calendar: &'a Calendar) -> Self {
         World {
             facts: SmallVec::new(),
             segments: Vec::new(),
             now: Timestamp(0),
+            calendar,
             measures: Measures::default(),
             learned: &NOTHING,
             models: Models::default(),
@@ -86,6 +88,10 @@ impl Environment for World<'_> {
 
     fn now(&self) -> Timestamp {
         self.now
+    }
+
+    fn calendar(&self) -> &Calendar {
+        self.calendar
     }
 }
 
@@ -180,9 +186,13 @@ impl Environment for OfferWorld<'_, '_> {
     fn now(&self) -> Timestamp {
         self.world.now
     }
+
+    fn calendar(&self) -> &Calendar {
+        self.world.calendar
+    }
 }
 
 /// Whether `value` is true and nothing else.
 pub(crate) fn is_true(value: &Value) -> bool {
-    compare::equal(value, &Value::Bool(true))
+    matches!(value, Value::Bool(true))
 }

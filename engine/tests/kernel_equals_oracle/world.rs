@@ -222,6 +222,9 @@ fn number_value(dice: &mut Dice) -> Value {
 }
 
 fn word_value(dice: &mut Dice) -> Value {
+    if dice.chance(15) {
+        return dice.pick(&["".into(), "GOLD".into(), Value::list([]), Value::list(["red".into(), "gold".into()])]);
+    }
     dice.pick(&[Value::text("gold"), Value::text("silver"), Value::text("go"), Value::Null, Value::Bool(true)])
 }
 

@@ -10,8 +10,8 @@ use super::slots::Slot;
 use super::stages::{Standing, depth};
 use proffer_engine::decide::assignment::{CHOSEN_MAX, Candidate, Place, assign};
 use proffer_engine::decide::decision::{
-    Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PROPERTIES, Proposition, PropositionKind, Remarks,
-    RemovalReason, Removed, SlotOutcome,
+    Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, Proposition,
+    PropositionKind, Remarks, RemovalReason, Removed, SlotOutcome,
 };
 use proffer_engine::decide::holdout::is_held_out;
 use proffer_engine::decide::request::{Duplicates, Explain};
@@ -19,6 +19,7 @@ use proffer_engine::decide::score;
 use proffer_engine::keys::{CreativeKey, OfferKey};
 use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
 use proffer_engine::model::offer::OfferKind;
+use proffer_engine::model::template;
 use proffer_engine::value::Value;
 
 /// One offer picked for one slot.
@@ -477,19 +478,27 @@ fn proposition(case: &Case<'_>, slot: &Slot, pick: &Pick) -> Proposition {
         score: pick.score,
         kind: pick.kind,
         takes,
-        computed: computed(case, &pick.offer),
+        computed: computed(case, &pick.offer, pick.creative.as_ref()),
     }
 }
 
 /// The computed fields of the offer's category that the flow asks for, by their index in the schema, and the properties that
 /// the flow sets.
-fn computed(case: &Case<'_>, offer: &OfferRow) -> Vec<(u16, Value)> {
+fn computed(case: &Case<'_>, offer: &OfferRow, creative: Option<&CreativeRow>) -> Vec<(u16, Value)> {
     let wanted = &case.flow.computed;
     let fields = case.custom_fields(offer).iter().zip(0..);
     let mut computed: Vec<(u16, Value)> = fields
         .filter(|(field, _)| is_computed(field) && (wanted.is_empty() || wanted.contains(&field.name)))
         .map(|(field, index)| (index, case.compute(field, offer)))
         .collect();
+    let sources = creative.into_iter().flat_map(|creative| template::placeholders(&creative.body.content));
+    let filled: Vec<_> = sources
+        .filter(|source| !template::is_field(source))
+        .map(|source| (source, case.evaluate(source, offer)))
+        .collect();
+    if !filled.is_empty() {
+        computed.push((PLACEHOLDERS, Value::map(filled)));
+    }
     let properties: Vec<(&String, Value)> =
         case.flow.properties.iter().map(|(name, text)| (name, case.evaluate(text, offer))).collect();
     if !properties.is_empty() {

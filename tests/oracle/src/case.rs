@@ -8,6 +8,7 @@ use super::metrics::metric_value;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::Request;
 use proffer_engine::decide::view::{EscrowView, Instant};
+use proffer_engine::expr::compare::fold_case;
 use proffer_engine::expr::{self, Environment, Name, Namespace, Resolver, Source};
 use proffer_engine::keys::{CategoryKey, OfferKey, Slot as FactSlot, SubCategoryKey};
 use proffer_engine::learn::Tallies;
@@ -37,7 +38,8 @@ pub(super) struct Case<'a> {
     /// What random draws derive from.
     pub(super) seed: u64,
     pub(super) flow: Flow,
-    pub(super) segments: BTreeSet<String>,
+    /// With their case folded.
+    segments: BTreeSet<String>,
     /// `customer.x`, `attributes.x`, `context.x` and what enrich nodes name, by full name.
     facts: BTreeMap<String, Value>,
     /// Computed fields by offer and name: fields that build on each other would else be computed again and again.
@@ -56,10 +58,11 @@ impl<'a> Case<'a> {
         at: Instant,
         seed: u64,
     ) -> Self {
+        let calendar = Calendar::of(catalog.settings());
         let mut flow = Flow::choose(catalog, request);
         let mut segments: BTreeSet<String> =
-            profile.segments.iter().map(|symbol| symbols.name(*symbol).to_string()).collect();
-        segments.extend(request.segments.iter().map(|segment| segment.to_string()));
+            profile.segments.iter().map(|symbol| fold_case(symbols.name(*symbol)).into_owned()).collect();
+        segments.extend(request.segments.iter().map(|segment| fold_case(segment).into_owned()));
         let mut known = facts(catalog, profile, symbols, request, &flow);
         // Branches are chosen by what is loaded on every way.
         let known_to_all = |name: &Name| match name.namespace {
@@ -71,13 +74,12 @@ impl<'a> Case<'a> {
             | Namespace::Context
             | Namespace::Other(_) => known.get(&name.to_string()).cloned().unwrap_or_default(),
         };
-        let holds = |when: &str| evaluate_for_all(when, &known_to_all, at.now) == Value::Bool(true);
+        let holds = |when: &str| evaluate_for_all(when, &known_to_all, at.now, &calendar) == Value::Bool(true);
         if let Some(chosen) = flow.choose_branches(catalog, &holds) {
             flow = chosen;
             known = facts(catalog, profile, symbols, request, &flow);
         }
         let facts = known;
-        let calendar = Calendar::of(catalog.settings());
         Case {
             catalog,
             calendar,
@@ -99,7 +101,11 @@ impl<'a> Case<'a> {
     }
 
     pub(super) fn is_in_all(&self, segments: &[String]) -> bool {
-        segments.iter().all(|segment| self.segments.contains(segment))
+        segments.iter().all(|segment| self.is_in_segment(segment))
+    }
+
+    pub(super) fn is_in_segment(&self, segment: &str) -> bool {
+        self.segments.contains(&*fold_case(segment))
     }
 
     pub(super) fn category_of(&self, offer: &Offer) -> Option<CategoryKey> {
@@ -184,7 +190,7 @@ impl<'a> Case<'a> {
         }
         let Ok(ast) = expr::parse(text) else { return Value::Null };
         let program = expr::compile(&ast, &mut Factored(Substitution { case: self, offer }, factors));
-        program.eval(&Nowhere { now: self.now() })
+        program.eval(&Nowhere { now: self.now(), calendar: &self.calendar })
     }
 
     /// The value of an expression about no offer.
@@ -198,14 +204,14 @@ impl<'a> Case<'a> {
             | Namespace::Context
             | Namespace::Other(_) => self.facts.get(&name.to_string()).cloned().unwrap_or_default(),
         };
-        evaluate_for_all(text, &known, self.now())
+        evaluate_for_all(text, &known, self.now(), &self.calendar)
     }
 
     /// The value of an expression about `offer`. Names are replaced by what they stand for before anything is computed.
     pub(super) fn evaluate(&self, text: &str, offer: &OfferRow) -> Value {
         let Ok(ast) = expr::parse(text) else { return Value::Null };
         let program = expr::compile(&ast, &mut Substitution { case: self, offer });
-        program.eval(&Nowhere { now: self.now() })
+        program.eval(&Nowhere { now: self.now(), calendar: &self.calendar })
     }
 }
 
@@ -225,7 +231,7 @@ impl Resolver for Substitution<'_, '_> {
 }
 
 /// The value of an expression about no offer.
-fn evaluate_for_all(text: &str, known: &dyn Fn(&Name) -> Value, now: Timestamp) -> Value {
+fn evaluate_for_all(text: &str, known: &dyn Fn(&Name) -> Value, now: Timestamp, calendar: &Calendar) -> Value {
     struct Known<'f>(&'f dyn Fn(&Name) -> Value);
     impl Resolver for Known<'_> {
         fn resolve(&mut self, name: &Name) -> Source {
@@ -233,15 +239,16 @@ fn evaluate_for_all(text: &str, known: &dyn Fn(&Name) -> Value, now: Timestamp) 
         }
     }
     let Ok(ast) = expr::parse(text) else { return Value::Null };
-    expr::compile(&ast, &mut Known(known)).eval(&Nowhere { now })
+    expr::compile(&ast, &mut Known(known)).eval(&Nowhere { now, calendar })
 }
 
 /// Knows the time and nothing else.
-struct Nowhere {
+struct Nowhere<'a> {
+    calendar: &'a Calendar,
     now: Timestamp,
 }
 
-impl Environment for Nowhere {
+impl Environment for Nowhere<'_> {
     fn fact(&self, _: FactSlot) -> &Value {
         &Value::Null
     }
@@ -252,6 +259,10 @@ impl Environment for Nowhere {
 
     fn now(&self) -> Timestamp {
         self.now
+    }
+
+    fn calendar(&self) -> &Calendar {
+        self.calendar
     }
 }
 

@@ -59,9 +59,9 @@ impl Case<'_> {
     }
 
     /// The variant this customer sees.
-    pub(super) fn variant(&self, offer: &OfferRow, fitting: &[CreativeRow]) -> Option<CreativeRow> {
-        let splits: Vec<f64> = fitting.iter().map(|creative| creative.body.split).collect();
-        let index = variant::choose(&self.request.tenant, &offer.id, &self.request.customer, &splits)?;
+    pub(super) fn variant(&self, fitting: &[CreativeRow]) -> Option<CreativeRow> {
+        let variants = fitting.iter().map(|creative| (creative.id.as_str(), creative.body.split));
+        let index = variant::choose(&self.request.tenant, &self.request.customer, variants)?;
         Some(Arc::clone(&fitting[index]))
     }
 

@@ -27,7 +27,7 @@ impl Case<'_> {
         let Some(ModelConfig::OnlineLearner(config)) = model.body.typed() else { return None };
         let group = |feature: &StratumFeature| {
             let value = self.evaluate_for_everybody(&feature.expression);
-            let bin = feature.bins.iter().position(|bin| is_in(&value, bin.from, bin.to, &bin.values));
+            let bin = feature.bins.iter().position(|bin| is_in(&value, bin.from, bin.to, &bin.values, &self.calendar));
             bin.unwrap_or(feature.bins.len()) as u8
         };
         let groups = Groups::of(config.features.iter().map(group));

@@ -17,6 +17,7 @@ use proffer_engine::model::algorithm::{
 use proffer_engine::model::metric::Dimension;
 use proffer_engine::model::rule::{RuleConfig, RuleStage};
 use proffer_engine::model::{Entity, Status};
+use proffer_engine::time::Calendar;
 use proffer_engine::value::Value;
 
 pub(super) type ModelRow = Arc<Entity<ModelKey, AlgorithmModel>>;
@@ -227,7 +228,7 @@ impl Case<'_> {
                 if is_none(value) {
                     return one.missing;
                 }
-                let bin = one.bins.iter().find(|bin| is_in(value, bin.from, bin.to, &bin.values));
+                let bin = one.bins.iter().find(|bin| is_in(value, bin.from, bin.to, &bin.values, &self.calendar));
                 Some(bin.map_or(one.otherwise, |bin| bin.points))
             },
         )?;
@@ -259,7 +260,7 @@ impl Case<'_> {
             if is_none(value) {
                 return 0.0;
             }
-            let bin = one.bins.iter().find(|bin| is_in(value, bin.from, bin.to, &bin.values));
+            let bin = one.bins.iter().find(|bin| is_in(value, bin.from, bin.to, &bin.values, &self.calendar));
             let likely = bin.map(|bin| (bin.positive, bin.negative));
             let likely = likely.or(one.otherwise.as_ref().map(|one| (one.positive, one.negative)));
             likely.map_or(0.0, |(positive, negative)| libm::log(positive) - libm::log(negative))
@@ -314,14 +315,14 @@ fn is_none(value: &Value) -> bool {
     matches!(value, Value::Null | Value::List(_) | Value::Map(_))
 }
 
-pub(super) fn is_in(value: &Value, from: Option<f64>, to: Option<f64>, values: &[Value]) -> bool {
+pub(super) fn is_in(value: &Value, from: Option<f64>, to: Option<f64>, values: &[Value], calendar: &Calendar) -> bool {
     let in_range = match (value, from, to) {
         (Value::Number(number), Some(from), Some(to)) => from <= *number && *number < to,
         (Value::Number(number), Some(from), None) => from <= *number,
         (Value::Number(number), None, Some(to)) => *number < to,
         _ => false,
     };
-    in_range || values.iter().any(|listed| compare::equal(listed, value))
+    in_range || values.iter().any(|listed| compare::equal(listed, value, calendar) == Some(true))
 }
 
 /// A number as it is, a boolean as 1 or 0.

@@ -6,15 +6,13 @@ use super::case::{Case, OfferRow};
 use super::choice::{Choice, Choices};
 use super::creatives::CreativeRow;
 use super::flow::selects;
-use super::rules::metric_name;
 use super::slots::Slot;
 use proffer_engine::catalog::CapOrigin;
 use proffer_engine::decide::counting::{cross_channel_limit, days_ms, frequency_limits, hours_ms, total_limit};
 use proffer_engine::decide::schedule::LocalHours;
-use proffer_engine::expr::compare::condition_holds;
 use proffer_engine::keys::{CategoryKey, OfferKey, PolicyKey};
 use proffer_engine::model::policy::{BudgetExhausted, ContactPolicy, OutcomeAction, OutcomeBased, PolicyConfig};
-use proffer_engine::model::rule::{OnMissing, Scope, ScopeKind};
+use proffer_engine::model::rule::{Scope, ScopeKind};
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::command::{Counted, Window};
 
@@ -101,7 +99,7 @@ impl Case<'_> {
             PolicyConfig::BudgetExhausted(config) => self.budget_is_exhausted(config, offer),
             PolicyConfig::OutcomeBased(config) => self.follows_outcome(config, offer),
             PolicyConfig::SegmentExclusion(config) => {
-                config.exclude_segments.iter().any(|segment| self.segments.contains(segment))
+                config.exclude_segments.iter().any(|segment| self.is_in_segment(segment))
             }
             PolicyConfig::TimeWindow(config) => !LocalHours::of_policy(config).are_open(&self.at.frame),
             PolicyConfig::MutualExclusion(config) => {
@@ -116,8 +114,9 @@ impl Case<'_> {
                 self.category_is_suppressed(category, offer.key, days_ms(config.lookback_days), chosen)
             }),
             PolicyConfig::MetricCondition(config) => {
-                let actual = self.value(&metric_name(&config.metric, config.group.as_deref()), offer);
-                condition_holds(&actual, config.operator, &config.value, OnMissing::Fail)
+                let metric = self.catalog.metrics().by_name(&config.metric);
+                metric.is_none_or(|metric| metric.body.status != Status::Active)
+                    || self.holds(config.condition(), offer)
             }
             PolicyConfig::AllowOverride(_) => false,
         }

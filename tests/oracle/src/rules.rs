@@ -6,13 +6,12 @@ use super::case::{Case, OfferRow};
 use super::creatives::CreativeRow;
 use super::flow::selects;
 use super::slots::Slot;
-use proffer_engine::expr::compare::condition_holds;
-use proffer_engine::expr::{Name, Namespace, Pattern};
+use proffer_engine::expr::{Condition, Name};
 use proffer_engine::keys::{GuardrailKey, RuleKey};
 use proffer_engine::model::filter::{Combinator, FilterGroup, FilterTerm};
 use proffer_engine::model::guardrail::{Guardrail, GuardrailMode};
 use proffer_engine::model::offer::Eligibility;
-use proffer_engine::model::rule::{OnMissing, QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
+use proffer_engine::model::rule::{QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::time::DAY_MS;
 use proffer_engine::value::Value;
@@ -51,7 +50,7 @@ impl Case<'_> {
         let is = |reference: &Option<proffer_engine::model::Ref>| reference.as_ref().is_some_and(|own| own.0 == id);
         match scope.scope {
             ScopeKind::Global => true,
-            ScopeKind::Segment => self.segments.contains(id),
+            ScopeKind::Segment => self.is_in_segment(id),
             ScopeKind::Channel => self.catalog.channels().key_of(id) == Some(slot.channel),
             ScopeKind::Category => is(&offer.body.category_id),
             ScopeKind::Subcategory => is(&offer.body.sub_category_id),
@@ -72,22 +71,17 @@ impl Case<'_> {
     pub(super) fn passes(&self, rule: &RuleRow, offer: &OfferRow) -> bool {
         match self.config(rule) {
             RuleConfig::SegmentRequired(config) => self.is_in_all(&config.required_segments),
-            RuleConfig::AttributeCondition(config) => {
-                let actual = self.value(&named(&config.attribute, Namespace::Customer), offer);
-                condition_holds(&actual, config.operator, &config.value, config.on_missing)
-            }
-            RuleConfig::OfferAttribute(config) => {
-                let actual = self.value(&named(&config.field, Namespace::Offer), offer);
-                condition_holds(&actual, config.operator, &config.value, config.on_missing)
-            }
+            RuleConfig::AttributeCondition(config) => self.holds(config.condition(), offer),
+            RuleConfig::OfferAttribute(config) => self.holds(config.condition(), offer),
             RuleConfig::Expression(config) => self.evaluate(&config.expression, offer) == Value::Bool(true),
             RuleConfig::PropensityThreshold(config) => self.expected(offer).value >= config.min_propensity,
             RuleConfig::RecencyCheck(config) => self.is_recent_enough(config.min_days, offer),
-            RuleConfig::MetricCondition(config) => {
-                let actual = self.value(&metric_name(&config.metric, config.group.as_deref()), offer);
-                condition_holds(&actual, config.operator, &config.value, OnMissing::Fail)
-            }
+            RuleConfig::MetricCondition(config) => self.holds(config.condition(), offer),
         }
+    }
+
+    pub(super) fn holds(&self, (name, condition): (Name, Condition), offer: &OfferRow) -> bool {
+        condition.holds(&self.value(&name, offer), &self.calendar)
     }
 
     /// Active guardrails of a mode, by priority (highest first), then key.
@@ -108,12 +102,9 @@ impl Case<'_> {
         let mut terms = filter.conditions.iter().map(|term| match term {
             FilterTerm::Condition(condition) => {
                 let actual = self.value(&condition.name(), offer);
-                match condition.operator.as_rule_operator() {
-                    Some(operator) => condition_holds(&actual, operator, &condition.value, OnMissing::Fail),
-                    None => {
-                        let pattern = condition.value.as_text().and_then(|text| Pattern::new(text).ok());
-                        pattern.is_some_and(|pattern| pattern.is_in(&actual))
-                    }
+                match condition.condition() {
+                    Some(test) => test.holds(&actual, &self.calendar),
+                    None => condition.pattern().is_ok_and(|pattern| pattern.is_in(&actual)),
                 }
             }
             FilterTerm::Group(group) => self.passes_filter(group, offer),
@@ -138,16 +129,4 @@ impl Case<'_> {
         let last = self.profile.last_shown(offer.key);
         last.is_none_or(|last| self.now().since_ms(last) as f64 >= days * DAY_MS as f64)
     }
-}
-
-/// The name under which expressions read a metric that a condition names.
-pub(super) fn metric_name(metric: &str, group: Option<&str>) -> Name {
-    let path = group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"));
-    Name { namespace: Namespace::Metric, path }
-}
-
-/// A name as conditions write it: a bare one belongs to `namespace`.
-fn named(text: &str, namespace: Namespace) -> Name {
-    let name = Name::from(text);
-    if name.namespace == Namespace::Bare { Name { namespace, ..name } } else { name }
 }

@@ -5,6 +5,7 @@ use super::creatives::CreativeRow;
 use super::slots::Slot;
 use proffer_engine::decide::decision::Factors;
 use proffer_engine::decide::score::{self, Aims, LargestValues, Modifiers, Prieu, RelevanceSignals, exponents};
+use proffer_engine::expr::compare::fold_case;
 use proffer_engine::keys::ModelKey;
 use proffer_engine::learn::PropensitySource;
 use proffer_engine::model::Status;
@@ -130,10 +131,10 @@ impl Case<'_> {
         let weights = self.flow.formula.is_none().then(|| self.method(offer, slot).1).flatten();
         let uplift_scale = weights.map_or(0.1, |weights| weights.uplift_scale);
         let tau = self.tau(offer.key);
-        let mut preferred: Vec<&String> = body.preferred_segments.iter().collect();
+        let mut preferred: Vec<_> = body.preferred_segments.iter().map(|name| fold_case(name)).collect();
         preferred.sort_unstable();
         preferred.dedup();
-        let shared = preferred.iter().filter(|segment| self.segments.contains(**segment)).count();
+        let shared = preferred.iter().filter(|segment| self.is_in_segment(segment)).count();
         let signals = RelevanceSignals {
             on_channel: !self.creatives_on(offer, slot.channel).is_empty(),
             last_shown: self.profile.last_shown(offer.key),

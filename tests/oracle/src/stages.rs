@@ -8,6 +8,7 @@ use super::scoring::Scored;
 use super::slots::Slot;
 use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::decide::schedule::{LocalHours, OpenHours};
+use proffer_engine::keys::ChannelKey;
 use proffer_engine::model::Status;
 use proffer_engine::model::flow::{Inventory, InventoryScope};
 use proffer_engine::model::guardrail::GuardrailMode;
@@ -52,7 +53,7 @@ pub(super) fn depth(reason: &RemovalReason) -> u8 {
 impl Case<'_> {
     /// Mandatory until it expires; then a normal offer.
     pub(super) fn is_mandatory(&self, offer: &OfferRow) -> bool {
-        let until = offer.body.mandatory_expires_at.as_ref().map(|moment| self.calendar.resolve(moment));
+        let until = offer.body.mandatory_expires_at.as_ref().map(|moment| self.calendar.resolve_end(moment));
         offer.body.kind == OfferKind::General && offer.body.mandatory && until.is_some_and(|until| self.now() < until)
     }
 
@@ -174,14 +175,14 @@ impl Case<'_> {
         if self.request.exclude_offers.contains(&offer.key) || had_creatives && fitting.is_empty() {
             return Err(RemovalReason::Excluded);
         }
-        Ok(self.variant(offer, &fitting))
+        Ok(self.variant(&fitting))
     }
 
     fn has_opted_out(&self, offer: &OfferRow, slot: &Slot) -> bool {
         self.profile.opt_outs().iter().any(|opt_out| match opt_out {
             OptOut::Offer(key) => *key == offer.key,
             OptOut::Category(category) => self.category_of(&offer.body) == Some(*category),
-            OptOut::Channel(channel) => *channel == slot.channel,
+            OptOut::Channel(channel) => *channel == slot.channel || slot.channel == ChannelKey::NONE,
             OptOut::All => true,
         })
     }
@@ -230,7 +231,7 @@ impl Case<'_> {
         if self.is_past_mandatory_limit(offer, chosen) {
             return Err(RemovalReason::MandatoryPerDay);
         }
-        let creative = self.variant(offer, &fitting);
+        let creative = self.variant(&fitting);
         let proposed = Proposed { offer, creative: creative.as_ref(), slot, mandatory: true };
         match self.blocking_policy(&proposed, chosen) {
             Some(policy) => Err(RemovalReason::Policy(policy)),
@@ -247,17 +248,17 @@ impl Case<'_> {
         !today.contains(&offer.key) && today.len() >= self.catalog.settings().mandatory_per_day as usize
     }
 
-    /// The creative of a fallback offer, if it may be shown in the slot: it obeys status, exclusion and the request's
+    /// The creative of a fallback offer, if it may be shown in the slot: it obeys status, opt-outs, exclusion and the request's
     /// excludes, nothing else.
     pub(super) fn admit_fallback(&self, offer: &OfferRow, slot: &Slot) -> Option<CreativeRow> {
         let barred =
             !self.is_live(offer) || offer.body.emergency_excluded || self.request.exclude_offers.contains(&offer.key);
-        if barred {
+        if barred || self.has_opted_out(offer, slot) {
             return None;
         }
         let mut creatives = self.creatives_on(offer, slot.channel);
         creatives.retain(|creative| !self.is_excluded_creative(creative));
         let fitting = self.fitting(&creatives, slot, proffer_engine::model::flow::PlacementMatchMode::Any);
-        self.variant(offer, &fitting)
+        self.variant(&fitting)
     }
 }

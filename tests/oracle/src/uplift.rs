@@ -24,7 +24,7 @@ impl Case<'_> {
         let (mut number, mut before) = (0, 1);
         for feature in &config.features {
             let value = self.evaluate_for_everybody(&feature.expression);
-            let bin = feature.bins.iter().position(|bin| is_in(&value, bin.from, bin.to, &bin.values));
+            let bin = feature.bins.iter().position(|bin| is_in(&value, bin.from, bin.to, &bin.values, &self.calendar));
             number += bin.unwrap_or(feature.bins.len()) * before;
             before *= feature.bins.len() + 1;
         }

@@ -162,7 +162,7 @@ fn every_fault_of_a_filter_is_told_with_its_pointer() {
     let faulty = r#"{"conditions":[
         {"field":"nope","operator":"eq","value":1},{"field":"priority","operator":"regex","value":"("},
         {"field":"priority","operator":"gt","value":"a"},{"field":"customer.tier","operator":"is_null","value":1},
-        {"combinator":"or","conditions":[]},{"field":"a-b","operator":"is_null"},
+        {"combinator":"or","conditions":[]},{"field":"a[b","operator":"is_null"},
         {"field":"metric.clicks","operator":"gt","value":1},{"field":"name","operator":"in","value":[]}]}"#;
     let (what, pointers) = filter(faulty);
     let at = |pointer: &str| format!("/draftConfig/nodes/1/config/conditions/{pointer}");

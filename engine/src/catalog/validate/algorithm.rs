@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::calendar::UTC;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
 use crate::catalog::index::Thing;
@@ -365,7 +366,7 @@ impl<'a> Bin<'a> {
     /// Whether a value may be in both.
     fn meets(&self, other: &Bin<'_>) -> bool {
         let ranges = self.from < other.to && other.from < self.to && self.from < self.to && other.from < other.to;
-        let listed = |value: &Value| other.holds(value) || compare::has_member(other.values, value);
+        let listed = |value: &Value| other.holds(value) || compare::has_member(other.values, value, &UTC) == Some(true);
         ranges || self.values.iter().any(listed) || other.values.iter().any(|value| self.holds(value))
     }
 }

@@ -1,11 +1,11 @@
 //! `attribute operator value`: the shape of the value, and its type where the attribute's is known.
 
+use crate::calendar::IsoDate;
 use crate::catalog::tenant::TenantCatalog;
+use crate::expr::{Name, Namespace};
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
 use crate::model::fault::Faults;
-use crate::model::moment::Moment;
-use crate::model::record::Field;
 use crate::model::rule::Operator;
 use crate::model::schema::{DataType, SchemaEntity};
 use crate::value::Value;
@@ -62,8 +62,8 @@ impl Kind {
     /// Whether a value may be a string.
     pub(crate) fn may_be_text(self) -> bool {
         match self {
-            Kind::Text | Kind::Moment | Kind::Any => true,
-            Kind::Number | Kind::Boolean | Kind::Texts => false,
+            Kind::Text | Kind::Texts | Kind::Moment | Kind::Any => true,
+            Kind::Number | Kind::Boolean => false,
         }
     }
 
@@ -80,16 +80,14 @@ impl Kind {
 }
 
 fn is_moment(value: &Value) -> bool {
-    Moment::read(value, &mut Faults::new()).is_some()
+    value.as_text().and_then(IsoDate::parse).is_some()
 }
 
 /// What the tenant's customer schemas say of an attribute as a condition names it; bare names are `customer.x`. Columns
 /// of the same name and different types leave it open, and so does one of a reference schema, which may be loaded under any prefix.
 pub(crate) fn kind_of_attribute(tenant: &TenantCatalog, attribute: &str) -> Kind {
-    let column = match attribute.split_once('.') {
-        None => attribute,
-        Some(("customer", column)) => column,
-        Some(_) => return Kind::Any,
+    let Name { namespace: Namespace::Bare | Namespace::Customer, path: column } = Name::from(attribute) else {
+        return Kind::Any;
     };
     let columns = tenant.schemas().iter().flat_map(|schema| {
         let named = schema.body.fields.iter().filter(|field| field.name == column);
@@ -125,31 +123,34 @@ fn common(kinds: impl Iterator<Item = Kind>) -> Kind {
 
 /// Checks that `value` is what `operator` takes, and of the attribute's kind: nothing is coerced when deciding.
 pub(crate) fn check(operator: Operator, value: &Value, kind: Kind, faults: &mut Faults) {
+    if operator == Operator::Eq && value.as_text() == Some("") {
+        faults.add_at("value", "an empty text counts as missing: use not_exists, or is_null in a filter");
+    }
+    let is_mixed = |items: &[Value]| items.iter().any(|item| item.kind() != items[0].kind());
+    if operator == Operator::NotIn && kind == Kind::Any && value.as_list().is_some_and(is_mixed) {
+        faults.add_at("value", "must hold values of one type: nothing is converted, so nobody would pass");
+    }
     match operator {
         Operator::Exists | Operator::NotExists => {
             if !value.is_null() {
                 faults.add_at("value", format!("{} takes no value", operator.as_str()));
             }
         }
-        Operator::Eq | Operator::Neq => {
-            if kind == Kind::Texts {
-                faults.add_at("operator", "does not apply to a list; use contains");
-            } else {
-                faults.within("value", |faults| check_scalar(value, kind, faults));
-            }
-        }
+        Operator::Eq | Operator::Neq => faults.within("value", |faults| check_scalar(value, kind, faults)),
         Operator::Gt | Operator::Gte | Operator::Lt | Operator::Lte => {
             check_ordered(operator, kind, faults);
             faults.within("value", |faults| check_bound(value, kind, faults));
         }
-        Operator::In | Operator::NotIn => faults.within("value", |faults| check_members(value, kind, faults)),
-        Operator::Contains => match kind {
+        Operator::In | Operator::NotIn | Operator::AnyOf | Operator::AllOf => {
+            faults.within("value", |faults| check_members(value, kind, faults))
+        }
+        Operator::Contains | Operator::NotContains => match kind {
             Kind::Number | Kind::Boolean | Kind::Moment => faults.add_at("operator", "needs a string or a list"),
             Kind::Text | Kind::Texts => faults.within("value", |faults| check_scalar(value, Kind::Text, faults)),
             Kind::Any => faults.within("value", |faults| check_scalar(value, Kind::Any, faults)),
         },
-        Operator::StartsWith => {
-            if !matches!(kind, Kind::Text | Kind::Any) {
+        Operator::StartsWith | Operator::EndsWith => {
+            if !matches!(kind, Kind::Text | Kind::Texts | Kind::Any) {
                 faults.add_at("operator", "needs a string");
             }
             faults.within("value", |faults| check_scalar(value, Kind::Text, faults));

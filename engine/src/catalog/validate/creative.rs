@@ -1,13 +1,16 @@
 //! Creatives.
 
+use std::collections::BTreeSet;
+
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
 use crate::catalog::index::Thing;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{fallback, text};
+use crate::catalog::validate::{fallback, formula, text};
 use crate::keys::{CreativeKey, OfferKey};
 use crate::limits;
+use crate::model::category::CustomField;
 use crate::model::channel::Channel;
 use crate::model::creative::Creative;
 use crate::model::fault::Faults;
@@ -23,7 +26,7 @@ impl Authored for Creative {
         ("placementId", "contentType"),
         ("channelId", "placementId"),
         ("offerId", "personalization"),
-        ("personalization", "content"),
+        ("offerId", "content"),
     ];
 
     fn stand_in() -> Value {
@@ -54,10 +57,11 @@ impl Authored for Creative {
                 }
             }
         }
-        if !self.personalization.is_empty() {
-            faults.within("content", |faults| check_template(&self.content, &self.personalization, faults));
-        }
         if let Some(offer) = offer {
+            // A creative whose field is gone by now can still be paused.
+            if context.before.is_none_or(|row| row.body.content != self.content || row.body.offer_id != self.offer_id) {
+                faults.within("content", |faults| self.check_content(tenant, offer, faults));
+            }
             self.check_personalization(offer, context, findings);
         }
         if let Some(before) = context.before
@@ -80,6 +84,11 @@ impl Authored for Creative {
         .collect()
     }
 
+    fn reindex(tenant: &mut TenantCatalog, _key: CreativeKey, before: Option<&Self>, after: Option<&Self>) {
+        let reads = |body: Option<&Self>| body.map(Self::names_read).unwrap_or_default();
+        tenant.index.reread(&reads(before), reads(after));
+    }
+
     fn touched(
         tenant: &TenantCatalog,
         _key: CreativeKey,
@@ -92,36 +101,53 @@ impl Authored for Creative {
     }
 }
 
-/// Checks every text of a content that is filled: it names what `personalization` lists.
-fn check_template(content: &Value, listed: &[String], faults: &mut Faults) {
+/// Checks the placeholders in every text of `content`. `fields` are those of the offer's category.
+fn check_template(tenant: &TenantCatalog, content: &Value, fields: &[CustomField], faults: &mut Faults) {
     match content {
         Value::Text(text) => match template::pieces(text) {
             Err(why) => faults.add(why),
             Ok(pieces) => {
                 for piece in pieces {
-                    if let Piece::Slot { name, .. } = piece
-                        && !listed.iter().any(|known| known == name)
-                    {
-                        faults.add(format!("{:?} is not listed in personalization", shown(name)));
+                    if let Piece::Slot { name, .. } = piece {
+                        formula::check_placeholder(tenant, name, fields, faults);
                     }
                 }
             }
         },
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
-                faults.within(&index.to_string(), |faults| check_template(item, listed, faults));
+                faults.within(&index.to_string(), |faults| check_template(tenant, item, fields, faults));
             }
         }
         Value::Map(members) => {
             for (name, item) in members.iter() {
-                faults.within(name, |faults| check_template(item, listed, faults));
+                faults.within(name, |faults| check_template(tenant, item, fields, faults));
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
+/// Returns the custom fields of the offer's category.
+fn custom_fields(tenant: &TenantCatalog, offer: OfferKey) -> &[CustomField] {
+    let category = tenant.offers.get(offer).and_then(|row| row.body.category_id.as_ref());
+    category.and_then(|id| tenant.categories.by_id(&id.0)).map_or(&[], |row| &row.body.custom_fields)
+}
+
 impl Creative {
+    fn check_content(&self, tenant: &TenantCatalog, offer: OfferKey, faults: &mut Faults) {
+        if template::placeholders(&self.content).len() > limits::PLACEHOLDERS_MAX {
+            return faults.add(format!("must have at most {} different placeholders", limits::PLACEHOLDERS_MAX));
+        }
+        check_template(tenant, &self.content, custom_fields(tenant, offer), faults);
+        formula::check_reads(tenant, &self.names_read(), faults);
+    }
+
+    /// Returns the names that its placeholders read.
+    pub(crate) fn names_read(&self) -> BTreeSet<String> {
+        template::placeholders(&self.content).into_iter().flat_map(formula::names_read).collect()
+    }
+
     /// Names in `personalization` are custom fields of the offer's category.
     fn check_personalization(&self, offer: OfferKey, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
@@ -129,12 +155,10 @@ impl Creative {
         if before.is_some_and(|old| old.personalization == self.personalization && old.offer_id == self.offer_id) {
             return;
         }
-        let category = tenant.offers.get(offer).and_then(|row| row.body.category_id.as_ref());
-        let fields =
-            category.and_then(|id| tenant.categories.by_id(&id.0)).map(|row| row.body.custom_fields.as_slice());
+        let fields = custom_fields(tenant, offer);
         findings.faults.within("personalization", |faults| {
             for (index, name) in self.personalization.iter().enumerate() {
-                if !fields.unwrap_or(&[]).iter().any(|field| field.name == *name) {
+                if !fields.iter().any(|field| field.name == *name) {
                     let message = format!("the offer's category has no custom field {:?}", shown(name));
                     faults.add_at(&index.to_string(), message);
                 }

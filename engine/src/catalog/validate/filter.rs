@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{condition, metric, rule};
-use crate::expr::{Namespace, Pattern};
+use crate::expr::Namespace;
 use crate::limits;
 use crate::model::fault::Faults;
 use crate::model::filter::{FilterCondition, FilterGroup, FilterOperator, FilterTerm};
@@ -75,8 +75,8 @@ fn check_pattern(condition: &FilterCondition, kind: condition::Kind, faults: &mu
         Some(pattern) if pattern.chars().count() > limits::TEXT_CHARS_MAX => {
             faults.add_at("value", format!("must have at most {} characters", limits::TEXT_CHARS_MAX));
         }
-        Some(pattern) => {
-            if let Err(why) = Pattern::new(pattern) {
+        Some(_) => {
+            if let Err(why) = condition.pattern() {
                 faults.add_at("value", why);
             }
         }

@@ -102,7 +102,7 @@ fn check_outcomes(tenant: &TenantCatalog, outcomes: &[String], faults: &mut Faul
 }
 
 fn check_field(metric: &BehavioralMetric, faults: &mut Faults) {
-    let property = metric.field.strip_prefix(PROPERTIES).filter(|name| text::is_identifier(name));
+    let property = metric.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
     if metric.field != VALUE && property.is_none() {
         faults.add_at("field", "must be value, or properties. and a name");
     } else if metric.aggregation == Aggregation::Count && metric.field != VALUE {
@@ -117,7 +117,7 @@ fn check_dimensions(group_by: &[Dimension], faults: &mut Faults) {
         for (index, by) in group_by.iter().enumerate() {
             let Dimension::Property(name) = by else { continue };
             properties += 1;
-            if !text::is_identifier(name) {
+            if !text::is_column_name(name) {
                 faults.add_at(&index.to_string(), "must be properties. and letters, digits and _");
             } else if properties > 1 {
                 faults.add_at(&index.to_string(), "only one property can be named where a metric is read");
@@ -140,7 +140,7 @@ fn check_filters(filters: &FilterGroup, faults: &mut Faults) {
                 FilterTerm::Group(group) => check_filters(group, faults),
                 FilterTerm::Condition(condition) => {
                     let fact = FACTS.iter().find(|(name, _)| *name == condition.field).map(|(_, kind)| *kind);
-                    let property = condition.field.strip_prefix(PROPERTIES).filter(|name| text::is_identifier(name));
+                    let property = condition.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
                     let Some(kind) = fact.or(property.map(|_| condition::Kind::Any)) else {
                         let facts = FACTS.map(|(name, _)| name).join(", ");
                         faults.add_at("field", format!("must be one of {facts}, or properties. and a name"));

@@ -32,10 +32,20 @@ impl Authored for ContactPolicy {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         scope::check(context.tenant, self.scope, &mut self.scope_id, &mut self.scopes, faults);
+        if let Some(before) = context.before {
+            scope::check_not_emptied(&before.body.scopes, self.scope, &self.scopes, faults);
+        }
         faults.within("config", |faults| {
             if let Some(mut config) = PolicyConfig::read(self.rule_type, &self.config, faults) {
                 check_config(&mut config, context.tenant, faults);
                 check_strictness(&config, &self.all_scopes(), faults);
+                if let PolicyConfig::AllowOverride(after) = &config
+                    && let Some(PolicyConfig::AllowOverride(before)) = context.before.and_then(|row| row.body.config())
+                    && after.required_segments.is_empty()
+                    && !before.required_segments.is_empty()
+                {
+                    faults.add_at("requiredSegments", "must not become empty: everybody would pass every policy");
+                }
                 self.config = config.write();
             }
         });

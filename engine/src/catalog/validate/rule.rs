@@ -9,7 +9,7 @@ use crate::catalog::index::Thing;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{condition, formula, metric, scope, text};
-use crate::expr::{Name, Namespace};
+use crate::expr::Name;
 use crate::keys::RuleKey;
 use crate::limits;
 use crate::model::fault::Faults;
@@ -32,6 +32,9 @@ impl Authored for QualificationRule {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         scope::check(context.tenant, self.scope, &mut self.scope_id, &mut self.scopes, faults);
+        if let Some(before) = context.before {
+            scope::check_not_emptied(&before.body.scopes, self.scope, &self.scopes, faults);
+        }
         // What stands was checked when it was written: a rule whose field is gone by now can still be switched off.
         if context.before.is_some_and(|row| row.body.rule_type == self.rule_type && row.body.config == self.config) {
             return;
@@ -91,16 +94,9 @@ impl QualificationRule {
 
 /// The names of facts and fields that a rule reads.
 fn names_read(config: &RuleConfig) -> BTreeSet<String> {
-    let one = |name: &str, bare: Namespace| {
-        let mut name = Name::from(name);
-        if name.namespace == Namespace::Bare {
-            name.namespace = bare;
-        }
-        BTreeSet::from([name.to_string()])
-    };
     match config {
-        RuleConfig::AttributeCondition(config) => one(&config.attribute, Namespace::Customer),
-        RuleConfig::OfferAttribute(config) => one(&config.field, Namespace::Offer),
+        RuleConfig::AttributeCondition(config) => BTreeSet::from([config.condition().0.to_string()]),
+        RuleConfig::OfferAttribute(config) => BTreeSet::from([config.condition().0.to_string()]),
         RuleConfig::Expression(config) => formula::names_read(&config.expression).into_iter().collect(),
         RuleConfig::MetricCondition(config) => {
             BTreeSet::from([format!("metric.{}", metric::path_of(&config.metric, config.group.as_deref()))])
@@ -122,7 +118,11 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
         }
         RuleConfig::AttributeCondition(config) => {
             check_attribute("attribute", &config.attribute, faults);
-            if let Some(why) = config.attribute.strip_prefix("metric.").and_then(|path| metric::misread(tenant, path)) {
+            if let Some(why) = Name::from(config.attribute.as_str())
+                .to_string()
+                .strip_prefix("metric.")
+                .and_then(|path| metric::misread(tenant, path))
+            {
                 faults.add_at("attribute", why);
             }
             let kind = condition::kind_of_attribute(tenant, &config.attribute);
@@ -158,11 +158,12 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
     }
 }
 
-/// A name with dots.
+/// Checks a name: `age`, `customer.age`, `Postal Code` or `customer["Postal Code"]`.
 pub(crate) fn check_attribute(member: &str, name: &str, faults: &mut Faults) {
-    let fits = name.len() <= limits::WORD_CHARS_MAX && name.split('.').all(text::is_identifier);
-    if !fits {
-        faults.add_at(member, "must be names of letters, digits and _, joined by dots");
+    let is_quoted = Name::from(name).to_string() != name;
+    let is_plain = |part: &str| text::is_column_name(part) && !part.contains(['[', ']', '"']);
+    if !is_quoted && (name.len() > limits::WORD_CHARS_MAX || !name.split('.').all(is_plain)) {
+        faults.add_at(member, r#"must be a name such as age, customer.age or customer["Postal Code"]"#);
     }
 }
 

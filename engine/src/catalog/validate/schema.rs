@@ -34,8 +34,11 @@ impl Authored for Schema {
             let mut seen = std::collections::BTreeSet::new();
             for (index, field) in self.fields.iter().enumerate() {
                 faults.within(&index.to_string(), |faults| {
-                    if !text::is_identifier(&field.name) {
-                        faults.add_at("name", "must be letters, digits and _, not starting with a digit");
+                    if !text::is_column_name(&field.name) {
+                        faults.add_at(
+                            "name",
+                            format!("must have 1 to {} bytes, and no space at its ends", limits::WORD_CHARS_MAX),
+                        );
                     } else if !seen.insert(&field.name) {
                         faults.add_at("name", "is given twice");
                     }

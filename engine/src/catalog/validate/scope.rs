@@ -37,6 +37,13 @@ pub(crate) fn check(
     });
 }
 
+/// Refuses an edit that makes a rule or policy global only because its last scope was taken off.
+pub(crate) fn check_not_emptied(before: &[Scope], scope: Option<ScopeKind>, scopes: &[Scope], faults: &mut Faults) {
+    if !before.is_empty() && scopes.is_empty() && scope.is_none() {
+        faults.add_at("scopes", r#"must not become empty: to apply it to everything, set "scope": "global" too"#);
+    }
+}
+
 fn check_one(tenant: &TenantCatalog, kind: ScopeKind, id: &mut Option<Ref>, faults: &mut Faults) {
     let Some(reference) = id else {
         if kind != ScopeKind::Global {

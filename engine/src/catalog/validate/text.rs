@@ -167,3 +167,8 @@ impl Size {
         Ok(())
     }
 }
+
+/// Returns true for a name that a spreadsheet's column may have, such as `Postal Code`.
+pub(crate) fn is_column_name(text: &str) -> bool {
+    (1..=limits::WORD_CHARS_MAX).contains(&text.len()) && text.trim() == text && !text.contains(char::is_control)
+}

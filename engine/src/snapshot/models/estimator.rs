@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use crate::calendar::UTC;
 use crate::catalog::{TenantCatalog, is_of_offer};
 use crate::expr::{Program, compare};
 use crate::model::algorithm::{Bayesian, Gaussian, LogisticRegression, Normal, Scorecard};
 use crate::snapshot::rules::program;
 use crate::snapshot::slots::Names;
 use crate::snapshot::world::{OfferWorld, World};
+use crate::time::Calendar;
 use crate::value::Value;
 
 /// What a model says is at least this, and at most 1 less it: a P of 0 would remove an offer.
@@ -56,13 +58,13 @@ pub(super) struct Bin {
 }
 
 impl Bin {
-    fn holds(&self, value: &Value) -> bool {
+    fn holds(&self, value: &Value, calendar: &Calendar) -> bool {
         let in_range = value.as_number().is_some_and(|number| {
             (self.from.is_some() || self.to.is_some())
                 && self.from.is_none_or(|from| from <= number)
                 && self.to.is_none_or(|to| number < to)
         });
-        in_range || compare::has_member(&self.values, value)
+        in_range || compare::has_member(&self.values, value, calendar) == Some(true)
     }
 }
 
@@ -77,13 +79,13 @@ fn number(value: &Value) -> Option<f64> {
 
 impl Measure {
     /// What `value` adds; `None` where it is no value for this.
-    fn of(&self, value: &Value) -> Option<f64> {
+    fn of(&self, value: &Value, calendar: &Calendar) -> Option<f64> {
         match self {
             Measure::Scaled { coefficient, mean, scale } => Some(coefficient * (number(value)? - mean) / scale),
             Measure::Bins(bins, otherwise) => match value {
                 Value::Null | Value::List(_) | Value::Map(_) => None,
                 Value::Number(_) | Value::Bool(_) | Value::Text(_) => {
-                    Some(bins.iter().find(|bin| bin.holds(value)).map_or(*otherwise, |bin| bin.adds))
+                    Some(bins.iter().find(|bin| bin.holds(value, calendar)).map_or(*otherwise, |bin| bin.adds))
                 }
             },
             Measure::Normals { positive, negative, constant } => {
@@ -106,11 +108,11 @@ impl Term {
 
     /// What one that reads no offer adds.
     pub(super) fn in_world(&self, world: &World<'_>) -> Option<f64> {
-        self.add(&self.program.eval(world))
+        self.add(&self.program.eval(world), world.calendar)
     }
 
-    fn add(&self, value: &Value) -> Option<f64> {
-        self.measure.of(value).or(self.missing)
+    fn add(&self, value: &Value, calendar: &Calendar) -> Option<f64> {
+        self.measure.of(value, calendar).or(self.missing)
     }
 }
 
@@ -166,7 +168,7 @@ pub(super) fn regression(catalog: &TenantCatalog, names: &mut Names, config: &Lo
     let mut terms = Terms::new(catalog, names);
     for one in &config.features {
         let measure = Measure::Scaled { coefficient: one.coefficient, mean: one.mean, scale: one.scale };
-        let missing = one.missing.and_then(|x| measure.of(&Value::Number(x)));
+        let missing = one.missing.and_then(|x| measure.of(&Value::Number(x), &UTC));
         terms.push(&one.expression, measure, missing);
     }
     terms.into_estimator(config.intercept, AS_IT_IS)
@@ -207,7 +209,7 @@ impl Estimator {
 
     /// The sum of what the offer adds.
     pub(super) fn tail(&self, at: &OfferWorld<'_, '_>) -> Option<f64> {
-        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at))?))
+        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.world.calendar)?))
     }
 
     /// P of a whole sum; `None` if it is not finite.

@@ -20,7 +20,7 @@ pub struct Tails {
 
 impl Tails {
     fn new(segment: &Segment, shared: &Shared, estimator: &Estimator) -> Self {
-        let world = World::of_nothing();
+        let world = World::of_nothing(&shared.calendar);
         let (mut sums, mut open) = (vec![0.0; segment.len], Bits::none(segment.len));
         let is_timeless = estimator.is_timeless();
         for position in 0..segment.len as u32 {

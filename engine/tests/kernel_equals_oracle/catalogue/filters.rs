@@ -27,15 +27,28 @@ fn condition(dice: &mut Dice) -> Value {
     let operators: &[&str] = if numeric {
         &["eq", "neq", "gt", "gte", "lt", "lte", "in", "not_in", "is_null", "is_not_null"]
     } else {
-        &["eq", "neq", "in", "not_in", "contains", "starts_with", "regex", "is_null", "is_not_null"]
+        &[
+            "eq",
+            "neq",
+            "in",
+            "not_in",
+            "contains",
+            "starts_with",
+            "not_contains",
+            "all_of",
+            "regex",
+            "is_null",
+            "is_not_null",
+        ]
     };
     let operator = dice.pick(operators);
-    let mut members = vec![("field", text(field)), ("operator", text(operator))];
+    let mut members =
+        vec![("field", text(field)), ("operator", text(operator)), ("ignoreCase", Value::Bool(dice.chance(20)))];
     let words = ["gold", "silver", "red", "card", "Cards", "active", "loan"];
     let one = |dice: &mut Dice| if numeric { number(dice, &[0.0, 20.0, 50.0]) } else { text(dice.pick(&words)) };
     match operator {
         "is_null" | "is_not_null" => {}
-        "in" | "not_in" => {
+        "in" | "not_in" | "all_of" => {
             let list: Vec<Value> = (0..1 + dice.below(3)).map(|_| one(dice)).collect();
             members.push(("value", Value::list(list)));
         }

@@ -207,6 +207,10 @@ pub(super) fn create_creative(known: &Known, dice: &mut Dice) -> Op {
         ("status", status(dice, 90)),
         ("weight", number(dice, &[0.0, 50.0, 100.0, 100.0])),
         ("split", number(dice, &[0.0, 1.0, 1.0, 3.0])),
+        (
+            "content",
+            text(dice.pick(&["plain", "{{customer.tier|you}}", "{{offer.priority + context.stock}} {{today()}}"])),
+        ),
     ];
     if dice.chance(50) {
         let placement = if channel < 2 && dice.chance(50) { channel + 3 } else { channel };

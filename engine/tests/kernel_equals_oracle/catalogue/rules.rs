@@ -43,7 +43,20 @@ fn condition(dice: &mut Dice, name: &str, numeric: bool) -> Vec<(&'static str, V
     let operators: &[&str] = if numeric {
         &["eq", "neq", "gt", "gte", "lt", "lte", "in", "not_in", "between", "exists", "not_exists"]
     } else {
-        &["eq", "neq", "in", "not_in", "contains", "starts_with", "exists", "not_exists"]
+        &[
+            "eq",
+            "neq",
+            "in",
+            "not_in",
+            "contains",
+            "starts_with",
+            "not_contains",
+            "ends_with",
+            "any_of",
+            "all_of",
+            "exists",
+            "not_exists",
+        ]
     };
     let operator = dice.pick(operators);
     members.push(("operator", text(operator)));
@@ -52,7 +65,7 @@ fn condition(dice: &mut Dice, name: &str, numeric: bool) -> Vec<(&'static str, V
     let pool: &[Value] = if numeric { &numbers } else { &words };
     match operator {
         "exists" | "not_exists" => {}
-        "in" | "not_in" => {
+        "in" | "not_in" | "any_of" | "all_of" => {
             let first = dice.pick(pool);
             let mut list = vec![first];
             list.extend(dice.some_of(40, pool));
@@ -61,6 +74,7 @@ fn condition(dice: &mut Dice, name: &str, numeric: bool) -> Vec<(&'static str, V
         "between" => members.push(("value", Value::list([Value::Number(20.0), number(dice, &[30.0, 50.0])]))),
         _ => members.push(("value", dice.pick(pool))),
     }
+    members.push(("ignoreCase", Value::Bool(dice.chance(20))));
     if dice.chance(20) {
         members.push(("onMissing", text("pass")));
     }
