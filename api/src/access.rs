@@ -184,6 +184,8 @@ impl Route {
 pub(crate) const CHANNEL: Access = Access::Roles(&[Role::Channel, Role::Admin]);
 /// Reading what is authored.
 pub(crate) const READ: Access = Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin]);
+/// Everybody who works with the tenant's data.
+pub(crate) const TENANT: Access = Access::Roles(&[Role::Channel, Role::Viewer, Role::Editor, Role::Admin]);
 /// Writing what is authored (mandatory offers need more: the catalogue says so).
 pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 /// Writing rows and profiles in bulk.

@@ -21,6 +21,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use crate::App;
+use crate::access::{CHANNEL, allows};
 use crate::forwarding::Unanswered;
 use crate::forwarding::answering::Came;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT};
@@ -179,6 +180,11 @@ impl Asked {
     pub fn renewed(&self) -> Result<Asked, Problem> {
         let view = tenant_view(&self.app, &self.identity)?;
         Ok(Asked { view, about: OnceLock::new(), ..self.clone() })
+    }
+
+    /// Returns true if the caller may read and write single profiles.
+    pub fn may_read_profiles(&self) -> bool {
+        allows(CHANNEL, &self.identity.roles)
     }
 
     /// A parameter of the path.

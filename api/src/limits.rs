@@ -149,3 +149,8 @@ pub const WHAT_IF_TRACES_AT_ONCE: usize = 32;
 pub const RATES_FORGET_EVERY: usize = 4_096;
 /// So many changes of each kind a dry run of an import lists.
 pub const IMPORT_CHANGES_MAX: usize = 1_000;
+
+/// Time that an answer waits for the shards to say which attribute names exist. After it the answer has no such warning.
+pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
+/// Bytes of one value that an explanation shows.
+pub const COMPARED_BYTES_MAX: usize = 512;

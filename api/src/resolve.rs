@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use proffer_cluster::view::TenantView;
-use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
+use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{ActivityKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::model::Ref;
 use proffer_engine::model::fault::Faults;
+use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 
 use crate::limits::PROPOSITIONS_MAX;
@@ -34,7 +35,33 @@ pub enum Slots {
 pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Request, Problem> {
     let mut faults = Faults::new();
     let request = Resolver { catalog: &view.catalog, faults: &mut faults }.request(body, slots, view);
+    if body.at.is_some() && slots != Slots::Any {
+        faults.add_at("at", "is for simulate and why-not: a real decision is made now");
+    } else if body.at.is_some() && instant(body, view, Timestamp(0)).is_none() {
+        faults.add_at(
+            "at",
+            "must be an ISO 8601 date or time such as 2026-12-24T09:00, or today-09:00, or tomorrow-09:00",
+        );
+    }
     if faults.is_empty() { Ok(request) } else { Err(Problem::Invalid(faults.into_vec())) }
+}
+
+/// Returns the instant that `at` of the body names.
+pub fn instant(body: &Recommend, view: &TenantView, now: Timestamp) -> Option<Timestamp> {
+    view.snapshot.calendar().parse_relative(&body.at.as_ref()?.0, now)
+}
+
+/// Returns the id of what `reference` names by id, key or name. An unknown one is returned as it is, for the caller's 404.
+///
+/// # Errors
+/// Several things have this name.
+pub fn id_of(catalog: &TenantCatalog, kind: EntityKind, reference: &str) -> Result<String, Problem> {
+    match catalog.find(kind, reference) {
+        None if catalog.has_name(kind, reference) => {
+            Err(Problem::invalid("/id", format!("several things are named {reference:?}: use the id")))
+        }
+        found => Ok(found.unwrap_or_else(|| reference.to_owned())),
+    }
 }
 
 /// The channel that a body names, by name, by id or both.
@@ -87,7 +114,8 @@ impl Resolver<'_> {
         let targets = self.slots(body, slots, channel);
         self.check_size(&targets, body.limit);
         let flow = body.decision_flow_key.as_ref().and_then(|key| {
-            let found = self.catalog.flow_by_key(&key.0).map(|flow| flow.key);
+            let found =
+                self.catalog.flow_by_key(&key.0).or_else(|| self.catalog.flows().by_name(&key.0)).map(|flow| flow.key);
             if found.is_none() {
                 self.faults.add_at("decisionFlowKey", format!("decision flow {:?} does not exist", key.0));
             }
@@ -207,6 +235,7 @@ impl Resolver<'_> {
                     .add(format!("placement {:?} exists in several channels: name the channel or the id", name.0));
                 None
             }
+            (None, None, _) if let Some(named) = self.catalog.placements().by_name(&name.0) => Some(named.key),
             (Some(_), _, _) | (None, None, _) => {
                 self.faults.add(format!("placement {:?} does not exist", name.0));
                 None

@@ -20,7 +20,6 @@ use proffer_engine::keys::Revision;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use crate::App;
 use crate::access::{self, Access, Home, Route, Weight};
 use crate::asked::{Asked, Queried, discard, read_body, tenant_view};
 use crate::forwarding::answering::Came;
@@ -34,6 +33,7 @@ use crate::limits::{
 };
 use crate::metrics::Place;
 use crate::problem::Problem;
+use crate::{App, resolve, v1};
 
 /// What a handler answers.
 pub type Answered = Result<Response, Unanswered>;
@@ -202,7 +202,8 @@ async fn pass(
         return Err(Problem::invalid("/headers/Idempotency-Key", message));
     }
     let params = params.map_err(|_| Problem::invalid("/path", "must be UTF-8"))?;
-    let path = params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut path: Vec<(String, String)> =
+        params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let query = Queried::read(&parts.uri)?;
     let least_revision = least_revision(&parts.headers)?;
     if let Some(revision) = least_revision {
@@ -216,6 +217,11 @@ async fn pass(
     // Once more: while the caller took its time the key may have been revoked.
     let identity = admit(&app, route, &parts.headers)?;
     let view = tenant_view(&app, &identity)?;
+    if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
+        && let Some(kind) = v1::kind_at(route.path)
+    {
+        *reference = resolve::id_of(&view.catalog, kind, reference)?;
+    }
     let Parts { method, uri, headers, .. } = parts;
     let about = OnceLock::new();
     let moved = came.as_ref().and_then(|came| came.moved.clone());

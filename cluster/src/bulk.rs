@@ -9,10 +9,11 @@ use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
-use proffer_engine::profile::command::{PutProfile, PutRow, ShardOp};
+use proffer_engine::profile::command::{PutRow, ShardOp};
+use proffer_engine::profile::patch::ProfilePatch;
 use tokio::time::Instant;
 
-use crate::calls::{CustomerRow, Listing, ProfileWrite};
+use crate::calls::{CustomerRow, Listing};
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX};
@@ -20,30 +21,23 @@ use crate::post::{Answer, Post, ToShard};
 use crate::task;
 
 impl Handle {
-    /// Replaces many profiles of one tenant, in bulk. Later ones of the same customer win.
+    /// Changes many profiles of one tenant, in bulk. Later ones of the same customer win.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
-    pub async fn put_profiles(
+    pub async fn patch_profiles(
         &self,
         tenant: &TenantId,
-        writes: Vec<ProfileWrite>,
+        patches: Vec<(CustomerId, ProfilePatch)>,
         deadline: Instant,
     ) -> Result<usize, Error> {
-        let ops = writes.into_iter().map(|write| {
-            let customer = write.customer.clone();
-            let op = ShardOp::PutProfile(PutProfile {
-                tenant: tenant.clone(),
-                customer: write.customer,
-                attributes: write.attributes,
-                segments: write.segments,
-            });
-            (customer, op)
+        let ops = patches.into_iter().map(|(customer, patch)| {
+            (customer.clone(), ShardOp::PatchProfile { tenant: tenant.clone(), customer, patch: Box::new(patch) })
         });
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
-    /// Upserts rows of a customer schema, each whole. The caller has validated all of them. Answers how many were applied.
+    /// Upserts rows of a customer schema. The caller has validated all of them. Answers how many were applied.
     ///
     /// # Errors
     /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
@@ -61,6 +55,7 @@ impl Handle {
                 customer: row.customer,
                 schema,
                 columns: row.columns,
+                merge: row.merge,
             });
             (customer, op)
         });

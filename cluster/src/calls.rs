@@ -1,11 +1,13 @@
 //! What is asked of the cluster and what it answers: the types of the front door.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use proffer_engine::catalog::Role;
-use proffer_engine::decide::decision::Decision;
+use proffer_engine::decide::comparisons::Comparison;
+use proffer_engine::decide::decision::{Decision, RemovalReason};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
@@ -13,6 +15,7 @@ use proffer_engine::keys::{
 };
 use proffer_engine::learn::ExperimentTally;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
+use proffer_engine::profile::pages::PageKey;
 use proffer_engine::profile::receptions::Audience;
 use proffer_engine::profile::shard::CHUNKS;
 use proffer_engine::profile::state::{Dealings, Exposure};
@@ -47,12 +50,27 @@ pub struct Call {
     pub dry_run: bool,
     /// Note what is read, so that it can be decided again.
     pub trace: bool,
+    /// The page or visit. Calls that share it get different offers.
+    pub page: Option<PageKey>,
+    /// The instant of a dry run, if it is not now.
+    pub at: Option<Timestamp>,
+    /// The only offer that a dry run explains.
+    pub focus: Option<OfferKey>,
 }
 
 impl Call {
     /// A plain call.
     pub fn until(deadline: Instant) -> Self {
-        Call { deadline, idempotency: None, supersedes: None, dry_run: false, trace: false }
+        Call {
+            deadline,
+            idempotency: None,
+            supersedes: None,
+            dry_run: false,
+            trace: false,
+            page: None,
+            at: None,
+            focus: None,
+        }
     }
 }
 
@@ -181,9 +199,10 @@ pub struct Decided {
     pub seed: u64,
     /// An idempotency key was seen before: this is the decision of then, without its explanation.
     pub duplicate: bool,
-    /// Ranks (from 1) of a repeated answer's propositions whose offers have been excluded since: not to be shown, but the
-    /// others keep their ranks.
-    pub excluded: Vec<u16>,
+    /// Ranks (from 1) of a repeated answer's propositions that may not be shown now, with the reasons. The others keep their ranks.
+    pub excluded: BTreeMap<u16, RemovalReason>,
+    /// The values that were compared, for offers that the explanation lists as removed.
+    pub comparisons: BTreeMap<OfferKey, Vec<Comparison>>,
     /// Less than it could have been.
     pub degraded: Option<Degraded>,
     /// The catalogue it was decided under (of a duplicate: the newest one).
@@ -231,6 +250,8 @@ pub struct RespondRequest {
     pub outcome: OutcomeKey,
     /// Money or value of a conversion.
     pub value: Option<Micros>,
+    /// The id of the order that it reports.
+    pub order: Option<String>,
     /// When it happened by the client's clock. Stored only.
     pub client_time: Option<Timestamp>,
     /// Whether it is evidence for learning (not for fallback, mandatory and held-out propositions).
@@ -315,8 +336,10 @@ impl ProfileView {
 pub struct CustomerRow {
     /// Which customer.
     pub customer: CustomerId,
-    /// Column name → value, all columns.
+    /// Column name → value.
     pub columns: Vec<(String, Value)>,
+    /// Keeps the columns that are not given.
+    pub merge: bool,
 }
 
 /// An accepted change to the catalogue; the snapshot of its revision is in force.

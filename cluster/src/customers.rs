@@ -6,6 +6,7 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
 use proffer_engine::profile::measuring::EventRequest;
+use proffer_engine::profile::patch::ProfilePatch;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -28,7 +29,7 @@ impl Handle {
         if call.dry_run {
             let lane = Lane::Request(request.tenant.clone());
             let ask = |reply| Ask::Read(ReadAsk::Inputs { request, reply });
-            let decided = self.ask(shard, call.deadline, lane, ask).await.map(|inputs| inputs.try_out(call.trace))?;
+            let decided = self.ask(shard, call.deadline, lane, ask).await.map(|inputs| inputs.try_out(&call))?;
             shard.meter.tried.add(1);
             return self.leased(call.deadline).await.map(|()| decided);
         }
@@ -61,7 +62,7 @@ impl Handle {
     /// Whether the catalogue now in force excludes an offer that the answer proposes and shows.
     fn excludes(&self, tenant: &TenantId, decided: &Decided) -> bool {
         let Some(newest) = self.inner.views.tenant(tenant) else { return false };
-        let shown = |rank: &u16| !decided.excluded.contains(rank);
+        let shown = |rank: &u16| !decided.excluded.contains_key(rank);
         !Arc::ptr_eq(&newest, &decided.view)
             && (decided.decision.propositions.iter().zip(1..))
                 .any(|(proposition, rank)| shown(&rank) && newest.snapshot.is_excluded(proposition.offer))
@@ -175,17 +176,18 @@ impl Handle {
         Ok(others)
     }
 
-    /// Lifts a profile's opt-outs.
+    /// Changes some attributes, segments or opt-outs of a profile. Harmless when repeated.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn clear_opt_outs(
+    pub async fn patch_profile(
         &self,
         tenant: &TenantId,
         customer: &CustomerId,
+        patch: ProfilePatch,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let op = ShardOp::ClearOptOuts { tenant: tenant.clone(), customer: customer.clone() };
+        let op = ShardOp::PatchProfile { tenant: tenant.clone(), customer: customer.clone(), patch: Box::new(patch) };
         self.write_one(tenant.clone(), customer.clone(), op, deadline).await
     }
 

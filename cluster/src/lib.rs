@@ -12,6 +12,7 @@
 
 mod accounts;
 mod actors;
+mod attributes;
 pub mod backup;
 mod bell;
 mod bulk;

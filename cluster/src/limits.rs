@@ -359,3 +359,8 @@ pub const BACKUP_BATCH_MS: u64 = 30_000;
 pub const BACKUP_MERGES_MS: i64 = 10_000;
 /// A catalogue that comes out of a backup goes on so many entries later: revisions that were given and are lost are not given again.
 pub const REVISIONS_LOST_MAX: u64 = 1 << 32;
+
+/// Removed offers of one explanation whose compared values are listed.
+pub const COMPARED_OFFERS_MAX: usize = 100;
+/// Attribute names in one message between nodes.
+pub const ATTRIBUTES_PAGE: usize = 500;

@@ -81,6 +81,7 @@ fn show(number: u32, exposures: u32, now: Timestamp) -> ShardOp {
         audiences: Vec::new(),
         answer: None,
         answerable_until: now.plus_ms(HOUR_MS),
+        page: None,
     }))
 }
 

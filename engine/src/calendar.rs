@@ -92,6 +92,11 @@ impl Calendar {
             .expect("UTC is in every database")
     }
 
+    /// Returns the same calendar in another IANA zone; `None` if the name is unknown.
+    pub fn in_zone(&self, zone_name: &str) -> Option<Self> {
+        Some(Calendar { zone: bundled().get(zone_name).ok()?, week_start: self.week_start })
+    }
+
     /// What the clock on the wall shows at `at`, and the periods around it.
     pub fn frame(&self, at: Timestamp) -> CalendarFrame {
         let local = self.local(at);
@@ -142,6 +147,24 @@ impl Calendar {
             IsoDate::Local(local) => local.date(),
             IsoDate::Instant(at) => self.local(at).date(),
         }
+    }
+
+    /// Reads an ISO 8601 date or time, or `today` or `tomorrow` with an optional time: `tomorrow-09:00`.
+    pub fn parse_relative(&self, text: &str, now: Timestamp) -> Option<Timestamp> {
+        let local = self.local(now);
+        let (word, time) = text.split_once(['-', ' ', 'T']).map_or((text, None), |(word, time)| (word, Some(time)));
+        let day = match word {
+            "today" => local.date(),
+            "tomorrow" => local.date().tomorrow().ok()?,
+            _ => return IsoDate::parse(text).map(|date| self.start_of(date)),
+        };
+        let time = time.map_or(Some(local.time()), |time| jiff::civil::Time::strptime("%H:%M", time).ok())?;
+        Some(self.instant(day.to_datetime(time)))
+    }
+
+    /// Writes an instant as ISO 8601 with this zone's offset.
+    pub fn format(&self, at: Timestamp) -> String {
+        self.local(at).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()
     }
 
     /// Returns the first instant of `date` in this zone.

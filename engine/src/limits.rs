@@ -95,7 +95,7 @@ pub const IDS_PER_RECORD: usize = 4_096;
 /// A rolling window's spent units become free in this many steps a window.
 pub const COOLING_BUCKETS: i64 = 64;
 /// The next period's account is opened this long before the last one ends.
-pub const OPEN_AHEAD_MS: i64 = 60 * SECOND_MS;
+pub const OPEN_AHEAD_MS: i64 = 3_600 * SECOND_MS;
 /// A shard that found the pool empty counts as waiting for this long; if it still wants units it asks again.
 pub const STARVING_MS: i64 = 5 * SECOND_MS;
 
@@ -213,3 +213,8 @@ pub const HALF_LIFE_HOURS_MAX: f64 = 87_600.0;
 
 /// Different placeholders in one creative.
 pub const PLACEHOLDERS_MAX: usize = 100;
+
+/// Time for which an offer stays given under a `pageKey`.
+pub const PAGE_MS: i64 = 1_800 * SECOND_MS;
+/// Comparisons that are listed for one removed offer.
+pub const COMPARISONS_MAX: usize = 20;

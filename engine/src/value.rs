@@ -79,6 +79,20 @@ impl Value {
         if let Value::List(items) = self { Some(items) } else { None }
     }
 
+    /// Applies a JSON Merge Patch (RFC 7396): objects are merged, null removes a member, anything else replaces.
+    #[must_use]
+    pub fn merge_patch(&self, patch: &Value) -> Value {
+        let Some(changes) = patch.as_map() else { return patch.clone() };
+        let mut members = self.as_map().cloned().unwrap_or_default();
+        for (name, change) in changes {
+            let before = members.remove(name).unwrap_or_default();
+            if !change.is_null() {
+                members.insert(Arc::clone(name), before.merge_patch(change));
+            }
+        }
+        Value::Map(Arc::new(members))
+    }
+
     /// What kind of value this is, as a word for messages.
     pub fn kind(&self) -> &'static str {
         match self {

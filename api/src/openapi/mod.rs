@@ -25,6 +25,7 @@ use shapes::{Shapes, Use};
 /// What the members of queries mean, wherever they are taken.
 const QUERY: &[(&str, &str)] = &[
     ("activity", "Key or id of the activity that is asked for."),
+    ("at", "Decide at this instant: ISO 8601, or `tomorrow-09:00`. Without an offset it is in the tenant's time zone."),
     ("categoryId", "Only those of this category, by id or exact name."),
     ("channel", "Name of the channel."),
     ("channelId", "Id of the channel."),
@@ -45,6 +46,7 @@ const QUERY: &[(&str, &str)] = &[
     ("offerId", "Id or exact name of the offer."),
     ("outcome", "Key of the outcome that counts."),
     ("placement", "Key or id of the placement."),
+    ("replace", "Replace the parts that a line gives. By default they are merged."),
     ("status", "Only those in this status."),
     ("tags", "Only those with one of these tags, separated by commas."),
     ("to", "A version's number, or `draft`."),
@@ -260,7 +262,7 @@ fn named_by(parameter: &str) -> Value {
 /// What a member of a query looks like.
 fn asked_for(name: &str) -> Value {
     match name {
-        "debug" | "dryRun" | "explain" | "force" | "trace" | "verbose" => json!({"type": "boolean"}),
+        "debug" | "dryRun" | "explain" | "force" | "replace" | "trace" | "verbose" => json!({"type": "boolean"}),
         "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_MAX}),
         "consistency" => json!({"type": "string", "enum": [LINEARIZABLE]}),
         "status" => {

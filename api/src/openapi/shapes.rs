@@ -85,6 +85,7 @@ impl Shapes {
             "createdAt": instant,
             "updatedAt": instant,
             "revision": {"type": "integer", "description": "`ETag` says the same."},
+            "warnings": warnings(),
         });
         match kind {
             EntityKind::Category => {
@@ -97,7 +98,7 @@ impl Shapes {
             }
             EntityKind::Offer => {
                 let over_by = "After a write: shards still hold so many units more than a lowered limit allows, and are giving them back.";
-                let new_caps = "After a write: keys of the caps that count from 0 now.";
+                let new_caps = "After a write: keys of the caps that do not count all earlier uses.";
                 added["category"] = json!({"type": ["string", "null"], "description": "Its category's name."});
                 added["overBy"] = json!({"type": "number", "description": over_by});
                 added["newCaps"] = json!({"type": "array", "items": {"type": "string"}, "description": new_caps});
@@ -115,13 +116,15 @@ impl Shapes {
             | EntityKind::Metric
             | EntityKind::Model => {}
         }
-        self.with(&kind.shape(), added, &["overBy", "newCaps"])
+        self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }
 
     /// The schema of what there is one of: with its revision.
     pub fn revised(&mut self, shape: &Shape) -> Value {
-        let added = json!({"revision": {"type": "integer"}, "updatedAt": {"type": "string", "format": "date-time"}});
-        self.with(shape, added, &["revision", "updatedAt"])
+        let mut added =
+            json!({"revision": {"type": "integer"}, "updatedAt": {"type": "string", "format": "date-time"}});
+        added["warnings"] = warnings();
+        self.with(shape, added, &["revision", "updatedAt", "warnings"])
     }
 
     /// The schema of an entity that is to be made. That it has a name is asked by the catalogue, not by what reads the body.
@@ -264,6 +267,11 @@ fn meaning(docs: &str) -> String {
         Some(text.trim().to_owned())
     });
     lines.collect::<Vec<_>>().join(" ")
+}
+
+fn warnings() -> Value {
+    let description = "After a write: what is valid, and likely not what was meant.";
+    json!({"type": "array", "items": {"type": "string"}, "description": description})
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub async fn decisions(asked: Arc<Asked>) -> Answered {
     let request = request(&asked, &body, asked.at_home(&customer)?)?;
     let idempotency = idempotency.map(|key| asked.key_of(&customer, key));
     let sampled = !body.dry_run && is_sampled(&asked);
-    let call = Call { deadline: asked.deadline, idempotency, supersedes: None, dry_run: body.dry_run, trace: sampled };
+    let call = Call { idempotency, dry_run: body.dry_run, trace: sampled, ..Call::until(asked.deadline) };
     let (slots, home) = (request.slots.clone(), request.customer.clone());
     let decided = asked.handle().decide(request, call).await?;
     // This shape has no place for a trace.
@@ -60,6 +60,7 @@ pub async fn decisions(asked: Arc<Asked>) -> Answered {
         propositions: propositions(&body, &decided, &slots),
         created: decided.at.0,
         excluded: !decided.excluded.is_empty(),
+        withdrawn: Words { catalog: &decided.view.catalog, compact: false }.withdrawn(&decided),
     };
     let mut answer = json(StatusCode::OK, &answer);
     if decided.duplicate {
@@ -120,7 +121,9 @@ fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> V
             };
             let placement = catalog.placements().by_id(&activity.body.placement_id.0);
             let is_its = placement.is_some_and(|placement| {
-                *placement.id == *asked.placement_id.0 || placement.body.key.as_deref() == Some(&asked.placement_id.0)
+                *placement.id == *asked.placement_id.0
+                    || *placement.body.name == *asked.placement_id.0
+                    || placement.body.key.as_deref() == Some(&asked.placement_id.0)
             });
             if !is_its {
                 let its = &activity.body.placement_id.0;
@@ -142,7 +145,7 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
         let activity = catalog.activities().get(activity)?;
         let placement = catalog.placements().by_id(&activity.body.placement_id.0)?;
         let ranked = decided.decision.propositions.iter().zip(1..);
-        let shown = ranked.filter(|(chosen, rank)| chosen.slot == Some(number) && !decided.excluded.contains(rank));
+        let shown = ranked.filter(|(chosen, rank)| chosen.slot == Some(number) && !decided.excluded.contains_key(rank));
         let (fallbacks, options): (Vec<_>, Vec<_>) =
             shown.partition(|(chosen, _)| chosen.kind == PropositionKind::Fallback);
         let fallback = fallbacks.first().and_then(|fallback| chosen(body, catalog, *fallback));

@@ -14,9 +14,10 @@ use crate::access::{self, Content, READ, Route, Takes, WRITE, route, write};
 use crate::asked::Asked;
 use crate::ids::entity_id;
 use crate::problem::Problem;
+use crate::resolve::id_of;
 use crate::routes::{Answered, Routes};
 use crate::v1::pages::limit;
-use crate::v1::{at_revision, json, no_content};
+use crate::v1::{at_revision, json, no_content, warnings};
 use crate::wire::value::Json;
 
 /// The seven routes of a kind.
@@ -74,7 +75,7 @@ async fn create(asked: Arc<Asked>, kind: EntityKind) -> Answered {
 
 async fn update(asked: Arc<Asked>, kind: EntityKind) -> Answered {
     let patch = asked.json()?;
-    let id = id_of_write(asked.param("id"), &patch)?;
+    let id = id_of(&asked.view.catalog, kind, &id_of_write(asked.param("id"), &patch)?)?;
     let expected = if_match(&asked.headers)?;
     change(&asked, kind, StatusCode::OK, Op::Update { kind, id, patch, expected }).await
 }
@@ -86,8 +87,8 @@ async fn get(asked: Arc<Asked>, kind: EntityKind) -> Answered {
 }
 
 async fn delete_named(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    let id = asked.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?.to_owned();
-    delete_one(&asked, kind, id).await
+    let id = asked.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?;
+    delete_one(&asked, kind, id_of(&asked.view.catalog, kind, id)?).await
 }
 
 async fn delete(asked: Arc<Asked>, kind: EntityKind) -> Answered {
@@ -149,7 +150,12 @@ pub async fn change(asked: &Asked, kind: EntityKind, status: StatusCode, op: Op)
     let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
     let in_force = asked.handle().revision();
     let view = asked.handle().tenant(asked.tenant());
-    let entity = view.and_then(|view| view.catalog.get(kind, &changed.id));
+    let mut entity = None;
+    if let Some(view) = view {
+        let mut found = Vec::from_iter(view.catalog.warning(kind, &changed.id));
+        found.extend(warnings::of_names(asked, view.catalog.attributes_read(kind, &changed.id)).await);
+        entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
+    }
     Ok(describe_changed(&changed, in_force, entity, status))
 }
 
@@ -170,7 +176,7 @@ fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>
 }
 
 /// The entity with what the write says beside it: `overBy`, of a lowered limit that shards still hold more of (accepted, in
-/// force when they have given back); `newCaps`, the keys of caps that count from 0 from now on.
+/// force when they have given back); `newCaps`, the keys of caps that do not count all earlier uses.
 fn with_news(entity: Value, news: impl Iterator<Item = (String, Value)>) -> Value {
     let mut news = news.peekable();
     if news.peek().is_none() {

@@ -14,7 +14,7 @@ use crate::problem::Problem;
 use crate::resolve;
 use crate::routes::Answered;
 use crate::v1::json;
-use crate::v1::respond::timestamp;
+use crate::v1::respond::{order_id, timestamp};
 use crate::wire::event::Event;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -51,6 +51,7 @@ fn read(asked: &Asked, body: Event) -> Result<EventRequest, Problem> {
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()));
     }
+    let properties = body.properties.0.into_iter().collect();
     Ok(EventRequest {
         tenant: asked.tenant().clone(),
         customer: CustomerId(body.customer_id.0),
@@ -58,6 +59,7 @@ fn read(asked: &Asked, body: Event) -> Result<EventRequest, Problem> {
         value: body.value,
         offer,
         channel,
-        properties: body.properties.0.into_iter().collect(),
+        order: order_id(body.order_id.as_ref(), Some(&properties)),
+        properties,
     })
 }

@@ -15,6 +15,7 @@ use proffer_engine::learn::{ArmResult, EFFECT, ExperimentResult};
 use proffer_engine::model::algorithm::{ChampionChallenger, ModelConfig};
 use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
 use proffer_engine::model::offer::Offer;
+use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::{Entity, Ref};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 
@@ -220,7 +221,7 @@ fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem
             Err(Problem::invalid("/query/outcome", "impressions do not count: only treated customers have them"))
         }
         Some(outcome) => Ok(outcome),
-        None => Err(Problem::invalid("/query/outcome", format!("outcome {word:?} does not exist"))),
+        None => Err(Problem::invalid("/query/outcome", catalog.outcomes().unknown(word))),
     }
 }
 
@@ -237,7 +238,7 @@ fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<Split<'a>, Prob
 
 /// Whether any version of any flow has, or had, the experiment; and the flows whose version in force has.
 fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) {
-    let (mut is_known, mut found) = (false, Vec::new());
+    let (mut is_known, mut found) = (key == GLOBAL_HOLDOUT && catalog.settings().global_holdout.is_some(), Vec::new());
     for row in catalog.flows().iter() {
         let of = |version: &'a FlowVersion| {
             let experiment = version.config.flow_config.experiment.as_ref()?;
@@ -292,7 +293,7 @@ fn answer<'a>(
         experiment_key: key,
         notes: match &model {
             Some(_) => notes_on_models(&found, report, offer.is_some()),
-            None => notes(&flows, &found, report, (offer.is_some(), outcome.is_some())),
+            None => notes(key, &flows, &found, report, (offer.is_some(), outcome.is_some())),
         },
         flows,
         offer_id: offer,
@@ -336,6 +337,7 @@ fn notes_on_models(found: &ExperimentResult, report: &ExperimentReport, by_offer
 }
 
 fn notes(
+    key: &str,
     flows: &[Flow<'_>],
     found: &ExperimentResult,
     report: &ExperimentReport,
@@ -349,7 +351,7 @@ fn notes(
         );
     }
     let are_compared = found.treatment.tally.customers > 0 && found.control.tally.customers > 0;
-    if are_compared && !by_outcome && runs(ControlGroupAction::NoOffers) {
+    if are_compared && !by_outcome && (key == GLOBAL_HOLDOUT || runs(ControlGroupAction::NoOffers)) {
         notes.push(SHOWN.to_owned());
     }
     if are_compared && !by_offer {

@@ -7,6 +7,7 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::record;
 
 use crate::asked::{Asked, typed};
+use crate::resolve::id_of;
 use crate::routes::Answered;
 use crate::v1::{entities, json};
 use crate::wire::field::Name;
@@ -15,7 +16,7 @@ use crate::wire::value::Json;
 record! {
     /// Body of `publish` without an id in the path.
     pub struct Publish {
-        /// Id or key of the flow.
+        /// Id, key or name of the flow.
         pub id: Name => "id",
     }
 }
@@ -31,7 +32,7 @@ record! {
 /// `POST /decision-flows/publish {id}`.
 pub async fn publish_named(asked: Arc<Asked>) -> Answered {
     let body: Publish = typed(&asked.json()?)?;
-    let id = body.id.0.to_string();
+    let id = id_of(&asked.view.catalog, EntityKind::Flow, &body.id.0)?;
     entities::change(&asked, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
 }
 

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::ProfileWrite;
 use proffer_cluster::ports::offload::{self, Lane};
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
@@ -15,6 +14,7 @@ use proffer_engine::model::Ref;
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::model::fault::{Fault, Faults};
 use proffer_engine::model::record::Field;
+use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
 use crate::access::{Access, allows};
@@ -23,9 +23,9 @@ use crate::ids::entity_id;
 use crate::limits::{BULK_LINES_MAX, CATALOGUE_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
 use crate::routes::Answered;
-use crate::v1::{at_revision, json, profiles, rows};
+use crate::v1::profiles::Replaces;
+use crate::v1::{at_revision, json, preferences, profiles, rows, warnings};
 use crate::wire::lines::{self, BadLines, Line};
-use crate::wire::profile::PutProfile;
 use crate::wire::value::{self, Json};
 
 const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
@@ -35,6 +35,7 @@ const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 enum Kind {
     Entity(EntityKind),
     Profiles,
+    OptOuts,
     /// Rows of the schema of this id or name.
     Rows(String),
 }
@@ -46,6 +47,7 @@ impl Kind {
             Some("") => None,
             Some(schema) => Some(Kind::Rows(schema.to_owned())),
             None if word == "profiles" => Some(Kind::Profiles),
+            None if word == "opt-outs" => Some(Kind::OptOuts),
             None => EntityKind::parse(word).map(Kind::Entity),
         }
     }
@@ -54,7 +56,7 @@ impl Kind {
     fn place(&self) -> usize {
         match self {
             Kind::Entity(kind) => kind.place(),
-            Kind::Profiles => EntityKind::ALL.len(),
+            Kind::Profiles | Kind::OptOuts => EntityKind::ALL.len(),
             Kind::Rows(_) => EntityKind::ALL.len() + 1,
         }
     }
@@ -81,6 +83,12 @@ pub(super) struct Imported {
     /// Of a dry run: what the others would change, of very many the first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     changes: Vec<Change>,
+    /// Things that are valid, and likely not what was meant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+    /// The customer attributes that the lines read.
+    #[serde(skip)]
+    reads: BTreeSet<String>,
 }
 
 /// What a line would change.
@@ -101,6 +109,8 @@ struct Tried {
     created: usize,
     unchanged: usize,
     changes: Vec<Change>,
+    warnings: BTreeSet<String>,
+    reads: BTreeSet<String>,
 }
 
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
@@ -183,7 +193,10 @@ pub(crate) fn read_catalogue(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batc
             (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
             (None, _) => {
                 let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
-                faults.add_at(name, format!("unknown kind; the kinds are profiles, rows:SCHEMA, {}", kinds.join(", ")));
+                faults.add_at(
+                    name,
+                    format!("unknown kind; the kinds are profiles, opt-outs, rows:SCHEMA, {}", kinds.join(", ")),
+                );
             }
         }
     }
@@ -209,7 +222,9 @@ fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {
 /// What a batch will write.
 enum Writes {
     Entities(Vec<Command>),
-    Profiles(Vec<ProfileWrite>),
+    Profiles(Vec<(CustomerId, ProfilePatch)>),
+    /// Resolved again when they are written, because what they name may just have been made.
+    OptOuts,
     /// Of this schema; checked again when it is written, because the schema may just have been made.
     Rows(String),
 }
@@ -239,7 +254,7 @@ impl Plan {
         mut bad: BadLines,
         dry_run: bool,
     ) -> Result<Plan, Problem> {
-        let mut trial = Trial::of(asked, if dry_run { IMPORT_CHANGES_MAX } else { 0 });
+        let mut trial = Trial::of(asked, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, asked.query.flag("replace")?);
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
         for mut batch in batches {
             if naming == Naming::KindsAndLines {
@@ -249,10 +264,20 @@ impl Plan {
                 batch.lines.sort_by_key(|line| trial.leaves_scoring(line));
             }
             let lines = batch.lines.len();
-            let (writes, Tried { created, unchanged, changes }) = trial.plan(&mut batch, &mut bad)?;
+            let (writes, Tried { created, unchanged, changes, warnings, reads }) = trial.plan(&mut batch, &mut bad)?;
             let updated = lines.saturating_sub(created);
             let kind = batch.name.clone();
-            plan.imported.push(Imported { kind, dry_run, lines, created, updated, unchanged, changes });
+            plan.imported.push(Imported {
+                kind,
+                dry_run,
+                lines,
+                created,
+                updated,
+                unchanged,
+                changes,
+                warnings: warnings.into_iter().collect(),
+                reads,
+            });
             plan.batches.push((batch, writes));
         }
         bad.into_result()?;
@@ -261,6 +286,14 @@ impl Plan {
 
     /// Writes it, unless it was only to be tried.
     async fn carry_out(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
+        let (mut imported, revision) = self.write(asked).await?;
+        for kind in &mut imported {
+            kind.warnings.extend(warnings::of_names(asked, std::mem::take(&mut kind.reads)).await);
+        }
+        Ok((imported, revision))
+    }
+
+    async fn write(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
         let Plan { batches, imported, naming, dry_run } = self;
         let mut revision = asked.handle().revision();
         if dry_run {
@@ -273,9 +306,10 @@ impl Plan {
             let written = match writes {
                 Writes::Entities(commands) => write_entities(asked, commands, kind, &lines, &mut revision).await,
                 Writes::Profiles(writes) => {
-                    let written = asked.handle().put_profiles(asked.tenant(), writes, asked.deadline).await;
+                    let written = asked.handle().patch_profiles(asked.tenant(), writes, asked.deadline).await;
                     written.map_err(|error| part_written(error, kind, &lines))
                 }
+                Writes::OptOuts => write_opt_outs(asked, kind, &lines).await,
                 Writes::Rows(schema) => write_rows(asked, &schema, kind, &lines).await,
             };
             match written {
@@ -329,12 +363,30 @@ async fn write_entities(
     }
 }
 
+async fn write_opt_outs(asked: &Asked, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+    let mut bad = BadLines::default();
+    let mut patches = plan_opt_outs(asked, &asked.renewed()?.view.catalog, lines, &mut bad);
+    bad.into_result()?;
+    let write = |patches| asked.handle().patch_profiles(asked.tenant(), patches, asked.deadline);
+    let mut written = write(patches.clone()).await;
+    // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
+    if let Err(proffer_cluster::Error::Partial { refused, .. }) = &written {
+        for (index, error) in refused {
+            if let proffer_cluster::Error::Moved { into } = error {
+                patches[*index].0 = into.clone();
+            }
+        }
+        written = write(patches).await;
+    }
+    written.map_err(|error| part_written(error, kind, lines))
+}
+
 async fn write_rows(asked: &Asked, schema: &str, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     let view = asked.handle().tenant(asked.tenant());
     let catalog = &view.as_ref().unwrap_or(&asked.view).catalog;
     let schema = rows::schema(asked, catalog, schema)?;
     let mut bad = BadLines::default();
-    let rows = rows::check(catalog, &schema, lines, &mut bad)?;
+    let rows = rows::check(catalog, &schema, lines, asked.query.flag("replace")?, &mut bad)?;
     bad.into_result()?;
     rows::write(asked, rows, kind, lines).await
 }
@@ -364,13 +416,15 @@ struct Trial<'a> {
     revision: Revision,
     /// So many changes of a kind are told.
     told: usize,
+    /// Parts that a line gives are replaced, not merged.
+    replace: bool,
 }
 
 impl<'a> Trial<'a> {
-    fn of(asked: &'a Asked, told: usize) -> Self {
+    fn of(asked: &'a Asked, told: usize, replace: bool) -> Self {
         let view = &asked.view;
         let catalog = Catalog::trial(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        Trial { asked, catalog, revision: Revision(view.revision.0 + 1), told }
+        Trial { asked, catalog, revision: Revision(view.revision.0 + 1), told, replace }
     }
 
     fn tenant(&self) -> &TenantCatalog {
@@ -395,13 +449,33 @@ impl<'a> Trial<'a> {
                 let (commands, tried) = self.plan_entities(*kind, &mut batch.lines, bad);
                 (Writes::Entities(commands), tried)
             }
-            Kind::Profiles => (Writes::Profiles(plan_profiles(self.asked, &batch.lines, bad)), Tried::default()),
+            Kind::Profiles => {
+                (Writes::Profiles(plan_profiles(self.asked, &batch.lines, self.replace, bad)), Tried::default())
+            }
+            Kind::OptOuts if self.replace => {
+                return Err(Problem::invalid("/query/replace", "is not for opt-outs: lift one with optedOut false"));
+            }
+            Kind::OptOuts => {
+                plan_opt_outs(self.asked, self.tenant(), &batch.lines, bad);
+                (Writes::OptOuts, Tried::default())
+            }
             Kind::Rows(schema) => {
                 let found = rows::schema(self.asked, self.tenant(), schema)?;
-                rows::check(self.tenant(), &found, &batch.lines, bad)?;
+                rows::check(self.tenant(), &found, &batch.lines, self.replace, bad)?;
                 (Writes::Rows(schema.clone()), Tried::default())
             }
         })
+    }
+
+    /// Returns the members that a line sets. The objects of an offer are merged: a new `schedule.endDate` keeps `schedule.startDate`.
+    fn patch_of(&self, kind: EntityKind, id: &str, line: &Line) -> Value {
+        let offer = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer && !self.replace);
+        let Some(Value::Map(stored)) = offer.map(|offer| offer.body.write()) else { return line.value.clone() };
+        Value::map(
+            line.members()
+                .iter()
+                .map(|(name, patch)| (name, stored.get(name).unwrap_or(&Value::Null).merge_patch(patch))),
+        )
     }
 
     /// One command a line: an update of what has the line's id or name, else a create.
@@ -426,7 +500,7 @@ impl<'a> Trial<'a> {
                 }
             };
             let op = match existing {
-                Some(id) => Op::Update { kind, id, patch: line.value.clone(), expected: None },
+                Some(id) => Op::Update { kind, patch: self.patch_of(kind, &id, &line), id, expected: None },
                 None => {
                     tried.created += 1;
                     let fresh = || entity_id(kind.id_prefix(), self.asked.now(), &*self.asked.app.config.entropy);
@@ -435,7 +509,9 @@ impl<'a> Trial<'a> {
             };
             let command = self.asked.command(op);
             match self.catalog.apply(self.revision, &command) {
-                Ok(_) => {
+                Ok(changed) => {
+                    tried.warnings.extend(self.tenant().warning(kind, &changed.id));
+                    tried.reads.extend(self.tenant().attributes_read(kind, &changed.id));
                     let change = self.tenant().trail().last().expect("every change leaves an entry");
                     if !tells_news(&change.before) && !tells_news(&change.after) {
                         tried.unchanged += 1;
@@ -466,26 +542,28 @@ fn tells_news(members: &Value) -> bool {
     members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
 }
 
-fn plan_profiles(asked: &Asked, lines: &[Line], bad: &mut BadLines) -> Vec<ProfileWrite> {
-    let mut writes = Vec::with_capacity(lines.len());
-    for line in lines {
-        let body = bad.check(line.number, |faults: &mut Faults| {
-            if !line.members().contains_key("customerId") {
-                faults.add_at("customerId", "is required");
-            }
-            PutProfile::read(&line.value, faults)
-        });
-        let Some(body) = body else { continue };
-        let Some(customer) = body.customer_id.clone() else {
-            bad.add(line.number, vec![whole("customerId must not be null")]);
-            continue;
-        };
-        match profiles::profile_write(asked, CustomerId(customer.0), &line.value, body) {
-            Ok(write) => writes.push(write),
-            Err(problem) => bad.add(line.number, problem.into_faults()),
+fn plan_profiles(asked: &Asked, lines: &[Line], replace: bool, bad: &mut BadLines) -> Vec<(CustomerId, ProfilePatch)> {
+    let replaces = if replace { Replaces::Both } else { Replaces::Nothing };
+    let read = |line: &Line, faults: &mut Faults| {
+        if line.members().get("customerId").is_none_or(Value::is_null) {
+            faults.add_at("customerId", "is required");
         }
-    }
-    writes
+        let (customer, patch) = profiles::read_patch(asked, &line.value, replaces, faults)?;
+        Some((customer?, patch))
+    };
+    lines.iter().filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
+}
+
+fn plan_opt_outs(
+    asked: &Asked,
+    catalog: &TenantCatalog,
+    lines: &[Line],
+    bad: &mut BadLines,
+) -> Vec<(CustomerId, ProfilePatch)> {
+    lines
+        .iter()
+        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(asked, catalog, &line.value, faults)))
+        .collect()
 }
 
 /// The id of the entity that a line means: by id, else by name (flows: by key).

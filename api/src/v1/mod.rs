@@ -11,8 +11,8 @@ use proffer_engine::value::Value;
 use serde::Serialize;
 
 use crate::access::{
-    ADMIN, Access, BATCH, CHANNEL, Content, LOAD, OPERATE, READ, Repeat, Route, TRACES, Takes, WRITE, bulk, customer,
-    route, update, write,
+    ADMIN, Access, BATCH, CHANNEL, Content, LOAD, OPERATE, READ, Repeat, Route, TENANT, TRACES, Takes, WRITE, bulk,
+    customer, route, update, write,
 };
 use crate::layers::CATALOG_REVISION;
 use crate::openapi::looks;
@@ -23,12 +23,13 @@ use crate::wire::audit::{AuditPage, SignedHead};
 use crate::wire::batch::BatchDecisions;
 use crate::wire::event::Event;
 use crate::wire::field::NamedValues;
-use crate::wire::profile::{MergeProfile, PutProfile};
+use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPreferences, PutProfile};
 use crate::wire::respond::{Release, Respond};
 use crate::{metrics, openapi};
 
 mod adobe;
 mod api_keys;
+mod attributes;
 mod audit;
 mod backup;
 mod batch;
@@ -46,6 +47,7 @@ pub(crate) mod import;
 mod learned;
 mod lines;
 mod pages;
+mod preferences;
 pub mod probes;
 mod profiles;
 mod propensity;
@@ -57,6 +59,7 @@ mod sub_categories;
 mod tenants;
 mod traces;
 mod uplift;
+mod warnings;
 mod what_if;
 mod why_not;
 
@@ -82,6 +85,11 @@ const KINDS: [(EntityKind, &str, &str); 14] = kinds! {
     Metric "behavioral-metrics"
     Model "algorithm-models"
 };
+
+/// Returns the kind of entity that `{id}` names in the pattern of a route.
+pub(crate) fn kind_at(pattern: &str) -> Option<EntityKind> {
+    KINDS.iter().find(|(_, _, one)| pattern.starts_with(one)).map(|(kind, ..)| *kind)
+}
 
 /// All routes, each with who may call it, and what its callers read of it.
 pub fn routes() -> Routes {
@@ -153,7 +161,7 @@ pub fn routes() -> Routes {
         .on(
             bulk("POST", "/api/v1/schemas/{id}/rows", LOAD)
                 .says("Writes rows of a schema, all or none")
-                .query(&["dryRun"])
+                .query(&["dryRun", "replace"])
                 .takes(Takes::Lines)
                 .tells::<rows::Stored>(),
             rows::put,
@@ -346,13 +354,40 @@ pub fn routes() -> Routes {
             profiles::put,
         )
         .on(
+            customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Harmless)
+                .says("Changes the attributes and segments given, as a JSON Merge Patch")
+                .takes(Takes::Whole(PatchProfile::shape))
+                .tells::<profiles::Profile<'_>>(),
+            profiles::patch,
+        )
+        .on(preferences::route("GET", Repeat::Read).says("A customer's opt-outs"), preferences::get)
+        .on(
+            preferences::route("PUT", Repeat::Harmless)
+                .says("Replaces a customer's opt-outs")
+                .takes(Takes::Whole(PutPreferences::shape)),
+            preferences::put,
+        )
+        .on(
+            preferences::route("PATCH", Repeat::Harmless)
+                .says("Adds some opt-outs and lifts others")
+                .takes(Takes::Whole(PatchPreferences::shape)),
+            preferences::patch,
+        )
+        .on(
+            bulk("GET", "/api/v1/attributes", TENANT)
+                .says("The attributes that profiles have, with their types")
+                .query(&["cursor"])
+                .tells::<attributes::Attributes>(),
+            attributes::list,
+        )
+        .on(
             customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Harmless).says("Forgets a customer"),
             profiles::delete,
         )
         .on(
             customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL, Repeat::Harmless)
                 .says("Forgets what a customer opted out of"),
-            profiles::clear_opt_outs,
+            preferences::clear,
         )
         .on(
             route("DELETE", "/api/v1/profiles/{customerId}/traces", TRACES).says("Forgets a customer's traces"),
@@ -374,15 +409,15 @@ pub fn routes() -> Routes {
         .on(
             Route { authors: true, ..bulk("POST", "/api/v1/import", LOAD) }
                 .says("Writes entities of several kinds, all or none")
-                .query(&["dryRun"])
+                .query(&["dryRun", "replace"])
                 .takes(Takes::Catalogue)
                 .tells::<import::ImportedCatalogue>(),
             import::import_catalogue,
         )
         .on(
             Route { authors: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
-                .says("Writes entities of a kind, or profiles, all or none")
-                .query(&["dryRun"])
+                .says("Writes entities of a kind, profiles or opt-outs, all or none")
+                .query(&["dryRun", "replace"])
                 .takes(Takes::Lines)
                 .tells::<import::Imported>(),
             import::import,

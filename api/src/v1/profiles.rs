@@ -2,17 +2,19 @@
 
 use axum::http::{Method, StatusCode, Uri};
 use futures_util::future::join_all;
-use proffer_cluster::Error;
 use proffer_cluster::calls::{ProfileView, ProfileWrite};
+use proffer_cluster::{Error, Outcome};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::ATTRIBUTE_BYTES;
 use proffer_engine::model::fault::Faults;
+use proffer_engine::model::record::Field;
 use proffer_engine::profile::apply::{are_segments_storable, are_values_storable};
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::measuring::values;
 use proffer_engine::profile::metrics;
+use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -23,11 +25,12 @@ use tokio::time::Instant;
 
 use crate::asked::{Asked, typed};
 use crate::forwarding::{Unanswered, tell};
-use crate::limits::{CUSTOMER_ID_BYTES_MAX, FORGET_TIMEOUT, READ_BACK_TIMEOUT};
+use crate::limits::{CUSTOMER_ID_BYTES_MAX, FORGET_TIMEOUT, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
 use crate::problem::Problem;
 use crate::routes::Answered;
 use crate::v1::{json, no_content};
-use crate::wire::profile::{MergeProfile, PutProfile};
+use crate::wire::field::Names;
+use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
 use crate::wire::value::{Json, looks_like};
 
 /// The customer of the path, if their shard is led here.
@@ -96,7 +99,7 @@ impl<'a> Given<'a> {
 }
 
 /// A member that is null empties its part; one that is absent leaves it alone.
-pub fn profile_write(
+fn profile_write(
     asked: &Asked,
     customer: CustomerId,
     value: &Value,
@@ -109,16 +112,104 @@ pub fn profile_write(
     let attributes: Option<Vec<_>> =
         given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
     let segments: Option<Vec<_>> = given("segments").then(|| segments.iter().map(ToString::to_string).collect());
-    if !attributes.as_deref().is_none_or(are_values_storable) {
-        faults.add_at("attributes", TOO_LARGE);
-    }
-    if !segments.as_deref().is_none_or(are_segments_storable) {
-        faults.add_at("segments", TOO_LARGE);
-    }
+    check_parts(asked, attributes.as_deref().unwrap_or_default(), segments.as_deref().unwrap_or_default(), &mut faults);
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()));
     }
     Ok(ProfileWrite { tenant: asked.tenant().clone(), customer, attributes, segments })
+}
+
+/// Checks the sizes of what is written, and the customer's time zone.
+fn check_parts(asked: &Asked, attributes: &[(String, Value)], segments: &[String], faults: &mut Faults) {
+    if !are_values_storable(attributes) {
+        faults.add_at("attributes", TOO_LARGE);
+    }
+    if !are_segments_storable(segments) {
+        faults.add_at("segments", TOO_LARGE);
+    }
+    if let Some(name) = asked.view.catalog.settings().zone_attribute()
+        && let Some((_, zone)) = attributes.iter().find(|(known, zone)| *known == name && !zone.is_missing())
+        && zone.as_text().and_then(|zone| asked.view.snapshot.calendar().in_zone(zone)).is_none()
+    {
+        let message = "must be an IANA time zone such as Europe/Berlin: settings.customerTimeZoneAttribute names it";
+        faults.within("attributes", |faults| faults.add_at(&name, message));
+    }
+}
+
+/// `PATCH`.
+pub async fn patch(asked: Arc<Asked>) -> Answered {
+    let (customer, mut faults) = (customer(&asked)?, Faults::new());
+    let (named, patch) = read_patch(&asked, &asked.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
+    if named.is_some_and(|named| *named.0 != *asked.param("customerId")) {
+        faults.add_at("customerId", "differs from the path's");
+    }
+    if !faults.is_empty() {
+        return Err(Problem::Invalid(faults.into_vec()).into());
+    }
+    let profile = patch_and_read(&asked, &customer, patch).await?;
+    Ok(json(StatusCode::OK, &describe(&asked, &customer, &profile)))
+}
+
+/// Applies a patch and returns the profile.
+pub(super) async fn patch_and_read(
+    asked: &Asked,
+    customer: &CustomerId,
+    patch: ProfilePatch,
+) -> Result<ProfileView, Unanswered> {
+    asked.handle().patch_profile(asked.tenant(), customer, patch, asked.deadline).await?;
+    let read = asked.handle().get_profile(asked.tenant(), customer, asked.deadline).await.map_err(|error| {
+        Problem::Unavailable {
+            message: format!("the change is written, and the profile cannot be read now: {error}"),
+            retry_after_ms: LOST_RETRY_AFTER_MS,
+            outcome: Outcome::Applied,
+        }
+    });
+    Ok(read?.unwrap_or_default())
+}
+
+/// The parts of a profile that a patch replaces whole, if it gives them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Replaces {
+    /// An import.
+    Nothing,
+    /// `PATCH`: a merge patch replaces lists.
+    Segments,
+    /// An import with `replace`.
+    Both,
+}
+
+/// Reads the body of a `PATCH`, or a line of an import.
+pub fn read_patch(
+    asked: &Asked,
+    value: &Value,
+    replaces: Replaces,
+    faults: &mut Faults,
+) -> Option<(Option<CustomerId>, ProfilePatch)> {
+    let (body, members) = (PatchProfile::read(value, faults)?, value.as_map()?);
+    let clears =
+        |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
+    let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
+    let patch = ProfilePatch {
+        clear_attributes: clears("attributes", replaces == Replaces::Both),
+        attributes: body
+            .attributes
+            .unwrap_or_default()
+            .0
+            .into_iter()
+            .map(|(name, value)| (name.to_string(), value))
+            .collect(),
+        segments: SetPatch {
+            clear: clears("segments", replaces != Replaces::Nothing),
+            remove: owned(body.remove_segments).collect(),
+            add: owned(body.segments.unwrap_or_default()).chain(owned(body.add_segments)).collect(),
+        },
+        opt_outs: SetPatch::default(),
+    };
+    check_parts(asked, &patch.attributes, &patch.segments.add, faults);
+    if !are_segments_storable(&patch.segments.remove) {
+        faults.add_at("removeSegments", TOO_LARGE);
+    }
+    Some((body.customer_id.map(|id| CustomerId(id.0)), patch))
 }
 
 /// What is said of attributes, segments or a row that a shard would refuse.
@@ -181,13 +272,6 @@ pub async fn merge(asked: Arc<Asked>) -> Answered {
     }
     merged?;
     read(&asked).await
-}
-
-/// `DELETE …/opt-outs`: the customer may be asked again.
-pub async fn clear_opt_outs(asked: Arc<Asked>) -> Answered {
-    let customer = customer(&asked)?;
-    asked.handle().clear_opt_outs(asked.tenant(), &customer, asked.deadline).await?;
-    Ok(no_content())
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -268,8 +352,8 @@ struct Exposures {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct OptOutEntry<'a> {
-    scope: &'static str,
-    id: Option<&'a str>,
+    pub(super) scope: &'static str,
+    pub(super) id: Option<&'a str>,
 }
 
 /// Named values as an object.

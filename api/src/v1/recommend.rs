@@ -12,6 +12,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::model::record::Field;
 use proffer_engine::model::rest::Rest;
 use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::pages::PageKey;
 use proffer_engine::time::DAY_MS;
 use proffer_engine::value::{Members, Value};
 
@@ -22,11 +23,11 @@ use crate::idempotency;
 use crate::limits::TRACE_BYTES_ANSWERED;
 use crate::problem::Problem;
 use crate::recommendation::{Token, TokenArm, TokenProposition, customer_hash};
-use crate::resolve::{Slots, resolve};
+use crate::resolve::{Slots, instant, resolve};
 use crate::routes::Answered;
 use crate::traces;
-use crate::v1::{json, respond};
-use crate::wire::answer::{Answer, Meta, Trace, Words, empty_reason};
+use crate::v1::{json, respond, warnings};
+use crate::wire::answer::{Answer, Meta, RemovedList, Trace, Words, empty_reason};
 use crate::wire::recommend::Recommend;
 
 /// Says that an answer is the first one to its idempotency key again. Not a member of the body: that has the first one's bytes.
@@ -80,13 +81,21 @@ async fn answer(asked: Arc<Asked>, slots: Slots, dry_run: bool) -> Answered {
     };
     let sampled = !dry_run && is_sampled(&asked);
     let trace = body.trace || sampled;
-    let call = Call { deadline: asked.deadline, idempotency, supersedes, dry_run, trace };
-    let funnels = if body.debug { slot_funnels(&asked, &request).await? } else { Vec::new() };
+    let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
+    let at = if dry_run { instant(&body, &asked.view, asked.now()) } else { None };
+    let call = Call { deadline: asked.deadline, idempotency, supersedes, dry_run, trace, page, at, focus: None };
+    let funnels = if body.debug { slot_funnels(&asked, &request, &call).await? } else { Vec::new() };
     let (slots, channel, customer) = (request.slots.clone(), request.channel, request.customer.clone());
     let decided = asked.handle().decide(request, call).await?;
     let id = if dry_run { None } else { Some(seal(&asked, &decided, &named)) };
     let record = keep(&asked, &decided, customer, (body.trace, sampled));
-    let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record));
+    let mut removed = None;
+    if decided.decision.explanation.is_some() {
+        let (words, warnings) =
+            (Words { catalog: &decided.view.catalog, compact: false }, warnings::of_decision(&asked, &decided).await);
+        removed = Some(RemovedList { removed: words.removed(&decided, asked.may_read_profiles()), warnings });
+    }
+    let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);
     if decided.duplicate {
         answer.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
     }
@@ -151,11 +160,11 @@ async fn superseded(asked: &Asked, id: &str, customer: (&CustomerId, &CustomerId
 }
 
 /// The funnel of each slot as if it were asked for alone, for `debug`.
-async fn slot_funnels(asked: &Asked, request: &Request) -> Result<Vec<Funnel>, Unanswered> {
+async fn slot_funnels(asked: &Asked, request: &Request, whole: &Call) -> Result<Vec<Funnel>, Unanswered> {
     let mut funnels = Vec::with_capacity(request.slots.len());
     for slot in &request.slots {
         let alone = Request { slots: vec![*slot], ..request.clone() };
-        let call = Call { dry_run: true, ..Call::until(asked.deadline) };
+        let call = Call { dry_run: true, page: whole.page, at: whole.at, ..Call::until(asked.deadline) };
         funnels.push(asked.handle().decide(alone, call).await?.decision.funnel);
     }
     Ok(funnels)
@@ -199,13 +208,14 @@ fn write(
     slots: &[proffer_engine::decide::request::SlotRequest],
     funnels: &[Funnel],
     (id, record): (Option<&str>, Option<String>),
+    removed: Option<RemovedList<'_>>,
 ) -> Response {
     let decision = &decided.decision;
     let catalog = &*decided.view.catalog;
     let words = Words { catalog, compact: decision.flow.compact };
     let explanation = decision.explanation.as_deref();
     // What has been excluded since a first answer is left out here and only here: ranks and id are those of the first.
-    let ranked = decision.propositions.iter().zip(1..).filter(|(_, rank)| !decided.excluded.contains(rank));
+    let ranked = decision.propositions.iter().zip(1..).filter(|(_, rank)| !decided.excluded.contains_key(rank));
     let entries = ranked.filter_map(|(chosen, rank)| {
         let index = usize::from(rank) - 1;
         let factors = explanation.and_then(|explanation| explanation.factors.get(index));
@@ -228,6 +238,7 @@ fn write(
             Degraded::Contention => "contention",
         }),
         excluded: !decided.excluded.is_empty(),
+        withdrawn: words.withdrawn(decided),
         trace: body.trace.then(|| Trace {
             seed: format!("{:016x}", decided.seed),
             decided_at: iso(decided.at),
@@ -250,7 +261,7 @@ fn write(
             decisions: entries,
             slots: slot_entries,
             meta,
-            explanation: explanation.map(|explanation| words.removed(explanation)),
+            explanation: removed,
         },
     )
 }

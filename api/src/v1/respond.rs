@@ -8,12 +8,13 @@ use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::OPT_OUT;
 use proffer_engine::catalog::table::Resolved;
 use proffer_engine::decide::decision::PropositionKind;
+use proffer_engine::expr::readable;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, PlacementKey};
 use proffer_engine::model::Ref;
 use proffer_engine::model::fault::Faults;
 use proffer_engine::profile::command::{DecisionId, OptOut};
 use proffer_engine::time::Timestamp;
-use proffer_engine::value::Value;
+use proffer_engine::value::{Members, Value};
 
 use crate::asked::{Asked, typed};
 use crate::forwarding::Unanswered;
@@ -84,7 +85,7 @@ fn outcome(
     let mut faults = Faults::new();
     let kind = catalog.outcomes().get(&body.outcome.0);
     if kind.is_none() {
-        faults.add_at("outcome", format!("outcome {:?} does not exist", body.outcome.0));
+        faults.add_at("outcome", catalog.outcomes().unknown(&body.outcome.0));
     }
     let named = Named::read(catalog, body, &mut faults);
     let shown = match token {
@@ -114,6 +115,7 @@ fn outcome(
         placement: shown.placement,
         outcome,
         value,
+        order: order_id(body.order_id.as_ref(), body.outcome_details.as_ref().and_then(Value::as_map)),
         client_time,
         evidence: shown.evidence,
         audiences: token.map(|token| token.audiences.clone()).unwrap_or_default(),
@@ -293,6 +295,11 @@ pub(super) fn timestamp(
         faults.add_at("timestamp", "lies before the decision");
     }
     Some(at)
+}
+
+/// Returns `orderId` of a body, else that among its free `details`.
+pub(super) fn order_id(given: Option<&Name>, details: Option<&Members>) -> Option<String> {
+    given.map(|id| id.0.to_string()).or_else(|| readable(details?.get("orderId").filter(|id| !id.is_missing())?))
 }
 
 fn money(amount: Option<f64>, faults: &mut Faults) -> Option<Micros> {

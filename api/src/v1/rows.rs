@@ -1,6 +1,7 @@
 //! Rows of schemas: `POST /schemas/{id}/rows`, NDJSON, one row a line, all of them validated before the first is stored. Those of a
 //! customer schema go to their customers' profiles, those of a reference schema to every node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -10,7 +11,7 @@ use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;
 use proffer_engine::model::schema::{Schema, SchemaEntity};
 use proffer_engine::profile::apply::are_values_storable;
-use proffer_engine::value::Value;
+use proffer_engine::value::{Members, Value};
 
 use crate::access::{Access, allows};
 use crate::asked::{Accepted, Asked};
@@ -49,13 +50,13 @@ pub struct SharedRows {
     rows: Vec<ReferenceRow>,
 }
 
-/// `POST /api/v1/schemas/{id}/rows?dryRun=`. Each row is upserted whole; visible to the next decision on any node once answered.
+/// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. A line changes the columns that it gives; visible to the next decision on any node once answered.
 pub async fn put(asked: Arc<Asked>) -> Answered {
     let dry_run = asked.query.flag("dryRun")?;
     let schema = schema(&asked, &asked.view.catalog, asked.param("id"))?;
     let mut bad = BadLines::default();
     let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad);
-    let rows = check(&asked.view.catalog, &schema, &lines, &mut bad)?;
+    let rows = check(&asked.view.catalog, &schema, &lines, asked.query.flag("replace")?, &mut bad)?;
     bad.into_result()?;
     if !dry_run {
         write(&asked, rows, None, &lines).await?;
@@ -115,20 +116,31 @@ pub fn check(
     catalog: &TenantCatalog,
     schema: &Entity<SchemaKey, Schema>,
     lines: &[Line],
+    replace: bool,
     bad: &mut BadLines,
 ) -> Result<Rows, Problem> {
     let mut rows = Vec::with_capacity(lines.len());
+    let (is_shared, mut earlier) = (schema.body.entity_type == SchemaEntity::Reference, BTreeMap::new());
     for line in lines {
-        match catalog.check_row(schema.key, &line.value) {
-            Ok(row) if are_values_storable(&row.columns) => rows.push(row),
+        let value =
+            if is_shared && !replace { completed(catalog, schema, line, &mut earlier) } else { line.value.clone() };
+        match catalog.check_row(schema.key, &value) {
+            Ok(mut row) if are_values_storable(&row.columns) => {
+                // A customer's shard merges the rest.
+                row.columns.retain(|(name, _)| replace || is_shared || line.members().contains_key(name.as_str()));
+                rows.push(row);
+            }
             Ok(_) => bad.add(line.number, vec![whole(TOO_LARGE)]),
             Err(faults) => bad.add(line.number, faults),
         }
     }
     Ok(match schema.body.entity_type {
         SchemaEntity::Customer => {
-            let own =
-                rows.into_iter().map(|row| CustomerRow { customer: CustomerId::new(row.key), columns: row.columns });
+            let own = rows.into_iter().map(|row| CustomerRow {
+                customer: CustomerId::new(row.key),
+                columns: row.columns,
+                merge: !replace,
+            });
             Rows::OfCustomers(schema.key, own.collect())
         }
         SchemaEntity::Reference => {
@@ -139,6 +151,27 @@ pub fn check(
             Rows::Shared(SharedRows { schema: schema.id.clone(), columns, rows })
         }
     })
+}
+
+/// Returns a reference row with the columns that its line leaves out: those of `earlier` lines, else the stored ones.
+fn completed<'l>(
+    catalog: &TenantCatalog,
+    schema: &Entity<SchemaKey, Schema>,
+    line: &'l Line,
+    earlier: &mut BTreeMap<&'l str, Arc<Members>>,
+) -> Value {
+    let fields = &schema.body.fields;
+    let name = fields
+        .iter()
+        .find(|field| field.is_unique)
+        .and_then(|field| line.members().get(field.name.as_str())?.as_text());
+    let Some(name) = name else { return line.value.clone() };
+    let row = earlier.entry(name).or_insert_with(|| {
+        let stored = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name)).map_or(&[][..], |row| row);
+        Arc::new(fields.iter().map(|field| field.name.as_str().into()).zip(stored.iter().cloned()).collect())
+    });
+    Arc::make_mut(row).extend(line.members().clone());
+    Value::Map(Arc::clone(row))
 }
 
 /// Writes what was found good on `lines`, and waits until the next decision on any node reads it. How many.

@@ -9,7 +9,7 @@ use crate::asked::Asked;
 use crate::routes::Answered;
 use crate::v1::entities::{entity_response, if_match};
 use crate::v1::pages::limit;
-use crate::v1::{at_revision, json};
+use crate::v1::{at_revision, json, warnings};
 
 /// `GET /settings`.
 pub async fn get(asked: Arc<Asked>) -> Answered {
@@ -26,7 +26,9 @@ pub async fn put(asked: Arc<Asked>) -> Answered {
     let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
     // Tenants stay; were this one gone, the change would still have been made.
     let view = asked.handle().tenant(asked.tenant()).unwrap_or_else(|| Arc::clone(&asked.view));
-    Ok(at_revision(entity_response(StatusCode::OK, &view.catalog.settings_value()), changed.revision))
+    let unknown = warnings::of_names(&asked, view.catalog.settings().zone_attribute().into_iter().collect()).await;
+    let settings = warnings::attach(view.catalog.settings_value(), unknown);
+    Ok(at_revision(entity_response(StatusCode::OK, &settings), changed.revision))
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

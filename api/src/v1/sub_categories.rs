@@ -23,13 +23,12 @@ fn parent(asked: &Asked) -> Result<String, Problem> {
     }
 }
 
-/// Refuses a sub-category that is not the parent's.
-fn check_parent(asked: &Asked, parent: &str, id: &str) -> Result<(), Problem> {
-    let found = asked.view.catalog.sub_categories().by_id(id);
-    match found.is_some_and(|found| found.body.category_id.0 == parent) {
-        true => Ok(()),
-        false => Err(unknown(KIND, id)),
-    }
+/// Returns the id of the parent's sub-category that has this id or name.
+fn child(asked: &Asked, parent: &str, reference: &str) -> Result<String, Problem> {
+    let children = || asked.view.catalog.sub_categories().iter().filter(|row| row.body.category_id.0 == parent);
+    let found =
+        children().find(|row| row.id == reference).or_else(|| children().find(|row| row.body.name == reference));
+    found.map(|row| row.id.clone()).ok_or_else(|| unknown(KIND, reference))
 }
 
 /// `GET` all of a category.
@@ -40,8 +39,7 @@ pub async fn list(asked: Arc<Asked>) -> Answered {
 
 /// `GET` one.
 pub async fn get(asked: Arc<Asked>) -> Answered {
-    let id = asked.param("subId");
-    check_parent(&asked, &parent(&asked)?, id)?;
+    let id = &child(&asked, &parent(&asked)?, asked.param("subId"))?;
     let entity = asked.view.catalog.get(KIND, id).ok_or_else(|| unknown(KIND, id))?;
     Ok(entity_response(StatusCode::OK, &entity))
 }
@@ -58,8 +56,11 @@ pub async fn create(asked: Arc<Asked>) -> Answered {
 pub async fn update(asked: Arc<Asked>) -> Answered {
     let parent = parent(&asked)?;
     let patch = below(&parent, asked.json()?)?;
-    let id = id_of_write(asked.param("subId"), &patch)?;
-    check_parent(&asked, &parent, &id)?;
+    let in_path = match asked.param("subId") {
+        "" => String::new(),
+        reference => child(&asked, &parent, reference)?,
+    };
+    let id = child(&asked, &parent, &id_of_write(&in_path, &patch)?)?;
     let expected = if_match(&asked.headers)?;
     change(&asked, KIND, StatusCode::OK, Op::Update { kind: KIND, id, patch, expected }).await
 }
@@ -71,7 +72,7 @@ pub async fn delete(asked: Arc<Asked>) -> Answered {
         "" => asked.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?.to_owned(),
         id => id.to_owned(),
     };
-    check_parent(&asked, &parent, &id)?;
+    let id = child(&asked, &parent, &id)?;
     delete_one(&asked, KIND, id).await
 }
 

@@ -6,27 +6,38 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_cluster::calls::{Call, Decided};
 use proffer_engine::catalog::table::Resolved;
-use proffer_engine::decide::decision::{Decision, EmptyReason};
+use proffer_engine::catalog::{CapDefinition, TenantCatalog};
+use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::keys::{CustomerId, OfferKey};
-use proffer_engine::model::Ref;
 use proffer_engine::model::fault::Fault;
-use proffer_engine::model::offer::OfferKind;
+use proffer_engine::model::offer::{CapPer, OfferKind, Schedule};
+use proffer_engine::model::{Ref, Status};
 use proffer_engine::value::Value;
 
 use crate::asked::{Asked, typed};
 use crate::problem::Problem;
-use crate::resolve::{Slots, resolve};
+use crate::resolve::{Slots, instant, resolve};
 use crate::routes::Answered;
-use crate::v1::json;
+use crate::v1::{json, warnings};
 use crate::wire::answer::{Entry, FunnelEntry, RemovedEntry, Words};
 use crate::wire::recommend::Recommend;
 
 /// What the query may have.
-pub(super) const ASKED: [&str; 9] =
-    ["channel", "channelId", "placement", "decisionFlowKey", "locale", "currency", "customerId", "offerId", "activity"];
-/// Those that say where, as a body's members do.
-const WHERE: [&str; 6] = ["channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
+pub(super) const ASKED: [&str; 10] = [
+    "at",
+    "channel",
+    "channelId",
+    "placement",
+    "decisionFlowKey",
+    "locale",
+    "currency",
+    "customerId",
+    "offerId",
+    "activity",
+];
+/// Those that say where and when, as a body's members do.
+const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
 
 /// The answer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
@@ -43,6 +54,13 @@ pub(super) struct WhyNot<'a> {
     decisions: Vec<Entry<'a>>,
     /// The first thing that keeps it from being proposed.
     removed: Option<RemovedEntry<'a>>,
+    /// The instant of the decision, in the tenant's time zone.
+    at: String,
+    /// The answer in sentences.
+    summary: Vec<String>,
+    /// Attribute names that no profile has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     meta: FunnelEntry,
 }
 
@@ -52,9 +70,11 @@ pub async fn why_not(asked: Arc<Asked>) -> Answered {
     let (offer, (request, body)) = both(offer(&asked), request)?;
     let customer = asked.at_home(&CustomerId(body.customer_id.0.clone()))?;
     let request = Request { customer, explain: Explain::Full { limit: u32::MAX }, ..request };
-    let call = Call { dry_run: true, ..Call::until(asked.deadline) };
+    let at = instant(&body, &asked.view, asked.now());
+    let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(asked.deadline) };
     let decided = asked.handle().decide(request, call).await?;
-    Ok(write(&decided, &body, offer))
+    let warnings = warnings::of_decision(&asked, &decided).await;
+    Ok(write(&asked, &decided, &body, offer, warnings))
 }
 
 /// The body of the recommend that is asked about.
@@ -107,7 +127,13 @@ fn of_query(problem: Problem) -> Problem {
     Problem::Invalid(moved.collect())
 }
 
-fn write(decided: &Decided, body: &Recommend, offer: OfferKey) -> axum::response::Response {
+fn write(
+    asked: &Asked,
+    decided: &Decided,
+    body: &Recommend,
+    offer: OfferKey,
+    warnings: Vec<String>,
+) -> axum::response::Response {
     let decision = &decided.decision;
     let catalog = &*decided.view.catalog;
     let words = Words { catalog, compact: false };
@@ -117,9 +143,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey) -> axum::response
         words.entry(index + 1, chosen, None, explanation.and_then(|explanation| explanation.factors.get(index)))
     });
     let decisions: Vec<Entry<'_>> = decisions.collect();
-    let removed = explanation.and_then(|explanation| explanation.removed.iter().find(|removed| removed.offer == offer));
-    let removed = removed.and_then(|removed| words.removed_entry(removed));
-    let removed = removed.or_else(|| {
+    let removed = words.removed(decided, asked.may_read_profiles()).pop().or_else(|| {
         let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| row.body.kind), offer);
         words.told(offer, stage, Cow::Borrowed(detail))
     });
@@ -130,6 +154,9 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey) -> axum::response
         decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
         decision_flow_version: decision.flow.version,
         proposed: !decisions.is_empty(),
+        at: decided.view.snapshot.calendar().format(decided.at),
+        summary: summary(decided, &body.customer_id.0, offer, removed.as_ref()),
+        warnings,
         removed: removed.filter(|_| decisions.is_empty()),
         decisions,
         meta: decision.funnel.into(),
@@ -155,4 +182,85 @@ fn otherwise(decision: &Decision, kind: Option<OfferKind>, offer: OfferKey) -> (
         }
         Some(OfferKind::General) => ("none", "nothing keeps it away"),
     }
+}
+
+fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&RemovedEntry<'_>>) -> Vec<String> {
+    let (catalog, decision) = (&*decided.view.catalog, &decided.decision);
+    let name = |offer| format!("{:?}", catalog.offers().get(offer).map_or("", |row| &row.body.name));
+    let chosen: Vec<String> = decision.propositions.iter().map(|chosen| name(chosen.offer)).collect();
+    if let Some(index) = decision.propositions.iter().position(|chosen| chosen.offer == offer) {
+        return vec![format!("{customer} would get {}, in place {} of {}.", name(offer), index + 1, chosen.len())];
+    }
+    let mut sentences = vec![format!("{customer} would not get {}.", name(offer))];
+    if let Some(entry) = removed {
+        let reason = decision.explanation.as_ref().and_then(|explanation| explanation.removed.first());
+        let because = reason.and_then(|removed| because(catalog, offer, removed.reason, &entry.detail));
+        sentences.push(because.unwrap_or_else(|| format!("The reason: {}.", entry.detail)));
+        sentences.extend(entry.compared.iter().map(|compared| compared.detail.clone()));
+    }
+    let instead = if chosen.is_empty() { "nothing".to_owned() } else { chosen.join(", ") };
+    sentences.push(format!("{customer} would get {instead}."));
+    sentences
+}
+
+/// Returns a reason as a sentence; `None` where `detail` says enough.
+fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
+    let offer = &catalog.offers().get(key)?.body;
+    let cap = |cap| catalog.caps(key).iter().find(|known| known.cap == cap).map(describe_cap);
+    Some(match reason {
+        RemovalReason::Status if offer.status == Status::Active => {
+            "Its category or sub-category is not active.".to_owned()
+        }
+        RemovalReason::Status => format!("Its status is {}. Only active offers are shown.", offer.status.as_str()),
+        RemovalReason::Schedule => format!("It runs only {}.", describe_schedule(&offer.schedule)),
+        RemovalReason::Rule(_) => format!("The rule {detail:?} stops it."),
+        RemovalReason::Guardrail(_) => format!("The guardrail {detail:?} stops it."),
+        RemovalReason::Filter { .. } => format!("The flow's filter {detail:?} stops it."),
+        RemovalReason::Policy(_) => format!("The contact policy {detail:?} stops it."),
+        RemovalReason::OptOut => {
+            "The customer opted out: of this offer, its category, a channel, or everything.".to_owned()
+        }
+        RemovalReason::ProfileCap(key) => {
+            format!("The customer has reached its cap of {}. Offers that are reserved count too.", cap(key)?)
+        }
+        RemovalReason::GlobalCap(key) => format!("Its budget of {} has nothing free for this customer.", cap(key)?),
+        RemovalReason::Outscored => {
+            "The customer qualifies, but other offers score higher and fill all places.".to_owned()
+        }
+        RemovalReason::EmergencyExcluded
+        | RemovalReason::Inventory
+        | RemovalReason::Creative
+        | RemovalReason::Eligibility
+        | RemovalReason::Excluded
+        | RemovalReason::MandatoryPerDay
+        | RemovalReason::ZeroFactor
+        | RemovalReason::Coupled
+        | RemovalReason::Contended => return None,
+    })
+}
+
+/// For example `3 impressions a week`.
+fn describe_cap(cap: &CapDefinition) -> String {
+    let per = match cap.per {
+        CapPer::Lifetime => "in all",
+        CapPer::Day => "a day",
+        CapPer::Week => "a week",
+        CapPer::Month => "a month",
+        CapPer::Hours(hours) => &format!("in {hours} hours"),
+    };
+    let times = cap.limit / cap.cost.max(1);
+    format!("{times} {}{} {per}", cap.count_on.as_str(), if times == 1 { "" } else { "s" })
+}
+
+/// For example `from 2026-12-01, on Sat/Sun, 09:00 to 17:00`.
+fn describe_schedule(schedule: &Schedule) -> String {
+    const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
+    let days: Vec<&str> = schedule.days_of_week.iter().map(|day| DAYS[usize::from(day % 7)]).collect();
+    let parts = [
+        schedule.start_date.as_ref().map(|start| format!("from {}", start.0)),
+        schedule.end_date.as_ref().map(|end| format!("through {}", end.0)),
+        (!days.is_empty()).then(|| format!("on {}", days.join("/"))),
+        schedule.time_window.as_ref().map(|window| format!("{} to {}", window.start, window.end)),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

@@ -12,7 +12,7 @@ use proffer_engine::value::Value;
 use serde::Serialize;
 
 use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITION_REQUESTS_MAX};
-use crate::wire::answer::Content;
+use crate::wire::answer::{Content, RemovedEntry};
 use crate::wire::field::{Customer, Name, NamedValues};
 use crate::wire::value::Number;
 
@@ -231,9 +231,12 @@ pub struct AdobeAnswer<'a> {
     /// When it was decided, in milliseconds since 1970.
     #[serde(rename = "ode:createDate")]
     pub created: i64,
-    /// Of a repeated answer: offers that have been excluded since are left out.
+    /// Of a repeated answer: offers that may not be shown now are left out.
     #[serde(rename = "proffer:excluded", skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
+    /// Those offers, with the reasons.
+    #[serde(rename = "proffer:withdrawn", skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<RemovedEntry<'a>>,
 }
 
 /// What fills one slot: options, or the fallback.

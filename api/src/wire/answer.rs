@@ -3,11 +3,12 @@
 
 use std::borrow::Cow;
 
+use proffer_cluster::calls::Decided;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::decision::{
-    Arm, EmptyReason, Explanation, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind,
-    RemovalReason, Removed, SlotOutcome,
+    Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind, RemovalReason, Removed,
+    SlotOutcome,
 };
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, OfferKey};
@@ -19,6 +20,7 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
+use crate::wire::comparison::Compared;
 use crate::wire::value::{Computed, Json, Number, looks_like, round_score, round_significant};
 
 /// A whole answer.
@@ -255,9 +257,12 @@ pub struct Meta<'a> {
     /// Why the answer is less than it could have been.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<&'static str>,
-    /// A repeated answer left out offers excluded since.
+    /// A repeated answer left out offers that may not be shown now.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
+    /// Those offers, with the reasons.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<RemovedEntry<'a>>,
     /// With `trace`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<Trace>,
@@ -295,7 +300,11 @@ pub struct Trace {
 /// Offers that are not in the answer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 pub struct RemovedList<'a> {
-    removed: Vec<RemovedEntry<'a>>,
+    /// The offers, each with its reason.
+    pub removed: Vec<RemovedEntry<'a>>,
+    /// Attribute names that no profile has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Why an offer is not in the answer.
@@ -305,7 +314,11 @@ pub struct RemovedEntry<'a> {
     offer_id: &'a str,
     stage: &'static str,
     rule_id: Option<&'a str>,
-    detail: Cow<'a, str>,
+    /// The name of the rule, policy or cap, else a phrase.
+    pub detail: Cow<'a, str>,
+    /// The values that were compared, for the first 100 offers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub compared: Vec<Compared<'a>>,
 }
 
 /// Puts the catalogue's words to a decision's keys.
@@ -412,19 +425,35 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// What was removed.
-    pub fn removed(self, explanation: &Explanation) -> RemovedList<'a> {
-        RemovedList { removed: explanation.removed.iter().filter_map(|removed| self.removed_entry(removed)).collect() }
+    /// Returns the offers that an explanation lists as removed.
+    pub fn removed(self, decided: &'a Decided, may_read_profiles: bool) -> Vec<RemovedEntry<'a>> {
+        let entries =
+            decided.decision.explanation.iter().flat_map(|explanation| &explanation.removed).filter_map(|removed| {
+                let comparisons = decided.comparisons.get(&removed.offer).into_iter().flatten();
+                let compared = comparisons.map(|comparison| Compared::new(comparison, may_read_profiles)).collect();
+                Some(RemovedEntry { compared, ..self.removed_entry(removed)? })
+            });
+        entries.collect()
+    }
+
+    /// Returns the offers that a repeated answer leaves out.
+    pub fn withdrawn(self, decided: &Decided) -> Vec<RemovedEntry<'a>> {
+        let offer = |rank: u16| decided.decision.propositions[usize::from(rank) - 1].offer;
+        decided
+            .excluded
+            .iter()
+            .filter_map(|(rank, reason)| self.removed_entry(&Removed { offer: offer(*rank), reason: *reason }))
+            .collect()
     }
 
     /// Why an offer is not in the answer, in other words than a stage's; `None` if it was deleted since.
     pub fn told(self, offer: OfferKey, stage: &'static str, detail: Cow<'a, str>) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(offer)?;
-        Some(RemovedEntry { offer_id: &offer.id, stage, rule_id: None, detail })
+        Some(RemovedEntry { offer_id: &offer.id, stage, rule_id: None, detail, compared: Vec::new() })
     }
 
     /// One removed offer; `None` if it was deleted since.
-    pub fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
+    fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(removed.offer)?;
         let (stage, rule_id, detail): (_, Option<&'a str>, Cow<'a, str>) = match removed.reason {
             RemovalReason::Status => ("status", None, "the offer or its category is not active".into()),
@@ -438,7 +467,7 @@ impl<'a> Words<'a> {
             },
             RemovalReason::Eligibility => ("eligibility", None, "the offer's own eligibility".into()),
             RemovalReason::OptOut => ("opt_out", None, "the customer opted out".into()),
-            RemovalReason::Excluded => ("excluded", None, "excluded by the request".into()),
+            RemovalReason::Excluded => ("excluded", None, "excluded by the request or its pageKey".into()),
             RemovalReason::ProfileCap(cap) => ("profile_cap", None, self.cap(removed.offer, cap)),
             RemovalReason::GlobalCap(cap) => ("global_cap", None, self.cap(removed.offer, cap)),
             RemovalReason::MandatoryPerDay => ("mandatory_per_day", None, "enough mandatory offers today".into()),
@@ -460,7 +489,7 @@ impl<'a> Words<'a> {
             },
             RemovalReason::Contended => ("contention", None, "others took the last unit first".into()),
         };
-        Some(RemovedEntry { offer_id: &offer.id, stage, rule_id, detail })
+        Some(RemovedEntry { offer_id: &offer.id, stage, rule_id, detail, compared: Vec::new() })
     }
 
     fn cap(self, offer: OfferKey, cap: proffer_engine::keys::CapKey) -> Cow<'a, str> {

@@ -23,6 +23,8 @@ record! {
         pub properties: NamedValues => "properties" = NamedValues::default(),
         /// Counts once under this key; the header `Idempotency-Key` says the same.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
+        /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
+        pub order_id: Option<Name> => "orderId" = None,
         /// When it happened; checked, and then dropped.
         pub timestamp: Option<String> => "timestamp" = None,
     }

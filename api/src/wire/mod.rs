@@ -4,6 +4,7 @@ pub mod adobe;
 pub mod answer;
 pub mod audit;
 pub mod batch;
+pub mod comparison;
 pub mod event;
 pub mod field;
 pub mod lines;

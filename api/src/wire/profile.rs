@@ -1,8 +1,8 @@
 //! Profiles: what is put and what is read.
 
-use proffer_engine::record;
+use proffer_engine::{choice, record};
 
-use crate::wire::field::{Customer, NamedValues, Names};
+use crate::wire::field::{Customer, Name, NamedValues, Names};
 
 record! {
     /// Replaces the parts that are given; null empties them.
@@ -21,5 +21,77 @@ record! {
     pub struct MergeProfile {
         /// The id that the customer went by before.
         pub from: Customer => "from",
+    }
+}
+
+record! {
+    /// A JSON Merge Patch (RFC 7396) of a profile, with two more members for single segments.
+    pub struct PatchProfile {
+        /// Attributes to set. Null removes one.
+        pub attributes: Option<NamedValues> => "attributes" = None,
+        /// Replaces all segments. In an import it adds to them.
+        pub segments: Option<Names> => "segments" = None,
+        /// Segments to add.
+        pub add_segments: Names => "addSegments" = Names::default(),
+        /// Segments to remove.
+        pub remove_segments: Names => "removeSegments" = Names::default(),
+        /// May repeat the path's.
+        pub customer_id: Option<Customer> => "customerId" = None,
+    }
+}
+
+choice! {
+    /// The reach of an opt-out.
+    pub enum OptOutScope {
+        /// Everything.
+        All => "all",
+        /// One channel.
+        Channel => "channel",
+        /// The offers of one category.
+        Category => "category",
+        /// One offer.
+        Offer => "offer",
+    }
+}
+
+record! {
+    /// One opt-out: `{"scope": "channel", "id": "email"}`.
+    pub struct Preference {
+        /// Its reach.
+        pub scope: OptOutScope => "scope",
+        /// The channel, category or offer, by id or name.
+        pub id: Option<Name> => "id" = None,
+    }
+}
+
+record! {
+    /// All opt-outs of a customer.
+    pub struct PutPreferences {
+        /// They replace those that are stored.
+        pub opt_outs: Vec<Preference> => "optOuts",
+    }
+}
+
+record! {
+    /// A change to some opt-outs of a customer.
+    pub struct PatchPreferences {
+        /// Opt-outs to add. They win over `optIn`.
+        pub opt_out: Vec<Preference> => "optOut" = Vec::new(),
+        /// Opt-outs to lift. Each lifts only the one with the same scope and id.
+        pub opt_in: Vec<Preference> => "optIn" = Vec::new(),
+    }
+}
+
+record! {
+    /// One line of an import of opt-outs.
+    pub struct OptOutLine {
+        /// The customer.
+        pub customer_id: Customer => "customerId",
+        /// Its reach.
+        pub scope: OptOutScope => "scope" = OptOutScope::All,
+        /// The channel, category or offer, by id or name.
+        pub id: Option<Name> => "id" = None,
+        /// False lifts it.
+        pub opted_out: bool => "optedOut" = true,
     }
 }

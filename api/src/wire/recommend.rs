@@ -51,6 +51,10 @@ record! {
         pub arbitration: Option<Arbitration> => "arbitration" = None,
         /// An earlier `recommendationId` whose unshown units are given back.
         pub supersedes: Option<String> => "supersedes" = None,
+        /// Names one page view or visit. For 30 minutes, no two calls of a customer with this key get the same offer.
+        pub page_key: Option<Name> => "pageKey" = None,
+        /// For `simulate` only: decide at this instant, ISO 8601 or `tomorrow-09:00`. Without an offset it is in the tenant's time zone.
+        pub at: Option<Name> => "at" = None,
         /// Say why.
         pub explain: bool => "explain" = false,
         /// Say more of the slots.

@@ -24,6 +24,8 @@ record! {
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
         /// Money or value of a conversion.
         pub conversion_value: Option<f64> => "conversionValue" = None,
+        /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
+        pub order_id: Option<Name> => "orderId" = None,
         /// When it happened; stored only.
         pub timestamp: Option<String> => "timestamp" = None,
         /// Free details; `scope` of an opt-out.

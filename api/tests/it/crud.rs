@@ -11,7 +11,8 @@ async fn a_created_object_reads_back_whole() {
     let reply =
         node.call("POST", "/api/v1/offers", r#"{"name": "Savings", "priority": 70, "category": "cross-sell"}"#).await;
     assert_eq!(reply.status, StatusCode::CREATED);
-    let created = reply.json();
+    let mut created = reply.json();
+    assert!(created.as_object_mut().unwrap().remove("warnings").is_some(), "only the write warns of a draft");
     for member in ["id", "createdAt", "updatedAt", "revision"] {
         assert!(!created[member].is_null(), "{member}: {created}");
     }

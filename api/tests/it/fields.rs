@@ -46,7 +46,9 @@ async fn check(node: &Node, path: &str, least: &Value, table: &[Line]) {
             assert_eq!(plain.pointer(at), Some(default), "{at} when left out");
         }
         for members in good {
-            let made = node.ok("POST", path, &with(least, &mut number, members).to_string()).await;
+            let mut made = node.ok("POST", path, &with(least, &mut number, members).to_string()).await;
+            // Warnings belong to the write, not to the entity.
+            made.as_object_mut().unwrap().remove("warnings");
             assert_eq!(made.pointer(at), members.pointer(at), "{at}: {members}");
             let own = format!("{path}/{}", made["id"].as_str().unwrap());
             assert_eq!(node.ok("GET", &own, "").await, made, "{at}: {members}");

@@ -125,6 +125,10 @@ async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
     // Customers come into being by being named: these are the caller's own.
     let own = [
         "PUT /api/v1/profiles/{customerId}: 200",
+        "PATCH /api/v1/profiles/{customerId}: 200",
+        "GET /api/v1/profiles/{customerId}/preferences: 200",
+        "PUT /api/v1/profiles/{customerId}/preferences: 400",
+        "PATCH /api/v1/profiles/{customerId}/preferences: 200",
         "DELETE /api/v1/profiles/{customerId}: 204",
         "DELETE /api/v1/profiles/{customerId}/opt-outs: 204",
         "DELETE /api/v1/profiles/{customerId}/traces: 204",

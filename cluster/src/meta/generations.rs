@@ -238,6 +238,7 @@ impl World {
             answerable_until: Timestamp(1 << 50),
             audiences: Vec::new(),
             answer: None,
+            page: None,
         };
         if let Outcome::Took(_) = shard.apply(self.now, ShardOp::Take(Box::new(take))) {
             self.sold[account] += 1;

@@ -11,6 +11,7 @@ use proffer_engine::keys::{
 };
 use proffer_engine::learn::{ArmTally, ExperimentTally, Tallies};
 use proffer_engine::level::Level;
+use proffer_engine::profile::attributes::AttributeType;
 use proffer_engine::profile::command::{AccountId, EscrowMessage, Leader, Position, Recall, ShardOp};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::merging::{Arriving, MergeId};
@@ -105,6 +106,8 @@ fn name(message: &Message) -> &'static str {
             ToShard::History { .. } => "history",
             ToShard::Customers { .. } => "customers",
             ToShard::Experiment { .. } => "experiment",
+            ToShard::Attributes { .. } => "attributes",
+            ToShard::KnownNames { .. } => "known names",
             ToShard::Seal { .. } => "seal",
             ToShard::Arrival { .. } => "arrival",
         },
@@ -183,6 +186,8 @@ fn messages() -> Vec<Message> {
         shard(ToShard::History { tenant: tenant(), offer: OfferKey(6) }),
         shard(ToShard::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
         shard(ToShard::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, versus }),
+        shard(ToShard::Attributes { tenant: tenant(), after: "age".to_owned() }),
+        shard(ToShard::KnownNames { tenant: tenant(), names: vec!["age".to_owned()] }),
         shard(ToShard::Seal { tenant: tenant(), customer: customer("c"), into: customer("d"), merge: MergeId(9) }),
         shard(ToShard::Arrival { tenant: tenant(), customer: customer("c"), merge: MergeId(9) }),
         Message::Meta(ToMeta::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
@@ -237,6 +242,8 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Customers(..) => "customers",
             Answer::Learned(..) => "learned",
             Answer::Experiment(_) => "experiment",
+            Answer::Attributes(_) => "attributes",
+            Answer::Names(_) => "names",
             Answer::Luggage(_) => "luggage",
             Answer::Arriving(_) => "arriving",
             Answer::Cut(_) => "cut",
@@ -307,6 +314,8 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Customers(vec![CustomerId::new("c")], Some(8))),
         Ok(Answer::Learned(vec![counted()], true)),
         Ok(Answer::Experiment(ExperimentTally { treatment: arm(9), control: arm(1) })),
+        Ok(Answer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
+        Ok(Answer::Names(vec!["age".to_owned()])),
         Ok(Answer::Luggage(Box::default())),
         Ok(Answer::Arriving(Some(Arriving::Received))),
         Ok(Answer::Cut(AT)),
@@ -366,6 +375,8 @@ held 010503017401010203
 history 010504017406
 customers 010505017401017307
 experiment 0105060174090106010201016d0000000000004940
+attributes 010509017403616765
+known names 01050a01740103616765
 seal 01050701740163016409
 arrival 0105080174016309
 report 02000501010102030a01020304000506010710
@@ -413,6 +424,8 @@ remains 000b010b010203040201020b0c01
 customers 000c0101630108
 learned 000d0105010901017407020106070201080301010104060306020100010906fb010305010201
 experiment 000e09010303080101030308
+attributes 00170103616765010202
+names 00180103616765
 luggage 000f0000000000000000
 arriving 00100101
 cut 0011020304

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use proffer_engine::keys::{OfferKey, ShardId};
+use proffer_engine::keys::{OfferKey, ShardId, TenantId};
 use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{Counted, ShardOp};
 use proffer_engine::profile::merging::{Merge, MergeStep, Merges, OpenMerge};
+use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::Profile;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -16,7 +17,7 @@ use crate::error::Error;
 use crate::groups::Groups;
 use crate::handle::{answered, of_generation};
 use crate::lease::{Grantor, LocalGrantor, Tenure};
-use crate::limits::CUSTOMERS_PAGE;
+use crate::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE};
 use crate::meta::ask::{Enrolled, MetaAsk, Verdict};
 use crate::meta::door::MetaDoor;
 use crate::meta::roster::Roster;
@@ -111,20 +112,46 @@ impl Local {
                 Ok(Answer::Arriving(found.map(|arrival| arrival.arriving)))
             }
             ToShard::Experiment { tenant, experiment, slice, versus } => {
-                // One at a time: whoever asks again while one goes on, or has given up waiting for it, does not add another.
-                let counting = timeout_at(deadline, door.begin_to_count()).await.map_err(|_late| Error::Expired)?;
-                let lane = Lane::Bulk(tenant.clone());
-                let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
-                let count = move || {
-                    let tally = state.experiment(&tenant, experiment, slice, versus.as_ref());
-                    drop(counting);
-                    tally
-                };
-                // A count that nobody waits for goes to its end, and holds its place until then.
-                let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Lane::Bulk, count)).await;
-                counted.map_err(|_late| Error::Expired)?.map(Answer::Experiment).map_err(|_lost| Error::Poisonous)
+                self.scan(door, tenant, deadline, move |state, tenant| {
+                    Answer::Experiment(state.experiment(tenant, experiment, slice, versus.as_ref()))
+                })
+                .await
+            }
+            ToShard::Attributes { tenant, after } => {
+                self.scan(door, tenant, deadline, move |state, tenant| {
+                    Answer::Attributes(state.count_attributes(tenant, &after, ATTRIBUTES_PAGE))
+                })
+                .await
+            }
+            ToShard::KnownNames { tenant, mut names } => {
+                let read = |reply| Ask::Read(ReadAsk::State { reply });
+                let (state, _) = self.put(door, Lane::Request(tenant.clone()), read, deadline).await?;
+                names.retain(|name| state.symbols(&tenant).is_some_and(|symbols| symbols.find(name).is_some()));
+                Ok(Answer::Names(names))
             }
         }
+    }
+
+    /// Counts over all profiles of a shard, on a copy and outside its turn.
+    async fn scan(
+        &self,
+        door: &ShardDoor,
+        tenant: TenantId,
+        deadline: Instant,
+        count: impl FnOnce(&ShardState, &TenantId) -> Answer + Send + 'static,
+    ) -> Result<Answer, Error> {
+        // One at a time: whoever asks again while one goes on, or has given up waiting for it, does not add another.
+        let counting = timeout_at(deadline, door.begin_to_count()).await.map_err(|_late| Error::Expired)?;
+        let lane = Lane::Bulk(tenant.clone());
+        let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
+        let count = move || {
+            let answer = count(&state, &tenant);
+            drop(counting);
+            answer
+        };
+        // A count that nobody waits for goes to its end, and holds its place until then.
+        let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Lane::Bulk, count)).await;
+        counted.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }
 
     /// Merges of profiles that are not over in a shard that is led here.

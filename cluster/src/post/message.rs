@@ -11,6 +11,7 @@ use proffer_engine::decide::challenge::Versus;
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::ExperimentTally;
 use proffer_engine::level::Level;
+use proffer_engine::profile::attributes::AttributeCounts;
 use proffer_engine::profile::command::{AccountId, EscrowMessage, Position, ShardOp};
 use proffer_engine::profile::merging::{Arriving, Luggage, MergeId};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
@@ -88,6 +89,10 @@ pub(crate) enum ToShard {
     Seal { tenant: TenantId, customer: CustomerId, into: CustomerId, merge: MergeId },
     /// How far a profile is with a merge into it.
     Arrival { tenant: TenantId, customer: CustomerId, merge: MergeId },
+    /// Count the types of a page of attributes.
+    Attributes { tenant: TenantId, after: String },
+    /// Return those of these names that a profile has, or had.
+    KnownNames { tenant: TenantId, names: Vec<String> },
 }
 
 /// What the meta group is asked on behalf of another node.
@@ -168,6 +173,10 @@ pub(crate) enum Answer {
     Hash(u128),
     /// What shards were granted and have not counted.
     Grants(Grants),
+    /// A page of attributes.
+    Attributes(AttributeCounts),
+    /// The names that are known.
+    Names(Vec<String>),
 }
 
 /// An answer's bytes.

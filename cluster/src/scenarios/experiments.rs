@@ -163,6 +163,7 @@ async fn buy(
         audiences: Vec::new(),
         opt_out: None,
         withheld: false,
+        order: None,
     };
     node.respond(request, keyed(key)).await
 }

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::{EntityKind, Op};
+use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::ShardId;
+use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -240,15 +242,13 @@ async fn a_call_past_its_deadline_is_not_begun_and_strangers_are_told_so() {
 async fn bulk_profiles_are_all_applied_and_visible() {
     let (_, handle) = with_tenant("bulk", 4).await;
     let writes: Vec<_> = (0..2_000)
-        .map(|number| ProfileWrite {
-            tenant: tenant(),
-            customer: customer(number),
-            attributes: Some(vec![("number".to_owned(), Value::Number(number as f64))]),
-            segments: None,
+        .map(|number| {
+            let attributes = vec![("number".to_owned(), Value::Number(number as f64))];
+            (customer(number), ProfilePatch { attributes, ..ProfilePatch::default() })
         })
         .collect();
     let deadline = Instant::now() + Duration::from_secs(60);
-    assert_eq!(handle.put_profiles(&tenant(), writes, deadline).await.unwrap(), 2_000);
+    assert_eq!(handle.patch_profiles(&tenant(), writes, deadline).await.unwrap(), 2_000);
     for number in (0..2_000).step_by(97) {
         let profile = handle.get_profile(&tenant(), &customer(number), soon()).await.unwrap().unwrap();
         assert_eq!(profile.attributes[0].1, Value::Number(number as f64));
@@ -275,7 +275,7 @@ async fn an_answer_that_an_exclusion_overtakes_is_decided_again() {
             let rank = offers.iter().position(|offer| *offer == bad).map(|place| place as u16 + 1);
             assert_eq!(
                 decided.excluded,
-                Vec::from_iter(rank),
+                rank.map(|rank| (rank, RemovalReason::EmergencyExcluded)).into_iter().collect(),
                 "a key leads to the first answer, shown without the offer"
             );
             assert!(rank.is_some());

@@ -163,6 +163,7 @@ impl Bench {
             audiences: Vec::new(),
             opt_out: None,
             withheld: false,
+            order: None,
         };
         let (reply, answer) = oneshot::channel();
         let reply = Reply::new(reply);

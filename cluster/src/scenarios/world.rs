@@ -205,6 +205,7 @@ pub(super) async fn impression(
         audiences: Vec::new(),
         opt_out: None,
         withheld: false,
+        order: None,
     };
     handle.respond(request, keyed(key)).await
 }

@@ -6,17 +6,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_engine::decide::decision::{Decision, EmptyReason, Proposition};
+use proffer_engine::decide::decision::{Decision, Proposition};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::view::{EscrowView, Free, Instant as Moment};
-use proffer_engine::decide::{Scratch, Taking, decide, enrolment_of, take_of};
-use proffer_engine::keys::{CapKey, TenantId};
+use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
+use proffer_engine::keys::{CapKey, OfferKey, TenantId};
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{
-    AccountId, CapTake, CountEvent, DecisionId, FirstAnswer, Idempotency, Leader, Release, ShardOp, Take,
+    AccountId, CapTake, CountEvent, DecisionId, Idempotency, Leader, Release, ShardOp, Take,
 };
 use proffer_engine::profile::keyed::{Keyed, KeyedAnswer};
 use proffer_engine::profile::measuring::{self, measure_event, measure_respond};
@@ -27,7 +27,7 @@ use proffer_engine::time::{CalendarFrame, Timestamp};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::calls::{CallKey, Decided, Degraded, ProfileView, Responded};
+use crate::calls::{Call, CallKey, Decided, Degraded, ProfileView, Responded};
 use crate::error::Error;
 use crate::limits::{CONTENTION_TRIES, DECISION_KEY_MS, ESCROW_WAIT_MS, MISSES_MAX, RESPONSE_KEY_MS};
 use crate::metrics::{Stage, Times};
@@ -57,7 +57,11 @@ impl Frames {
         self.by_tenant.clear();
     }
 
-    fn workbench(&mut self, view: &TenantView, now: Timestamp) -> (&mut Binding, &mut Scratch, CalendarFrame) {
+    pub(super) fn workbench(
+        &mut self,
+        view: &TenantView,
+        now: Timestamp,
+    ) -> (&mut Binding, &mut Scratch, CalendarFrame) {
         if !self.by_tenant.contains_key(&view.tenant) {
             self.by_tenant.insert(view.tenant.clone(), Workbench { binding: Binding::new(), frame: None });
         }
@@ -78,26 +82,40 @@ pub(super) struct Searched<'a, L: ?Sized> {
     missed: RefCell<Vec<AccountId>>,
     /// Nothing is free: the last resort of a decision that others keep outrunning.
     barren: bool,
+    /// The present, in a dry run at another instant. Other periods than its own have units.
+    present: Option<Timestamp>,
 }
 
 impl<'a, L: Look + ?Sized> Searched<'a, L> {
     pub(super) fn new(look: &'a L, tenant: u32, barren: bool) -> Self {
-        Searched { look, tenant, missed: RefCell::default(), barren }
+        Searched { look, tenant, missed: RefCell::default(), barren, present: None }
+    }
+
+    pub(super) fn seen_from(self, present: Option<Timestamp>) -> Self {
+        Searched { present, ..self }
     }
 }
 
 impl<L: Look + ?Sized> EscrowView for Searched<'_, L> {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
-        let (account, held) = self.look.current_account(self.tenant, cap, now)?;
-        let (amount, left) = (if self.barren { 0 } else { held.free() }, held.left());
-        // Of a soft cap nothing is to be had: what is left of it is left for all.
-        if amount == 0 && left.is_none() {
-            let mut missed = self.missed.borrow_mut();
-            if missed.len() < MISSES_MAX {
-                missed.push(account);
+        let escrow = self.look.escrow(self.tenant);
+        if let Some(present) = self.present {
+            let account = |at| escrow.free(cap, at).map(|free| free.account);
+            if account(present) != account(now) {
+                return Some(Free::unlimited(cap));
             }
         }
-        Some(Free { account, amount, left })
+        let mut free = escrow.free(cap, now)?;
+        if self.barren {
+            free.amount = 0;
+        }
+        let mut missed = self.missed.borrow_mut();
+        // Of a soft cap nothing is to be had: what is left of it is left for all.
+        if free.left.is_none() && missed.len() < MISSES_MAX {
+            let accounts = [(free.account, free.amount)].into_iter().chain(free.next);
+            missed.extend(accounts.filter(|(_, amount)| *amount == 0).map(|(account, _)| account));
+        }
+        Some(free)
     }
 }
 
@@ -106,7 +124,7 @@ enum Plan {
     /// Units may come: look again when they have.
     Wait,
     /// The answer, what it takes, and the place in an experiment that comes with that.
-    Decided(Box<Raw>, Option<Box<Take>>, Option<Enrolment>),
+    Decided(Box<Raw>, Option<Box<Take>>, Vec<Enrolment>),
 }
 
 impl ShardLeader {
@@ -132,7 +150,7 @@ impl ShardLeader {
             return;
         }
         if let Some(key) = ask.call.idempotency
-            && let Some(answer) = self.repeat(key, &id, &view, now)
+            && let Some(answer) = self.repeat(key, &ask.request, &id, &view, now)
         {
             let until = self.pending.touched_profile(&id);
             match answer {
@@ -149,7 +167,7 @@ impl ShardLeader {
         }
         // A request that makes this program panic costs its own answer, and not the shard.
         let plan = catch_unwind(AssertUnwindSafe(|| self.plan(&ask, &id, &view, now)));
-        let (raw, take, enrolment) = match plan {
+        let (raw, take, enrolments) = match plan {
             Ok(Plan::Wait) => {
                 let now = Instant::now();
                 ask.course.enter(Stage::Units, now);
@@ -157,7 +175,7 @@ impl ShardLeader {
                 self.park(until.min(ask.call.deadline), *ask);
                 return;
             }
-            Ok(Plan::Decided(raw, take, enrolment)) => (raw, take, enrolment),
+            Ok(Plan::Decided(raw, take, enrolments)) => (raw, take, enrolments),
             Err(_) => {
                 self.panicked("deciding");
                 ask.reply.send(Err(Error::Poisonous));
@@ -172,10 +190,7 @@ impl ShardLeader {
         };
         let supersedes = ask.call.supersedes.is_some();
         let op = self.measure_take(take, &id, &view, now);
-        let op = match enrolment {
-            Some(enrolment) => op.enrolling(enrolment),
-            None => op,
-        };
+        let op = enrolments.into_iter().fold(op, ShardOp::enrolling);
         let command = self.command(op, in_force.revision, leader);
         match self.foresee(&command, leader) {
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Decide(ask, raw), &command, refusal),
@@ -205,6 +220,7 @@ impl ShardLeader {
         let (binding, scratch, frame) = self.frames.workbench(view, now);
         let at = Moment { now, frame };
         let look = self.pending.view(&self.state);
+        request.exclude_offers.extend(offers_on_page(&look, id, &ask.call, now));
         let learned = self.around.learning.of(&view.tenant);
         let escrow = Searched::new(&look, view.number, barren);
         let noting = Noting::new(&escrow);
@@ -237,13 +253,14 @@ impl ShardLeader {
 
         let decision_id = decision_id(seed, now, ask.proposed);
         let held = look.escrow(view.number);
-        let enrolment = enrolment_of(&view.snapshot, look.profile(id), &request, &decision, &at);
+        let enrolments = enrolments_of(&view.snapshot, look.profile(id), &request, &decision, &at);
         let taking = Taking {
             decision: decision_id,
             idempotency: ask.call.idempotency.map(|key| idempotency(key, now.plus_ms(DECISION_KEY_MS))),
             supersedes: ask.call.supersedes,
             contended: barren,
-            enrols: enrolment.is_some(),
+            enrols: !enrolments.is_empty(),
+            page: ask.call.page,
         };
         let take = take_of(&view.snapshot, look.subject(id), binding, &held, &request, &decision, &at, taking);
         let inputs = (explain != Explain::Off).then(|| {
@@ -251,7 +268,7 @@ impl ShardLeader {
             let request = Request { explain, ..request };
             let masked = ask.masked.clone();
             let view = Arc::clone(view);
-            Box::new(Inputs { state, pending, view, learned, request, at, seed, masked, barren })
+            Box::new(Inputs { state, pending, view, learned, request, at, seed, masked, barren, present: None })
         });
         let raw = Raw {
             decided: Decided {
@@ -260,7 +277,8 @@ impl ShardLeader {
                 at: now,
                 seed,
                 duplicate: false,
-                excluded: Vec::new(),
+                excluded: BTreeMap::new(),
+                comparisons: BTreeMap::new(),
                 degraded: barren.then_some(Degraded::Contention),
                 view: Arc::clone(view),
                 decision,
@@ -270,19 +288,20 @@ impl ShardLeader {
             request: None,
             took: Times::default(),
         };
-        Plan::Decided(Box::new(raw), take.map(Box::new), enrolment)
+        Plan::Decided(Box::new(raw), take.map(Box::new), enrolments)
     }
 
     /// What deciding keeps between decisions may be half written.
-    fn panicked(&mut self, what: &str) {
+    pub(super) fn panicked(&mut self, what: &str) {
         tracing::error!(shard = self.around.shard.0, what, "a request makes this panic; it is refused");
         self.frames = Frames::default();
     }
 
     /// The answer to a call whose key was answered before; `None`: it was not.
     fn repeat(
-        &self,
+        &mut self,
         key: CallKey,
+        request: &Request,
         id: &ProfileId,
         view: &Arc<TenantView>,
         now: Timestamp,
@@ -293,7 +312,7 @@ impl ShardLeader {
         let (body, answer) = (found.body, found.answer.clone());
         Some(match answer {
             KeyedAnswer::Took { decision, at, answer } if body == key.body => {
-                Ok(Box::new(replayed(view, decision, at, &answer, seed_of(id, key))))
+                self.replay(request, view, (decision, at), &answer, seed_of(id, key))
             }
             KeyedAnswer::Took { .. } | KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => Err(Error::KeyReused),
         })
@@ -302,8 +321,10 @@ impl ShardLeader {
     pub(super) fn settle_decision(&mut self, ask: Box<DecideAsk>, mut raw: Box<Raw>, outcome: Outcome) {
         match outcome {
             Outcome::Took(Took { decision, at, first_answer: Some(first) }) => {
-                let raw = replayed(&raw.decided.view, decision, at, &first, raw.decided.seed);
-                ask.answer(Box::new(raw));
+                match self.replay(&ask.request, &raw.decided.view, (decision, at), &first, raw.decided.seed) {
+                    Ok(raw) => ask.answer(raw),
+                    Err(error) => ask.reply.send(Err(error)),
+                }
             }
             Outcome::Took(Took { decision, at, first_answer: None }) => {
                 (raw.decided.id, raw.decided.at) = (decision, at);
@@ -364,10 +385,12 @@ impl ShardLeader {
         let at = Moment { now, frame };
         let look = self.pending.view(&self.state);
         let id = ProfileId { tenant: told.tenant().clone(), customer: told.customer().clone() };
+        let subject = look.subject(&id);
+        let at = view.snapshot.customer_instant(subject, now).unwrap_or(at);
         let idempotency = idempotency(key, now.plus_ms(RESPONSE_KEY_MS));
         let request = match told {
             Told::Event(request) => {
-                return Ok(measure_event(&view.catalog, look.profile(&id), request, idempotency, &at));
+                return Ok(measure_event(&view.catalog, subject.profile, request, idempotency, &at));
             }
             Told::Outcome(request) => request,
         };
@@ -393,12 +416,13 @@ impl ShardLeader {
             outcome: request.outcome,
             sentiment: outcome.sentiment,
             value: request.value,
+            order: request.order.clone(),
             client_time: request.client_time,
             opt_out: request.opt_out,
             withheld: request.withheld,
         };
-        let respond = plan_respond(&view.catalog, &look.escrow(view.number), planned, &at);
-        Ok(measure_respond(&view.catalog, look.profile(&id), respond, &at))
+        let respond = plan_respond(&view.catalog, subject.profile, &look.escrow(view.number), planned, &at);
+        Ok(measure_respond(&view.catalog, subject.profile, respond, &at))
     }
 
     /// The command that takes, with what metrics make of what it shows at once.
@@ -408,7 +432,8 @@ impl ShardLeader {
         }
         let (_, _, frame) = self.frames.workbench(view, now);
         let look = self.pending.view(&self.state);
-        measuring::measure_take(&view.catalog, look.profile(id), take, &Moment { now, frame })
+        let at = view.snapshot.customer_instant(look.subject(id), now).unwrap_or(Moment { now, frame });
+        measuring::measure_take(&view.catalog, look.profile(id), take, &at)
     }
 
     pub(super) fn settle_outcome(&mut self, ask: Box<RespondAsk>, outcome: Outcome) {
@@ -459,7 +484,18 @@ impl ShardLeader {
                 let at = Moment { now, frame };
                 let (state, masked) = (self.state.clone(), Vec::new());
                 let learned = self.around.learning.of(&view.tenant);
-                reply.send(Ok(Inputs { state, pending, view, learned, request, at, seed, masked, barren: false }));
+                reply.send(Ok(Inputs {
+                    state,
+                    pending,
+                    view,
+                    learned,
+                    request,
+                    at,
+                    seed,
+                    masked,
+                    barren: false,
+                    present: None,
+                }));
             }
             ReadAsk::State { reply } => {
                 reply.send(Ok(self.share()));
@@ -516,6 +552,11 @@ pub(super) fn refused(refusal: &Refusal) -> Error {
     }
 }
 
+/// Returns the offers that earlier calls with the same page key were given.
+pub(super) fn offers_on_page(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
+    call.page.and_then(|page| Some(look.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
+}
+
 fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
     Idempotency { key: key.key, body: key.body, until }
 }
@@ -536,33 +577,9 @@ fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
     DecisionId(xxh3_64(&bytes))
 }
 
-/// The first answer to a keyed decision, again. All of its propositions keep their ranks: outcomes name them. Those that have
-/// been excluded since are only not to be shown.
-fn replayed(view: &Arc<TenantView>, id: DecisionId, at: Timestamp, first: &FirstAnswer, seed: u64) -> Raw {
-    let mut decision = first.decision.clone();
-    let mut excluded = Vec::new();
-    for (proposition, rank) in decision.propositions.iter().zip(1..) {
-        if !view.snapshot.is_excluded(proposition.offer) {
-            continue;
-        }
-        excluded.push(rank);
-        let Some(slot) = proposition.slot.and_then(|slot| decision.slots.get_mut(usize::from(slot))) else { continue };
-        slot.count = slot.count.saturating_sub(1);
-        if slot.count == 0 {
-            let reason = if slot.fallback { EmptyReason::FallbackUnavailable } else { EmptyReason::NoCandidate };
-            (slot.fallback, slot.empty) = (false, Some(reason));
-        }
-    }
-    let expires = expiries(view, &decision);
-    let degraded = first.contended.then_some(Degraded::Contention);
-    let view = Arc::clone(view);
-    let decided = Decided { decision, id, at, seed, duplicate: true, excluded, degraded, view, expires, trace: None };
-    Raw { decided, inputs: None, request: None, took: Times::default() }
-}
-
 /// When the first of the units that are held for each proposition lapses. What the decision itself uses is not held: where it is the impression, too, that is
 /// most of it.
-fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Timestamp>> {
+pub(super) fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Timestamp>> {
     let of_one = |proposition: &Proposition| {
         let channel = view.catalog.channels().get(proposition.channel);
         let is_shown = channel.is_some_and(|channel| channel.body.impression_mode == ImpressionMode::Implicit);

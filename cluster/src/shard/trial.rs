@@ -1,12 +1,14 @@
 //! Deciding outside a shard's turn, on a copy of what it reads: dry runs, and the long way of explaining a decision.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::decide::comparisons::Comparison;
 use proffer_engine::decide::decision::{Decision, Explanation, Proposition};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::view::Instant as Moment;
-use proffer_engine::decide::{Scratch, decide as decide_on};
+use proffer_engine::decide::{Scratch, Situation, decide as decide_on};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
 use proffer_engine::profile::cells::{Look, ProfileId};
@@ -14,11 +16,13 @@ use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::pending::Pending;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::snapshot::Binding;
+use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::calls::Decided;
+use crate::calls::{Call, Decided};
+use crate::limits::COMPARED_OFFERS_MAX;
 use crate::metrics::{Stage, Times};
-use crate::shard::deciding::Searched;
+use crate::shard::deciding::{Searched, offers_on_page};
 use crate::view::TenantView;
 
 /// Everything a decision reads. The state shares its chunks with the shard's: a copy is made of what is written meanwhile.
@@ -35,6 +39,8 @@ pub(crate) struct Inputs {
     pub(crate) masked: Vec<OfferKey>,
     /// Nothing was free: others took it again and again.
     pub(crate) barren: bool,
+    /// The present, if `at` is another instant.
+    pub(crate) present: Option<Timestamp>,
 }
 
 /// A decision as a turn leaves it.
@@ -53,8 +59,8 @@ impl Inputs {
     /// Decides: the same inputs give the same bytes as in the turn.
     pub(crate) fn decide(&self) -> Decision {
         let look = self.pending.view(&self.state);
-        let id = ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() };
-        let escrow = Searched::new(&look, self.view.number, self.barren);
+        let id = self.profile_id();
+        let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
         let subject = look.subject(&id);
         let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
@@ -64,8 +70,8 @@ impl Inputs {
     /// The same, with what was read. The explanation is no part of that.
     fn decide_traced(&self) -> (Decision, Option<Box<Trace>>) {
         let look = self.pending.view(&self.state);
-        let id = ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() };
-        let escrow = Searched::new(&look, self.view.number, self.barren);
+        let id = self.profile_id();
+        let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
         let noting = Noting::new(&escrow);
         let subject = look.subject(&id);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
@@ -121,17 +127,46 @@ impl Inputs {
         Some(explanation)
     }
 
+    fn profile_id(&self) -> ProfileId {
+        ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() }
+    }
+
+    /// Returns the values that were compared for the offers that `decision` explains.
+    fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
+        let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
+        let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
+        let look = self.pending.view(&self.state);
+        let situation = Situation {
+            snapshot: &self.view.snapshot,
+            subject: look.subject(&self.profile_id()),
+            escrow: &look.escrow(self.view.number),
+            learned: &self.learned,
+            request: &self.request,
+            at: &self.at,
+        };
+        removed.iter().map(|removed| removed.offer).zip(situation.comparisons(&self.view.catalog, removed)).collect()
+    }
+
     /// Decides, takes nothing, and notes what is read if that is asked for.
-    pub(crate) fn try_out(self, traced: bool) -> Decided {
-        let (decision, trace) = if traced { self.decide_traced() } else { (self.decide(), None) };
+    pub(crate) fn try_out(mut self, call: &Call) -> Decided {
+        if let Some(now) = call.at {
+            self.present = Some(self.at.now);
+            self.at = Moment { now, frame: self.view.snapshot.calendar().frame(now) };
+        }
+        self.request.exclude_offers.extend(offers_on_page(&self.state, &self.profile_id(), call, self.at.now));
+        let (mut decision, trace) = if call.trace { self.decide_traced() } else { (self.decide(), None) };
+        if let Some((explanation, offer)) = decision.explanation.as_mut().zip(call.focus) {
+            explanation.removed.retain(|removed| removed.offer == offer);
+        }
         let expires = vec![None; decision.propositions.len()];
         Decided {
+            comparisons: self.comparisons(&decision),
             decision,
             id: DecisionId(self.seed),
             at: self.at.now,
             seed: self.seed,
             duplicate: false,
-            excluded: Vec::new(),
+            excluded: BTreeMap::new(),
             degraded: None,
             view: self.view,
             expires,
@@ -147,6 +182,7 @@ impl Raw {
         if let Some(inputs) = inputs {
             let begun = Instant::now();
             decided.decision.explanation = inputs.explain(&decided.decision);
+            decided.comparisons = inputs.comparisons(&decided.decision);
             took[Stage::Explain as usize] = Some(begun.elapsed());
         }
         (decided, took)

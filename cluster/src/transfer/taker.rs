@@ -82,7 +82,7 @@ impl Taker {
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::PutRow(put) => self.note_held(state, &put.tenant, &put.customer),
-            ShardOp::DeleteProfile { tenant, customer } | ShardOp::ClearOptOuts { tenant, customer } => {
+            ShardOp::DeleteProfile { tenant, customer } | ShardOp::PatchProfile { tenant, customer, .. } => {
                 self.note_held(state, tenant, customer);
             }
             ShardOp::Tick => self.note_due(state, (*now).max(state.log_time())),

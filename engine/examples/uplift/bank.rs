@@ -6,7 +6,7 @@ use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op
 use proffer_engine::decide::decision::Decision;
 use proffer_engine::decide::request::{Duplicates, Explain, Request};
 use proffer_engine::decide::view::{EscrowView, Free, Instant, Subject};
-use proffer_engine::decide::{Scratch, Taking, decide, enrolment_of, take_of};
+use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, TenantId,
 };
@@ -294,7 +294,7 @@ impl Bank {
         columns.extend(OFFERS.iter().zip(customer.has).map(|(offer, has)| (offer.column.to_owned(), Value::Bool(has))));
         let schema = self.catalog().schemas().key_of(SCHEMA).expect("the bank made it");
         let (tenant, customer) = (self.tenant.clone(), id.clone());
-        self.apply(now, ShardOp::PutRow(PutRow { tenant, customer, schema, columns }));
+        self.apply(now, ShardOp::PutRow(PutRow { tenant, customer, schema, columns, merge: false }));
     }
 
     /// `POST /recommend`, of which nothing is recorded.
@@ -345,20 +345,21 @@ impl Bank {
         let at = self.at(now);
         let decision = self.decide(&request, &at, learned);
         let profile = ProfileId { tenant: self.tenant.clone(), customer: id.clone() };
-        let enrolment = enrolment_of(&self.snapshot, self.shard.profile(&profile), &request, &decision, &at);
+        let enrolments = enrolments_of(&self.snapshot, self.shard.profile(&profile), &request, &decision, &at);
         let taking = Taking {
             decision: DecisionId(self.calls),
             idempotency: None,
             supersedes: None,
             contended: false,
-            enrols: enrolment.is_some(),
+            enrols: !enrolments.is_empty(),
+            page: None,
         };
         let symbols = self.shard.symbols(&self.tenant).expect("rows were loaded");
         let subject = Subject { profile: self.shard.profile(&profile), symbols };
         let take = take_of(&self.snapshot, subject, &mut self.binding, &NoEscrow, &request, &decision, &at, taking);
         if let Some(take) = take {
             let take = ShardOp::Take(Box::new(take));
-            self.apply(now, enrolment.map_or(take.clone(), |enrolment| take.enrolling(enrolment)));
+            self.apply(now, enrolments.into_iter().fold(take, ShardOp::enrolling));
         }
         (decision, taking.decision)
     }
@@ -397,8 +398,9 @@ impl Bank {
             client_time: None,
             opt_out: None,
             withheld: proposition.is_none(),
+            order: None,
         };
-        let planned = plan_respond(self.catalog(), &NoEscrow, request, &at);
+        let planned = plan_respond(self.catalog(), None, &NoEscrow, request, &at);
         self.apply(now, ShardOp::Respond(Box::new(planned)));
     }
 

@@ -207,9 +207,9 @@ impl EscrowAccount {
         self.free() == 0 && self.reserved == 0 && self.cooling.is_empty() && self.soft.is_none()
     }
 
-    /// Holds `amount`; `false`, and nothing changed, if the period is not on or so many are not free.
+    /// Holds `amount`; `false`, and nothing changed, if the period is over or so many are not free.
     pub fn reserve(&mut self, amount: u64, now: Timestamp) -> bool {
-        let can = self.span.contains(now) && amount <= self.free();
+        let can = now < self.span.until && amount <= self.free();
         if can {
             self.reserved += amount;
         }
@@ -222,7 +222,7 @@ impl EscrowAccount {
         if self.span.contains(now) && self.left().is_some_and(|left| amount <= left) {
             self.minted += amount.saturating_sub(self.free());
         }
-        let can = self.reserve(amount, now);
+        let can = self.span.contains(now) && self.reserve(amount, now);
         if can {
             self.confirm(amount, now);
         }

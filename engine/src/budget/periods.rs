@@ -41,7 +41,7 @@ pub struct Opening {
 }
 
 /// The account that has to be opened at `now` for a cap that counts per calendar `period` (`None`: for ever, or in a
-/// rolling window), after the `last` one opened; `None` while that will do. The next one opens a minute ahead. It starts
+/// rolling window), after the `last` one opened; `None` while that will do. The next one opens an hour ahead. It starts
 /// where the last one ends, also when nobody was there to open those in between, or when the calendar has changed since:
 /// a new calendar holds from the next period.
 pub fn next_opening(
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_period_opens_a_minute_ahead_and_touches_the_last() {
+    fn the_next_period_opens_an_hour_ahead_and_touches_the_last() {
         let first = next_opening(frame(0), Some(Period::Day), None, Timestamp(5)).unwrap();
         let eve = Timestamp(DAY_MS - OPEN_AHEAD_MS);
         assert_eq!(next_opening(frame(0), Some(Period::Day), Some(first), Timestamp(eve.0 - 1)), None);

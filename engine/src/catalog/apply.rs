@@ -92,8 +92,8 @@ impl Catalog {
     }
 }
 
-/// Members that reads add to every entity and writes ignore.
-const READ_ONLY: [&str; 4] = ["id", "createdAt", "updatedAt", "revision"];
+/// Members that answers add to an entity and writes ignore.
+const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
 /// The members of a write, without the read-only ones.
 fn writable<T: Authored>(body: &Value) -> Result<Members, Refusal> {
@@ -165,7 +165,7 @@ fn update<T: Authored>(
     let caps = |tenant: &TenantCatalog| offer.map_or(Vec::new(), |offer| tenant.caps(offer).to_vec());
     let old = caps(tenant);
     let mut changed = store(tenant, row, Some(&before.body), new_category, stamp);
-    let is_new = |cap: &CapDefinition| !old.iter().any(|old| old.cap == cap.cap);
+    let is_new = |cap: &CapDefinition| !old.iter().any(|old| old.cap == cap.cap) && !cap.is_covered_by_history();
     changed.new_caps = caps(tenant).into_iter().filter(is_new).map(|cap| cap.key).collect();
     Ok(changed)
 }

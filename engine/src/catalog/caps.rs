@@ -50,9 +50,22 @@ pub struct CapDefinition {
     pub enforcement: Enforcement,
     /// How long a proposition holds its unit; `None`: the channel's or tenant's time.
     pub reservation_seconds: Option<u32>,
+    /// A profile cap that is younger than its offer. The profile's history counts for it too.
+    pub is_backfilled: bool,
 }
 
 impl CapDefinition {
+    /// Returns true if a profile's history holds all that this cap counts. It keeps no decisions, no placements of outcomes, and after 400
+    /// days only totals of impressions.
+    pub(crate) fn is_covered_by_history(&self) -> bool {
+        self.is_backfilled
+            && match self.count_on {
+                CountOn::Decision => false,
+                CountOn::Impression => self.per != CapPer::Lifetime || self.placement.is_none(),
+                CountOn::Outcome(_) => self.per != CapPer::Lifetime && self.placement.is_none(),
+            }
+    }
+
     /// Whether a count of `other` is a count of `self`: then an edit keeps the key.
     fn counts_like(&self, other: &CapDefinition) -> bool {
         self.key == other.key
@@ -93,23 +106,23 @@ pub fn effective_key(cap: &Cap) -> String {
     })
 }
 
-/// The caps of `offer` (references resolved), keeping keys of `before` and counting new ones up from `next`.
+/// The caps of `offer` (references resolved), keeping keys of `before` and counting new ones up from `next`. A new offer has no `before`.
 pub(crate) fn define(
     tenant: &TenantCatalog,
     offer: &Offer,
-    before: &[CapDefinition],
+    before: Option<&[CapDefinition]>,
     next: &mut u32,
 ) -> Vec<CapDefinition> {
     let mut defined = authored(tenant, offer);
     defined.extend(from_budget(offer));
     defined.extend(from_frequency(offer));
     for cap in &mut defined {
-        cap.cap = match before.iter().find(|old| cap.counts_like(old)) {
-            Some(old) => old.cap,
+        (cap.cap, cap.is_backfilled) = match before.into_iter().flatten().find(|old| cap.counts_like(old)) {
+            Some(old) => (old.cap, old.is_backfilled),
             None => {
                 let fresh = CapKey(*next);
                 *next += 1;
-                fresh
+                (fresh, before.is_some() && cap.scope == CapScope::Profile)
             }
         };
     }
@@ -119,6 +132,7 @@ pub(crate) fn define(
 fn authored(tenant: &TenantCatalog, offer: &Offer) -> Vec<CapDefinition> {
     let define = |(index, cap): (usize, &Cap)| CapDefinition {
         cap: CapKey(0),
+        is_backfilled: false,
         origin: CapOrigin::Caps(index as u16),
         key: effective_key(cap),
         scope: cap.scope,
@@ -138,6 +152,7 @@ fn from_budget(offer: &Offer) -> Vec<CapDefinition> {
     let budget = &offer.budget;
     let global = |origin, key: &str, limit, cost, per, count_on: CountOn| CapDefinition {
         cap: CapKey(0),
+        is_backfilled: false,
         origin,
         key: key.to_owned(),
         scope: CapScope::Global,
@@ -172,6 +187,7 @@ fn from_frequency(offer: &Offer) -> Vec<CapDefinition> {
     let define = |(origin, key, limit, per): (CapOrigin, &str, Option<u64>, CapPer)| {
         Some(CapDefinition {
             cap: CapKey(0),
+            is_backfilled: false,
             origin,
             key: key.to_owned(),
             scope: CapScope::Profile,

@@ -69,6 +69,7 @@ impl TenantCatalog {
         let by_key = match kind {
             EntityKind::Flow => self.flow_by_key(reference).map(|row| row.id.clone()),
             EntityKind::Activity => self.activity(reference).map(|row| row.id.clone()),
+            EntityKind::Model => self.model_by_key(reference).map(|row| row.id.clone()),
             EntityKind::Category
             | EntityKind::SubCategory
             | EntityKind::Offer
@@ -80,15 +81,18 @@ impl TenantCatalog {
             | EntityKind::Policy
             | EntityKind::Schema
             | EntityKind::Guardrail
-            | EntityKind::Model
             | EntityKind::Metric => None,
         };
-        by_key.or_else(|| {
-            for_kind!(kind, Body => {
-                let table = Body::table(self);
-                table.by_id(reference).or_else(|| table.by_name(reference)).map(|row| row.id.clone())
-            })
+        for_kind!(kind, Body => {
+            let table = Body::table(self);
+            let by_id = table.by_id(reference).map(|row| row.id.clone());
+            by_id.or(by_key).or_else(|| table.by_name(reference).map(|row| row.id.clone()))
         })
+    }
+
+    /// Returns true if any entity of the kind has this name.
+    pub fn has_name(&self, kind: EntityKind, name: &str) -> bool {
+        for_kind!(kind, Body => Body::table(self).is_name_taken(name, None))
     }
 
     /// A page of the entities that pass `filter`, oldest first. O(rows looked at); a filter may look at all.

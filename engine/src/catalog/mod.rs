@@ -35,6 +35,7 @@ pub mod tenant;
 pub mod trail;
 pub(crate) mod unroll;
 mod validate;
+mod warnings;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
+use crate::catalog::entity::shown;
 use crate::keys::OutcomeKey;
 use crate::model::settings::{CustomOutcome, Sentiment};
 
@@ -73,6 +74,12 @@ impl Outcomes {
         });
         let custom = self.custom.iter().filter(|(_, (_, in_force))| *in_force);
         built_in.chain(custom.map(|(word, (outcome, _))| (word.as_str(), *outcome)))
+    }
+
+    /// Returns the message for a word that is no outcome. It lists those that are.
+    pub fn unknown(&self, word: &str) -> String {
+        let known: Vec<&str> = self.iter().map(|(word, _)| word).collect();
+        format!("outcome {:?} does not exist; the outcomes are {}", shown(word), known.join(", "))
     }
 
     /// How many custom words have ever been given a key.

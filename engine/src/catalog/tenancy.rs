@@ -62,7 +62,7 @@ pub(crate) fn update_settings(
     let Value::Map(stored) = tenant.settings().write() else { unreachable!("records write maps") };
     let mut members = Members::clone(&stored);
     members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
-    members.retain(|name, _| !["revision", "updatedAt"].contains(&&**name));
+    members.retain(|name, _| !["revision", "updatedAt", "warnings"].contains(&&**name));
     let (mut faults, mut conflicts) = (Faults::new(), Faults::new());
     let read = Settings::read(&Value::Map(std::sync::Arc::new(members.clone())), &mut faults);
     let Some(mut after) = read else {

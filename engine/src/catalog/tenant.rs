@@ -198,18 +198,18 @@ impl TenantCatalog {
         self.models.get(*self.index.model_keys.get(key)?)
     }
 
-    /// The activity with this key or id.
-    pub fn activity(&self, key_or_id: &str) -> Option<&Arc<Entity<ActivityKey, Activity>>> {
-        let key = self.index.activity_keys.get(key_or_id).copied().or_else(|| self.activities.key_of(key_or_id))?;
-        self.activities.get(key)
+    /// The activity with this key, id or name.
+    pub fn activity(&self, reference: &str) -> Option<&Arc<Entity<ActivityKey, Activity>>> {
+        let key = self.index.activity_keys.get(reference).copied().or_else(|| self.activities.key_of(reference));
+        key.map_or_else(|| self.activities.by_name(reference), |key| self.activities.get(key))
     }
 
-    /// The placement of a channel with this key or id.
-    pub fn placement(&self, channel: ChannelKey, key_or_id: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
-        if let Some(key) = self.index.placement_keys.get(&(channel, key_or_id.to_owned())) {
+    /// The placement of a channel with this key, id or name.
+    pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
+        if let Some(key) = self.index.placement_keys.get(&(channel, reference.to_owned())) {
             return self.placements.get(*key);
         }
-        let found = self.placements.by_id(key_or_id)?;
+        let found = self.placements.by_id(reference).or_else(|| self.placements.by_name(reference))?;
         (self.channels.key_of(&found.body.channel_id.0) == Some(channel)).then_some(found)
     }
 

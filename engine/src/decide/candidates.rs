@@ -236,8 +236,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
             [only] => Show::Creative(only),
             several => {
                 let variants = several.iter().map(|content| (content.entity.id.as_str(), content.split));
-                let request = self.case.request;
-                let index = variant::choose(&request.tenant, &request.customer, variants).unwrap_or(0);
+                let index = variant::choose(&self.case.request.tenant, self.case.bucketing_id(), variants).unwrap_or(0);
                 Show::Creative(several[index])
             }
         }

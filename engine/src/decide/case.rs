@@ -8,7 +8,7 @@ use crate::catalog::ReferenceRow;
 use crate::decide::request::Request;
 use crate::decide::view::{EscrowView, Instant};
 use crate::keys::{
-    CategoryKey, ChannelKey, CreativeKey, ModelKey, OfferKey, PlacementKey, SchemaKey, Slot, SubCategoryKey,
+    CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, PlacementKey, SchemaKey, Slot, SubCategoryKey,
 };
 use crate::learn::Learned;
 use crate::profile::command::{Counted, Window};
@@ -18,7 +18,7 @@ use crate::snapshot::metrics::Measures;
 use crate::snapshot::policies::Limit;
 use crate::snapshot::shared::Shared;
 use crate::snapshot::{Part, Snapshot};
-use crate::time::Timestamp;
+use crate::time::{CalendarFrame, Timestamp};
 use crate::value::Value;
 
 /// Impressions that a history holds without an allocation.
@@ -174,7 +174,10 @@ pub(crate) struct Case<'a> {
     pub(crate) profile: Option<&'a Profile>,
     pub(crate) escrow: &'a dyn EscrowView,
     pub(crate) request: &'a Request,
+    /// The instant, on the customer's calendar.
     pub(crate) at: &'a Instant,
+    /// The tenant's calendar at that instant, for schedules.
+    pub(crate) tenant_frame: &'a CalendarFrame,
     pub(crate) history: History,
     /// What is known of how offers are received.
     pub(crate) learned: &'a Learned,
@@ -208,6 +211,11 @@ impl History {
 }
 
 impl<'a> Case<'a> {
+    /// Returns the id that the customer's creatives and models are drawn by.
+    pub(crate) fn bucketing_id(&self) -> &'a CustomerId {
+        self.profile.and_then(Profile::bucketing_id).unwrap_or(&self.request.customer)
+    }
+
     /// What the customer's metrics are worth.
     pub(crate) fn measures(&self) -> Measures<'a> {
         measures(self.snapshot, self.profile, self.request, self.at)

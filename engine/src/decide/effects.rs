@@ -9,14 +9,18 @@ use crate::decide::counting::cap_window;
 use crate::decide::decision::{Decision, Proposition, PropositionKind};
 use crate::decide::qualify::{self, Track};
 use crate::decide::request::Request;
+use crate::decide::retry::impression_metrics;
 use crate::decide::slots;
-use crate::decide::view::{EscrowView, Instant, Subject};
+use crate::decide::suppress::backfill;
+use crate::decide::view::{EscrowView, Free, Instant, Subject};
 use crate::keys::ChannelKey;
 use crate::learn::NOTHING;
 use crate::model::offer::CapScope;
 use crate::profile::command::{
-    CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
+    AccountId, CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount,
+    TakenProposition,
 };
+use crate::profile::pages::PageKey;
 use crate::profile::state::Profile;
 use crate::profile::trials::{Enrolment, ExperimentId, Trials};
 use crate::snapshot::flows::Flow;
@@ -32,23 +36,44 @@ pub(crate) fn takes(case: &Case<'_>, global: u32, spot: Spot) -> Vec<CapTake> {
 /// A unit of each cap that is wanted and counts there.
 fn units(case: &Case<'_>, global: u32, spot: Spot, wanted: impl Fn(&CapPlan) -> bool) -> Vec<CapTake> {
     let (part, position) = case.locate(global);
-    let caps = part.segment.caps.of(position).iter();
-    caps.filter(|cap| wanted(cap) && cap.counts_in(spot.placement))
-        .filter_map(|cap| {
-            let account = match cap.scope {
-                CapScope::Profile => {
-                    TakeAccount::Profile { limit: cap.limit, window: cap_window(cap.per, cap.window, &case.at.frame) }
-                }
-                CapScope::Global => {
-                    let free = case.escrow.free(cap.cap, case.at.now)?;
-                    TakeAccount::Global { account: free.account, amount: cap.cost }
-                }
-            };
-            let seconds = cap.reservation_seconds.unwrap_or(case.snapshot.reservation_seconds(spot.channel));
-            let expires_at = expiry(case.at.now, seconds);
-            Some(CapTake { cap: cap.cap, account, count_on: cap.count_on?, expires_at })
-        })
-        .collect()
+    let mut units = Vec::new();
+    for cap in part.segment.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(spot.placement)) {
+        let Some(count_on) = cap.count_on else { continue };
+        let mut take = |account, expires_at| units.push(CapTake { cap: cap.cap, account, count_on, expires_at });
+        let expires_at = cap_expiry(case, cap, spot);
+        if cap.scope == CapScope::Profile {
+            let window = cap_window(cap.per, cap.window, &case.at.frame);
+            take(
+                TakeAccount::Profile { limit: cap.limit.saturating_sub(backfill(case, cap, window)), window },
+                expires_at,
+            );
+        } else if let Some(free) = case.escrow.free(cap.cap, case.at.now) {
+            let of = |account| TakeAccount::Global { account, amount: cap.cost };
+            match next_period(case, cap, spot, &free) {
+                Some((next, _)) => [free.account, next].into_iter().for_each(|account| take(of(account), expires_at)),
+                // A reservation never reaches into a period in which it holds no unit.
+                None => take(of(free.account), expires_at.min(free.until)),
+            }
+        }
+    }
+    units
+}
+
+/// Returns the next period's account and its free units, if a reservation made now may end there.
+#[inline]
+pub(crate) fn next_period(case: &Case<'_>, cap: &CapPlan, spot: Spot, free: &Free) -> Option<(AccountId, u64)> {
+    let is_reserved = || match cap.count_on {
+        Some(CountEvent::Impression) => {
+            !case.shared.channels.get(&spot.channel).is_some_and(|channel| channel.implicit)
+        }
+        Some(CountEvent::Outcome(_)) => true,
+        Some(CountEvent::Decision) | None => false,
+    };
+    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(case, cap, spot) > free.until)
+}
+
+fn cap_expiry(case: &Case<'_>, cap: &CapPlan, spot: Spot) -> Timestamp {
+    expiry(case.at.now, cap.reservation_seconds.unwrap_or_else(|| case.snapshot.reservation_seconds(spot.channel)))
 }
 
 fn expiry(now: Timestamp, seconds: u32) -> Timestamp {
@@ -66,36 +91,45 @@ pub struct Taking {
     pub supersedes: Option<DecisionId>,
     /// Others took its units again and again: see [`FirstAnswer::contended`].
     pub contended: bool,
-    /// It is written for its customer's place in an experiment ([`enrolment_of`]), if for nothing else; then without its key.
+    /// It is written for its customer's place in an experiment ([`enrolments_of`]), if for nothing else; then without its key.
     pub enrols: bool,
+    /// The page or visit that its offers are remembered for.
+    pub page: Option<PageKey>,
 }
 
-/// The place in an experiment that `decision` gives its customer, as far as it is new; `None`: none, or none that is. `decision`
+/// The new places that `decision` gives its customer in the global holdout and in the flow's experiment. `decision`
 /// was made from the same snapshot, subject, request and instant. O(propositions and ghosts · log windows + windows).
-pub fn enrolment_of(
+pub fn enrolments_of(
     snapshot: &Snapshot,
     profile: Option<&Profile>,
     request: &Request,
     decision: &Decision,
     at: &Instant,
-) -> Option<Enrolment> {
-    let (control, stratum) = decision.arm.as_ref().map(|arm| (arm.control, arm.stratum))?;
-    let trial = slots::choose_flow(&snapshot.shared, request)?.trial.as_ref()?;
+) -> Vec<Enrolment> {
+    let Some(arm) = &decision.arm else { return Vec::new() };
     let proposed = decision.propositions.iter().filter(|proposition| proposition.kind == PropositionKind::Regular);
     let withheld = decision.ghosts.iter().map(|ghost| ghost.offer);
     let offers: BTreeSet<_> = proposed.map(|proposition| proposition.offer).chain(withheld).collect();
     if offers.is_empty() {
-        return None;
+        return Vec::new();
     }
-    let enrolment = Enrolment {
-        experiment: ExperimentId::of(&trial.key),
-        control,
-        window_days: u16::try_from(trial.window_days).unwrap_or(u16::MAX),
-        offers: offers.into_iter().collect(),
-        stratum,
-    };
     let nothing = Trials::default();
-    profile.and_then(Profile::trials).unwrap_or(&nothing).news(enrolment, at.now)
+    let known = profile.and_then(Profile::trials).unwrap_or(&nothing);
+    let of_flow = slots::choose_flow(&snapshot.shared, request).and_then(|flow| flow.trial.as_ref());
+    let trials = snapshot.shared.global_holdout.iter().chain(of_flow.filter(|trial| trial.key == arm.experiment));
+    let enrolments = trials.map(|trial| {
+        // A customer in a flow's experiment is in the global treatment group.
+        let (control, stratum) = if trial.key == arm.experiment { (arm.control, arm.stratum) } else { (false, None) };
+        let window_days = u16::try_from(trial.window_days).unwrap_or(u16::MAX);
+        Enrolment {
+            experiment: ExperimentId::of(&trial.key),
+            control,
+            window_days,
+            offers: offers.iter().copied().collect(),
+            stratum,
+        }
+    });
+    enrolments.filter_map(|enrolment| known.news(enrolment, at.now)).collect()
 }
 
 /// The command that takes what `decision` proposed; `None` when it takes nothing: such a decision writes nothing. `decision`
@@ -113,13 +147,15 @@ pub fn take_of(
 ) -> Option<Take> {
     let forks = slots::choose_flow(&snapshot.shared, request).is_some_and(|flow| flow.fork.is_some());
     let measured = if forks { measured(snapshot, subject.profile, request, at) } else { Vec::new() };
+    let local = snapshot.customer_instant(subject, at.now);
     let case = Case {
         snapshot,
         shared: &snapshot.shared,
         profile: subject.profile,
         escrow,
         request,
-        at,
+        at: local.as_ref().unwrap_or(at),
+        tenant_frame: &at.frame,
         history: History::default(),
         // Conditions of a flow may look at metrics. Nothing that takes units looks at how well offers are received.
         measured: &measured,
@@ -140,6 +176,7 @@ pub fn take_of(
         || taking.supersedes.is_some()
         || decision.propositions.iter().any(|proposition| {
             !proposition.takes.is_empty()
+                || taking.page.is_some()
                 || proposition.kind == PropositionKind::Mandatory
                 || implied(proposition.channel)
         });
@@ -168,18 +205,20 @@ pub fn take_of(
         decision: taking.decision,
         idempotency,
         supersedes: taking.supersedes,
+        page: taking.page,
         propositions: propositions.collect(),
         ghosts: decision.ghosts.clone(),
         mandatory: decision
             .propositions
             .iter()
             .any(|proposition| proposition.kind == PropositionKind::Mandatory)
-            .then_some((at.frame.day, snapshot.shared.mandatory_per_day)),
+            .then_some((case.at.frame.day, snapshot.shared.mandatory_per_day)),
         policies,
         counts,
         answerable_until: at.now.plus_ms(i64::from(snapshot.shared.outcome_window_days) * DAY_MS),
         audiences: decision.audiences.clone(),
-        answer: idempotency.map(|_| Arc::new(FirstAnswer::of(decision, taking.contended))),
+        answer: idempotency
+            .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&case, decision)))),
     })
 }
 

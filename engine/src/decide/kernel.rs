@@ -24,7 +24,9 @@ use crate::decide::view::{EscrowView, Instant, Subject};
 use crate::keys::OfferKey;
 use crate::learn::Learned;
 use crate::model::flow::{Arbitration, ControlGroupAction};
-use crate::snapshot::flows::Plan;
+use crate::model::settings::GLOBAL_HOLDOUT;
+use crate::profile::trials::ExperimentId;
+use crate::snapshot::flows::{Flow, Plan, Trial};
 use crate::snapshot::{Binding, Snapshot};
 
 /// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the
@@ -47,13 +49,15 @@ pub fn decide(
     binding.follow(&snapshot.names, subject.symbols);
     binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
     let measured = measured(snapshot, subject.profile, request, at);
+    let local = snapshot.customer_instant(subject, at.now);
     let case = Case {
         snapshot,
         shared: &snapshot.shared,
         profile: subject.profile,
         escrow,
         request,
-        at,
+        at: local.as_ref().unwrap_or(at),
+        tenant_frame: &at.frame,
         learned,
         seed,
         history: look_back(snapshot, subject.profile),
@@ -61,19 +65,18 @@ pub fn decide(
     };
     let named = slots::choose_flow(&snapshot.shared, request);
     let flow = named.unwrap_or(&snapshot.shared.flows[snapshot.shared.base_flow]);
-    let mut arm = flow.trial.as_ref().filter(|_| named.is_some()).map(|trial| Arm {
-        experiment: trial.key.clone(),
-        control: is_held_out(&request.tenant, &trial.key, &request.customer, trial.percent),
-        stratum: None,
-    });
-    let control = arm.as_ref().filter(|arm| arm.control).and(flow.trial.as_ref()).map(|trial| trial.action);
+    let assigned = assign(&case, named);
+    let control = assigned.filter(|(_, control)| *control).map(|(trial, _)| trial.action);
     scratch.rows.clear();
     let (flow, world) = qualify::lead(&case, flow, subject, binding, &mut scratch.rows);
     // A holdout that is ranked by priority is proposed offers too: it is no control for them.
-    let is_control_without = flow.trial.as_ref().is_some_and(|trial| trial.action == ControlGroupAction::NoOffers);
-    if let Some(arm) = arm.as_mut().filter(|_| is_control_without) {
-        arm.stratum = world.stratum();
-    }
+    // The global holdout is left out too: customers of a flow's own experiment would count twice.
+    let teaches_uplift = |trial: &Trial| trial.action == ControlGroupAction::NoOffers && trial.key != GLOBAL_HOLDOUT;
+    let arm = assigned.map(|(trial, control)| Arm {
+        experiment: trial.key.clone(),
+        control,
+        stratum: if teaches_uplift(trial) { world.stratum() } else { None },
+    });
     let mut track = Track::bare(flow, world);
     track.by_priority = control == Some(ControlGroupAction::PriorityOnly);
     qualify::qualify(&case, &mut track, scratch);
@@ -144,6 +147,16 @@ pub fn decide(
     scratch.strata = StrataRead { tau: tau_read(&case, &track), learners: track.world.models.learners_asked() };
     track.recycle(scratch);
     decision
+}
+
+/// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.
+fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a Trial, bool)> {
+    let draw = |trial: &'a Trial| {
+        let merged = case.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&trial.key)));
+        (trial, is_held_out(&case.request.tenant, &trial.key, merged.unwrap_or(&case.request.customer), trial.percent))
+    };
+    let global = case.shared.global_holdout.as_ref().map(draw);
+    global.filter(|(_, control)| *control).or_else(|| flow?.trial.as_ref().map(draw)).or(global)
 }
 
 /// Whose strata τ was looked up in, if it counts on any channel.

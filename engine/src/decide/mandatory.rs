@@ -72,7 +72,7 @@ pub(crate) fn unavailable(case: &Case<'_>, global: u32) -> RemovalReason {
     let (part, position) = case.locate(global);
     if !part.live.has(position) {
         RemovalReason::Status
-    } else if !part.segment.hours[position as usize].are_open(case.at.now, &case.at.frame) {
+    } else if !part.segment.hours[position as usize].are_open(case.at.now, case.tenant_frame) {
         RemovalReason::Schedule
     } else {
         RemovalReason::EmergencyExcluded

@@ -267,7 +267,7 @@ pub(crate) fn look<'a>(
         calendar: &case.shared.calendar,
         measures: case.measures(),
         learned: case.learned,
-        models: Models::new(case.shared, case.seed, case.request),
+        models: Models::new(case.shared, case.seed, (&case.request.tenant, case.bucketing_id())),
         plan: Some(&case.shared.parts.plans.values()[flow.plan]),
         uplift: OnceCell::new(),
     }

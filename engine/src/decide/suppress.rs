@@ -6,9 +6,12 @@ use smallvec::SmallVec;
 use crate::decide::case::{Case, Chosen, Scratch, Sheet, Spot};
 use crate::decide::counting::cap_window;
 use crate::decide::decision::RemovalReason;
+use crate::decide::effects::next_period;
 use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::model::offer::CapScope;
-use crate::profile::command::{CountEvent, OptOut};
+use crate::profile::backfill::Backfill;
+use crate::profile::command::{CountEvent, OptOut, Window};
+use crate::profile::state::Profile;
 use crate::snapshot::CapPlan;
 use crate::snapshot::bitset;
 
@@ -101,12 +104,36 @@ pub(crate) fn look(case: &Case<'_>, scratch: &mut Scratch) -> Suppression {
             }
         }
     }
+    if case.snapshot.parts.iter().any(|part| part.segment.has_backfills) {
+        single.extend(reached_by_history(case, profile));
+    }
     found
 }
 
-fn used(case: &Case<'_>, cap: &CapPlan) -> u64 {
+/// Returns the offers that a backfilled cap bars, each with the cap's placement.
+fn reached_by_history(case: &Case<'_>, profile: &Profile) -> Vec<(Option<PlacementKey>, u32)> {
+    let mut offers: Vec<OfferKey> = case.history.seen.iter().map(|seen| seen.offer).collect();
+    offers.extend(profile.outcomes().iter().map(|outcome| outcome.offer));
+    offers.extend(profile.dealings.iter().flat_map(|dealings| dealings.reservations.iter()).map(|held| held.offer));
+    offers.sort_unstable();
+    offers.dedup();
+    let caps = offers.into_iter().flat_map(|offer| case.snapshot.caps(offer));
+    let reached = caps.filter(|cap| cap.backfill.is_some() && used(case, cap) >= cap.limit);
+    reached.filter_map(|cap| Some((cap.placement, case.snapshot.global(cap.backfill?)?))).collect()
+}
+
+/// Returns the uses and reservations from before a profile cap was added.
+#[inline]
+pub(crate) fn backfill(case: &Case<'_>, cap: &CapPlan, window: Window) -> u64 {
+    let (Some(offer), Some(count_on), Some(profile)) = (cap.backfill, cap.count_on, case.profile) else { return 0 };
+    let backfill = Backfill { cap: cap.cap, offer, placement: cap.placement, count_on };
+    backfill.uses(profile, window, case.at.now) + backfill.reservations(profile, case.at.now)
+}
+
+/// Returns the units of a profile cap that are used or reserved.
+pub(crate) fn used(case: &Case<'_>, cap: &CapPlan) -> u64 {
     let window = cap_window(cap.per, cap.window, &case.at.frame);
-    case.profile.map_or(0, |profile| profile.cap_used(cap.cap, window, case.at.now))
+    case.profile.map_or(0, |profile| profile.cap_used(cap.cap, window, case.at.now)) + backfill(case, cap, window)
 }
 
 /// The global cap of the offer at `global` that has no free unit for one more proposition here.
@@ -119,15 +146,19 @@ pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: Spot, chosen: &[Chos
     let key = segment.keys[position as usize];
     let caps = segment.caps.of(position).iter();
     let mut counting = caps.filter(|cap| cap.scope == CapScope::Global && cap.counts_in(spot.placement));
-    let found = counting.find(|cap| is_short(case, cap, taken(cap, key, chosen)));
+    let found = counting.find(|cap| is_short(case, cap, Some(spot), taken(cap, key, chosen)));
     found.map(|cap| cap.cap)
 }
 
 /// Whether the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
-/// is known to be used up.
-pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, taken: u64) -> bool {
+/// is known to be used up. With a `spot`, a reservation there may need a unit of the next period too.
+pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, spot: Option<Spot>, taken: u64) -> bool {
+    let wanted = cap.cost.saturating_mul(taken + 1);
     match case.escrow.free(cap.cap, case.at.now) {
-        Some(free) => !free.allows(cap.cost.saturating_mul(taken + 1), cap.strict),
+        Some(free) => {
+            let next = spot.and_then(|spot| next_period(case, cap, spot, &free));
+            !free.allows(wanted, cap.strict) || next.is_some_and(|(_, amount)| amount < wanted)
+        }
         // A soft cap promises nothing: without an account it bars nothing.
         None => cap.strict,
     }

@@ -16,7 +16,6 @@ use crate::decide::request::{Explain, Request};
 use crate::decide::view::{EscrowView, Free, Instant, Subject};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};
 use crate::learn::{Learned, Tallies};
-use crate::profile::command::AccountId;
 use crate::profile::metrics::{Metrics, Series};
 use crate::profile::state::{Named, Profile};
 use crate::profile::symbols::Symbols;
@@ -168,7 +167,7 @@ impl EscrowView for Noted<'_> {
 }
 
 fn plenty(cap: CapKey) -> Option<Free> {
-    Some(Free { account: AccountId::nowhere(cap), amount: u64::MAX, left: None })
+    Some(Free::unlimited(cap))
 }
 
 /// What a decision read beside request and customer.

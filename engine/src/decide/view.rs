@@ -24,9 +24,18 @@ pub struct Free {
     pub amount: u64,
     /// What is known to be left of a soft cap, which needs nothing in hand; `None`: the account is a strict one's.
     pub left: Option<u64>,
+    /// The end of the account's period.
+    pub until: Timestamp,
+    /// The next period's account and its units in hand, once it is open.
+    pub next: Option<(AccountId, u64)>,
 }
 
 impl Free {
+    /// A cap that has as many units as anybody wants, for questions about what would be.
+    pub fn unlimited(cap: CapKey) -> Self {
+        Free { account: AccountId::nowhere(cap), amount: u64::MAX, left: None, until: Timestamp::FOREVER, next: None }
+    }
+
     /// Whether `amount` more may be taken, of a cap that is strict or not. A soft cap bars only what it knows to be used up.
     pub fn allows(&self, amount: u64, strict: bool) -> bool {
         if strict { amount <= self.amount } else { self.left.is_none_or(|left| amount <= left) }

@@ -194,6 +194,11 @@ impl Ast {
         self.nodes.iter().filter_map(|node| if let NodeKind::Name(name) = &node.kind { Some(name) } else { None })
     }
 
+    /// Returns the source of one node, in canonical layout.
+    pub fn source_of(&self, id: NodeId) -> String {
+        fmt::from_fn(|out| self.write(id, CONDITIONAL, out)).to_string()
+    }
+
     /// Writes `id`, in parentheses if it binds less than its surroundings ask.
     fn write(&self, id: NodeId, least: u8, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = &self.node(id).kind;

@@ -1,5 +1,7 @@
 //! Authored instants and times of day, kept as written; what they mean depends on the tenant's zone.
 
+use std::fmt;
+
 use bincode::{Decode, Encode};
 
 use crate::model::fault::Faults;
@@ -36,6 +38,12 @@ impl Field for Moment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct MinuteOfDay(pub u16);
 
+impl fmt::Display for MinuteOfDay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:02}:{:02}", self.0 / 60, self.0 % 60)
+    }
+}
+
 impl Field for MinuteOfDay {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let minute = value.as_text().and_then(|text| {
@@ -53,7 +61,7 @@ impl Field for MinuteOfDay {
     }
 
     fn write(&self) -> Value {
-        Value::text(format!("{:02}:{:02}", self.0 / 60, self.0 % 60))
+        Value::text(self.to_string())
     }
 
     fn shape() -> Shape {

@@ -5,6 +5,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
+use crate::expr::{Name, Namespace};
 use crate::model::fault::Faults;
 use crate::model::record::{Field, choice, record};
 use crate::model::shape::Shape;
@@ -15,6 +16,10 @@ record! {
     pub struct Settings {
         /// IANA time zone.
         pub time_zone: String => "timeZone" = "UTC".to_owned(),
+        /// The attribute that holds a customer's own IANA time zone. It moves quiet hours, profile caps and contact policies.
+        pub customer_time_zone_attribute: Option<String> => "customerTimeZoneAttribute" = None,
+        /// Customers who are held out of every flow. Its results are those of the experiment `global-holdout`.
+        pub global_holdout: Option<GlobalHoldout> => "globalHoldout" = None,
         /// First day of the week.
         pub week_start: WeekStart => "weekStart" = WeekStart::Monday,
         /// Distinct mandatory offers per profile and day.
@@ -39,6 +44,27 @@ record! {
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
         /// How many of a hundred decisions are traced unasked, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
+    }
+}
+
+record! {
+    /// A control group across all flows.
+    pub struct GlobalHoldout {
+        /// Share of customers who are held out, 0–100.
+        pub percent: f64 => "percent",
+        /// Days in which outcomes count after an offer was first proposed or withheld, 1–365.
+        pub window_days: u32 => "windowDays" = 30,
+    }
+}
+
+/// The experiment key of the global holdout.
+pub const GLOBAL_HOLDOUT: &str = "global-holdout";
+
+impl Settings {
+    /// Returns the name of the time zone attribute, without `customer.` before it.
+    pub fn zone_attribute(&self) -> Option<String> {
+        let name = Name::from(self.customer_time_zone_attribute.as_deref()?);
+        Some(if name.namespace == Namespace::Customer { name.path } else { name.to_string() })
     }
 }
 

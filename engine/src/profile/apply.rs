@@ -1,17 +1,20 @@
 //! One command, one outcome: the same on every replica and on the leader's pending view. A refused command changes nothing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
 use crate::budget::escrow::EscrowAccount;
 use crate::codec::encode;
+use crate::expr::compare::fold_case;
 use crate::keys::{CapKey, CustomerId, OfferKey, Revision, Symbol, TenantId};
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, NAMES_PER_TENANT, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
     VALUE_BYTES_PER_PROFILE,
 };
 use crate::profile::cells::{Cells, Look, ProfileId};
+use crate::profile::combining::fill;
 use crate::profile::command::{
     DecisionId, EscrowMessage, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardCommandV1, ShardOp,
 };
@@ -172,15 +175,7 @@ fn run<L: Look>(draft: &mut Draft<'_, L>, position: Position, command: &ShardCom
             draft.store_profile(id, profile);
             Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) })
         }
-        ShardOp::ClearOptOuts { tenant, customer } => {
-            let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-            let mut profile = draft.open_home(&id)?;
-            if let Some(dealings) = profile.dealings.as_mut() {
-                dealings.opt_outs.clear();
-            }
-            draft.store_profile(id, profile);
-            Ok(Outcome::Done)
-        }
+        ShardOp::PatchProfile { tenant, customer, patch } => draft.patch(tenant, customer, patch),
         ShardOp::Tick => Ok(lapse(draft, draft.now())),
         ShardOp::Lapse(through) => Ok(lapse(draft, draft.now().min(*through))),
         ShardOp::Fence(to) => {
@@ -215,7 +210,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Take(_)
         | ShardOp::Respond(_)
         | ShardOp::Release(_)
-        | ShardOp::ClearOptOuts { .. }
+        | ShardOp::PatchProfile { .. }
         | ShardOp::Measured(_)
         | ShardOp::Enrolled(_) => true,
     }
@@ -281,17 +276,14 @@ fn put_profile<L: Look>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Ou
     }
     let mut names = Names::of(draft.look(), &put.tenant);
     let attributes = put.attributes.as_ref().map(|attributes| names.sort(attributes)).transpose()?;
-    let segments: Option<Result<Vec<Symbol>, Refusal>> =
-        put.segments.as_ref().map(|segments| segments.iter().map(|name| names.symbol(name)).collect());
+    let segments = put.segments.as_ref().map(|segments| names.add_segments(Vec::new(), segments));
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
     let mut profile = draft.open_home(&id)?;
     if let Some(attributes) = attributes {
         profile.attributes = attributes;
     }
-    if let Some(mut segments) = segments.transpose()? {
-        segments.sort_unstable();
-        segments.dedup();
-        profile.segments = segments.into_boxed_slice();
+    if let Some(segments) = segments.transpose()? {
+        profile.segments = segments;
     }
     if profile.value_weight() > VALUE_BYTES_PER_PROFILE {
         return Err(Refusal::ProfileTooLarge);
@@ -310,6 +302,7 @@ fn put_row<L: Look>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, R
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
     let mut profile = draft.open_home(&id)?;
     match profile.rows.binary_search_by_key(&put.schema, |(schema, _)| *schema) {
+        Ok(index) if put.merge => profile.rows[index].1 = fill(&columns, std::mem::take(&mut profile.rows[index].1)),
         Ok(index) => profile.rows[index].1 = columns,
         Err(_) if profile.rows.len() >= ROWS_PER_PROFILE => return Err(Refusal::ProfileTooLarge),
         Err(index) => profile.rows.insert(index, (put.schema, columns)),
@@ -334,8 +327,32 @@ impl<'a> Names<'a> {
         Names { tenant: tenant.clone(), known: look.symbols(tenant).map(Arc::as_ref), fresh: Vec::new() }
     }
 
+    /// Returns the symbol of a name that is stored already.
+    pub(crate) fn find(&self, name: &str) -> Option<Symbol> {
+        self.known?.find(name)
+    }
+
+    /// Returns the name of a symbol that is stored already.
+    pub(crate) fn name(&self, symbol: Symbol) -> &'a str {
+        self.known.map_or("", |known| known.name(symbol))
+    }
+
+    /// Adds to a profile's `segments` those of `names` that it has in no spelling, and sorts them.
+    pub(crate) fn add_segments(
+        &mut self,
+        mut segments: Vec<Symbol>,
+        names: &[String],
+    ) -> Result<Box<[Symbol]>, Refusal> {
+        let mut seen: BTreeSet<_> = segments.iter().map(|symbol| fold_case(self.name(*symbol))).collect();
+        for name in names.iter().filter(|name| seen.insert(fold_case(name))) {
+            segments.push(self.symbol(name)?);
+        }
+        segments.sort_unstable();
+        Ok(segments.into())
+    }
+
     pub(crate) fn symbol(&mut self, name: &str) -> Result<Symbol, Refusal> {
-        if let Some(symbol) = self.known.and_then(|known| known.find(name)) {
+        if let Some(symbol) = self.find(name) {
             return Ok(symbol);
         }
         let known = self.known.map_or(0, Symbols::len);

@@ -34,6 +34,8 @@ impl Dealings {
             (Used::Lifetime(count), Window::Lifetime) => *count = count.saturating_add(1),
             (Used::Calendar(span, count), Window::Calendar(asked)) => {
                 if span.overlaps(&asked) {
+                    // After a change of time zone the use counts until both periods are over.
+                    span.until = span.until.max(asked.until);
                     *count = count.saturating_add(1);
                 } else if asked.from >= span.until {
                     *used = Used::Calendar(asked, 1);
@@ -75,12 +77,14 @@ mod tests {
                 match held_until.map(Timestamp) {
                     None => dealings.count_use(cap, Window::Lifetime, now),
                     Some(expires_at) => dealings.reservations.insert(Reservation {
+                        placement: crate::keys::PlacementKey::NONE,
                         decision: DecisionId(1),
                         rank: 1,
                         cap,
                         account: LIFETIME,
                         count_on: CountEvent::Impression,
                         expires_at,
+                        offer: crate::keys::OfferKey(0),
                     }),
                 }
             }

@@ -7,6 +7,7 @@ use crate::budget::escrow::EscrowAccount;
 use crate::decide::view::{EscrowView, Free, Subject};
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
+use crate::limits::OPEN_AHEAD_MS;
 use crate::profile::command::AccountId;
 use crate::profile::evidence::Observation;
 use crate::profile::state::Profile;
@@ -101,6 +102,18 @@ pub struct TenantEscrow<'a, L: ?Sized> {
 impl<L: Look + ?Sized> EscrowView for TenantEscrow<'_, L> {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
         let (account, held) = self.look.current_account(self.tenant, cap, now)?;
-        Some(Free { account, amount: held.free(), left: held.left() })
+        let until = held.span().until;
+        let next = if until.since_ms(now) <= OPEN_AHEAD_MS {
+            self.look.current_account(self.tenant, cap, until)
+        } else {
+            None
+        };
+        Some(Free {
+            account,
+            amount: held.free(),
+            left: held.left(),
+            until,
+            next: next.map(|(account, held)| (account, held.free())),
+        })
     }
 }

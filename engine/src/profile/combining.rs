@@ -5,11 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::codec::encode;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
-    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, DEALINGS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE,
-    ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    DEALINGS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
@@ -31,12 +29,7 @@ impl Profile {
                 self.rows.insert(place, (schema, row));
             }
         }
-        let is_too_large = self.attributes.len() > ATTRIBUTES_PER_PROFILE
-            || encode(&self.attributes).len() > ATTRIBUTE_BYTES
-            || self.segments.len() > SEGMENTS_PER_PROFILE
-            || self.rows.len() > ROWS_PER_PROFILE
-            || self.value_weight() > VALUE_BYTES_PER_PROFILE;
-        if is_too_large {
+        if self.has_too_many_values() {
             return Err(Refusal::ProfileTooLarge);
         }
         let exposures = self.exposures.iter().chain(other.exposures.iter()).copied();
@@ -78,6 +71,8 @@ impl Dealings {
         }
         other.reservations.into_iter().for_each(|unit| self.reservations.insert(unit));
         self.policy_holds.append(&mut other.policy_holds);
+        self.pages = in_order(self.pages.drain(..).chain(other.pages), |given| given.until);
+        self.orders = in_order(self.orders.drain(..).chain(other.orders), |mark| mark.until);
         for opt_out in other.opt_outs {
             self.bar(opt_out);
         }
@@ -146,6 +141,7 @@ impl CapUse {
             (Used::Lifetime(count), Used::Lifetime(more)) => *count = count.saturating_add(more),
             (Used::Calendar(span, count), Used::Calendar(also, more)) if span.overlaps(&also) => {
                 *count = count.saturating_add(more);
+                span.until = span.until.max(also.until);
             }
             (Used::Calendar(span, count), Used::Calendar(also, more)) if also.from >= span.until => {
                 (*span, *count) = (also, more);
@@ -162,7 +158,7 @@ impl CapUse {
 }
 
 /// Values of both; where both have one, the first's.
-fn fill(known: &Named, more: Named) -> Named {
+pub(super) fn fill(known: &Named, more: Named) -> Named {
     let mut all: BTreeMap<_, _> = more.into_iter().collect();
     all.extend(known.iter().cloned());
     all.into_iter().collect()

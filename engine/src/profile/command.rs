@@ -16,6 +16,10 @@ use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::merging::Merge;
+use crate::profile::metrics::Series;
+use crate::profile::orders::Order;
+use crate::profile::pages::PageKey;
+use crate::profile::patch::ProfilePatch;
 use crate::profile::receptions::Audience;
 use crate::profile::trials::Enrolment;
 use crate::time::{Span, Timestamp};
@@ -79,12 +83,14 @@ pub enum ShardOp {
     Respond(Box<Respond>),
     /// Give unshown units back.
     Release(Release),
-    /// Lift a profile's opt-outs.
-    ClearOptOuts {
+    /// Change some attributes, segments or opt-outs.
+    PatchProfile {
         /// Whose.
         tenant: TenantId,
         /// Which.
         customer: CustomerId,
+        /// The change.
+        patch: Box<ProfilePatch>,
     },
     /// Advance log time: expire reservations, close accounts.
     Tick,
@@ -118,22 +124,25 @@ impl ShardOp {
         let measured = match self {
             ShardOp::Take(take) => Measured { op: MeasuredOp::Take(take), feeds: Vec::new(), gone: Vec::new() },
             ShardOp::Measured(measured) => *measured,
+            ShardOp::Enrolled(mut enrolled) => {
+                enrolled.enrolments.push(enrolment);
+                return ShardOp::Enrolled(enrolled);
+            }
             other @ (ShardOp::PutProfile(_)
             | ShardOp::PutRow(_)
             | ShardOp::DeleteProfile { .. }
             | ShardOp::Respond(_)
             | ShardOp::Release(_)
-            | ShardOp::ClearOptOuts { .. }
+            | ShardOp::PatchProfile { .. }
             | ShardOp::Tick
             | ShardOp::Fence(_)
             | ShardOp::Escrow(_)
             | ShardOp::Lapse(_)
             | ShardOp::EscrowOf { .. }
             | ShardOp::Level(_)
-            | ShardOp::Enrolled(_)
             | ShardOp::Merge(_)) => return other,
         };
-        ShardOp::Enrolled(Box::new(Enrolled { measured, enrolment }))
+        ShardOp::Enrolled(Box::new(Enrolled { measured, enrolments: vec![enrolment] }))
     }
 
     /// The ledger's totals for one generation of a shard.
@@ -164,8 +173,10 @@ pub struct PutRow {
     pub customer: CustomerId,
     /// Table.
     pub schema: SchemaKey,
-    /// Column name → value, all columns.
+    /// Column name → value.
     pub columns: Vec<(String, Value)>,
+    /// Keeps the columns that are not given.
+    pub merge: bool,
 }
 
 /// Identifies a decision within its profile: drawn from the decision's seed.
@@ -196,6 +207,8 @@ pub struct Take {
     pub idempotency: Option<Idempotency>,
     /// An earlier decision whose unshown units are given back in the same turn.
     pub supersedes: Option<DecisionId>,
+    /// The page that the offers go on. One that is there already is refused.
+    pub page: Option<PageKey>,
     /// The propositions, by rank from 1. Those that take nothing are there too (they may be answered).
     pub propositions: Vec<TakenProposition>,
     /// What was withheld.
@@ -223,12 +236,14 @@ pub struct FirstAnswer {
     pub decision: Decision,
     /// What takes units of global caps was left out, because others kept taking them first.
     pub contended: bool,
+    /// Metrics of impressions before the decision: its own impressions must not bar its retry.
+    pub metrics: Vec<Series>,
 }
 
 impl FirstAnswer {
     /// Keeps of `decision` what a retry is to get.
-    pub fn of(decision: &Decision, contended: bool) -> Self {
-        let mut kept = FirstAnswer { decision: Decision { explanation: None, ..decision.clone() }, contended };
+    pub fn of(decision: &Decision, contended: bool, metrics: Vec<Series>) -> Self {
+        let mut kept = FirstAnswer { decision: Decision { explanation: None, ..decision.clone() }, contended, metrics };
         if kept.bytes() > KEPT_ANSWER_BYTES {
             kept.decision.propositions.iter_mut().for_each(|proposition| proposition.computed.clear());
         }
@@ -325,6 +340,18 @@ pub enum Window {
     },
 }
 
+impl Window {
+    /// Returns true if what happened `at` counts at `now`.
+    #[inline]
+    pub fn contains(self, at: Timestamp, now: Timestamp) -> bool {
+        match self {
+            Window::Lifetime => true,
+            Window::Calendar(span) => span.contains(at),
+            Window::Rolling { ms } => now.since_ms(at) < ms,
+        }
+    }
+}
+
 /// A strict contact policy's units: counted like a profile cap over what the policy counts.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PolicyTake {
@@ -390,6 +417,8 @@ pub struct Respond {
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
     pub value: Option<Micros>,
+    /// The order that it reports.
+    pub order: Option<Order>,
     /// When it happened by the client's clock. Stored only: everything is counted in log time.
     pub client_time: Option<Timestamp>,
     /// Whether it is evidence for learning (not for fallback, mandatory, held-out propositions).

@@ -64,7 +64,7 @@ fn feeds(now: Timestamp, of: u32, number: i64) -> Vec<Feed> {
 fn event(now: Timestamp, key: u128, feeds: Vec<Feed>) -> ShardCommand {
     let ProfileId { tenant, customer } = ann();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(HOUR_MS) };
-    let op = MeasuredOp::Event(Event { tenant, customer, idempotency });
+    let op = MeasuredOp::Event(Event { tenant, customer, idempotency, order: None });
     let op = ShardOp::Measured(Box::new(Measured { op, feeds, gone: Vec::new() }));
     ShardCommand::V1(ShardCommandV1 { now, leader: LEADER, revision: Revision(1), op })
 }

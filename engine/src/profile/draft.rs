@@ -31,8 +31,8 @@ pub(crate) struct Draft<'a, L> {
     pub(crate) feeds: Vec<Feed>,
     /// Metrics that are no more.
     pub(crate) gone: Vec<MetricKey>,
-    /// The place in an experiment that the command gives its customer.
-    pub(crate) enrolment: Option<Enrolment>,
+    /// The places in experiments that the command gives its customer.
+    pub(crate) enrolments: Vec<Enrolment>,
 }
 
 /// The changes themselves, free of the state they were read from.
@@ -50,7 +50,7 @@ pub(crate) struct Writes {
 
 impl<'a, L: Look> Draft<'a, L> {
     pub(crate) fn new(look: &'a L, now: Timestamp) -> Self {
-        Draft { look, now, writes: Writes::default(), feeds: Vec::new(), gone: Vec::new(), enrolment: None }
+        Draft { look, now, writes: Writes::default(), feeds: Vec::new(), gone: Vec::new(), enrolments: Vec::new() }
     }
 
     pub(crate) fn look(&self) -> &'a L {

@@ -107,6 +107,7 @@ fn take(decision: u64, now: Timestamp, propositions: Vec<TakenProposition>) -> T
         answerable_until: now.plus_ms(90 * DAY_MS),
         audiences: Vec::new(),
         answer: None,
+        page: None,
     }
 }
 
@@ -132,6 +133,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
+        order: None,
     }
 }
 
@@ -156,7 +158,13 @@ fn rows_that_would_make_a_profile_unreadable_are_refused_and_nothing_is_lost() {
         // Short texts take ten times as much in memory as encoded.
         let texts = Value::list((0..15).map(|_| Value::text("a")));
         let columns = (0..ATTRIBUTES_PER_PROFILE).map(|column| (format!("c{column}"), texts.clone())).collect();
-        ShardOp::PutRow(PutRow { tenant: ann().tenant, customer: ann().customer, schema: SchemaKey(schema), columns })
+        ShardOp::PutRow(PutRow {
+            tenant: ann().tenant,
+            customer: ann().customer,
+            schema: SchemaKey(schema),
+            columns,
+            merge: false,
+        })
     };
     let outcomes: Vec<Outcome> = (0..12).map(|schema| run(&mut state, NOW, put(schema))).collect();
     let kept = outcomes.iter().take_while(|outcome| **outcome == Outcome::Done).count();
@@ -166,7 +174,13 @@ fn rows_that_would_make_a_profile_unreadable_are_refused_and_nothing_is_lost() {
     assert_eq!(profile.rows.len(), kept);
     assert!(claims(profile) <= profile.weight() && profile.weight() < MAX_ENCODED_BYTES);
     // What is there can be replaced by less.
-    let less = PutRow { tenant: ann().tenant, customer: ann().customer, schema: SchemaKey(0), columns: Vec::new() };
+    let less = PutRow {
+        tenant: ann().tenant,
+        customer: ann().customer,
+        schema: SchemaKey(0),
+        columns: Vec::new(),
+        merge: false,
+    };
     assert_eq!(run(&mut state, NOW, ShardOp::PutRow(less)), Outcome::Done);
     check_stored(&state);
 }
@@ -177,14 +191,14 @@ fn events_leave_room_for_what_is_more_than_counted() {
     let idempotency = |key: usize| Idempotency { key: key as u128, body: 1, until: NOW.plus_ms(HOLD_MS) };
     let event = |key: usize| {
         let ProfileId { tenant, customer } = ann();
-        let event = Event { tenant, customer, idempotency: idempotency(key) };
+        let event = Event { tenant, customer, idempotency: idempotency(key), order: None };
         ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds: Vec::new(), gone: Vec::new() }))
     };
     for key in 0..EVENT_KEYS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));
     }
     assert_eq!(run(&mut state, NOW, event(EVENT_KEYS_PER_PROFILE)), Outcome::Refused(Refusal::KeyTableFull));
-    let answer = Some(Arc::new(FirstAnswer { decision: decided(1), contended: false }));
+    let answer = Some(Arc::new(FirstAnswer { decision: decided(1), contended: false, metrics: Vec::new() }));
     let keyed =
         Take { idempotency: Some(idempotency(9_999)), answer, ..take(1, NOW, vec![proposition(1, Vec::new())]) };
     assert!(matches!(run(&mut state, NOW, ShardOp::Take(Box::new(keyed))), Outcome::Took(_)));
@@ -200,7 +214,7 @@ fn answered_keys_of_one_customer_are_limited_and_shared_not_copied() {
     let mut state = ShardState::new();
     let keyed = |decision: u64| {
         let idempotency = Some(Idempotency { key: decision.into(), body: 1, until: NOW.plus_ms(HOLD_MS) });
-        let answer = Some(Arc::new(FirstAnswer { decision: decided(150), contended: false }));
+        let answer = Some(Arc::new(FirstAnswer { decision: decided(150), contended: false, metrics: Vec::new() }));
         let propositions = (0..150).map(|offer| proposition(offer, Vec::new())).collect();
         ShardOp::Take(Box::new(Take { idempotency, answer, ..take(decision, NOW, propositions) }))
     };
@@ -288,7 +302,16 @@ impl Full {
             let (decision, expires_at) = (DecisionId(index.into()), NOW.plus_ms(HOLD_MS));
             let CapTake { account, count_on, .. } = unit(0, 9, Window::Lifetime, NOW);
             let cap = CapKey(100 + index);
-            dealings.reservations.insert(Reservation { decision, rank: 1, cap, account, count_on, expires_at });
+            dealings.reservations.insert(Reservation {
+                placement: crate::keys::PlacementKey::NONE,
+                decision,
+                rank: 1,
+                cap,
+                account,
+                count_on,
+                expires_at,
+                offer: OfferKey(0),
+            });
             dealings.policy_holds.push(PolicyHold { decision, rank: 1, counted: Counted::All, expires_at });
         }
         dealings.opt_outs.extend((0..if_full(self.opt_outs)).map(|index| OptOut::Offer(OfferKey(1_000_000 + index))));

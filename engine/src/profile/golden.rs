@@ -16,6 +16,7 @@ use crate::profile::command::*;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId, MergeStep};
 use crate::profile::metrics::{Feed, Group, Trigger};
+use crate::profile::patch::{ProfilePatch, SetPatch};
 use crate::profile::receptions::{Audience, Groups};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
@@ -70,7 +71,7 @@ fn answer(takes: Vec<CapTake>) -> FirstAnswer {
         remarks: Remarks { budget_limited: true, degraded: false },
         explanation: None,
     };
-    FirstAnswer { decision, contended: false }
+    FirstAnswer { decision, contended: false, metrics: Vec::new() }
 }
 
 /// One of each, in the order in which they make a small state.
@@ -102,6 +103,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         customer: customer.clone(),
         schema: SchemaKey(6),
         columns: vec![("balance".to_owned(), Value::Bool(true)), ("age".to_owned(), Value::Null)],
+        merge: false,
     };
     let escrow = EscrowMessage {
         account,
@@ -157,6 +159,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         answerable_until: Timestamp(7_776_000_000),
         audiences: vec![audience()],
         answer: Some(Arc::new(answer(vec![global, own]))),
+        page: None,
     };
     let respond = Respond {
         tenant: tenant.clone(),
@@ -179,6 +182,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         counts: vec![global, own],
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,
+        order: None,
     };
     let release =
         Release { tenant: tenant.clone(), customer: customer.clone(), decision: DecisionId(0xfeed), ranks: vec![2] };
@@ -191,7 +195,18 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         ("Release", ShardOp::Release(release)),
         ("Tick", ShardOp::Tick),
         ("Fence", ShardOp::Fence(Revision(300))),
-        ("ClearOptOuts", ShardOp::ClearOptOuts { tenant: tenant.clone(), customer: customer.clone() }),
+        (
+            "PatchProfile",
+            ShardOp::PatchProfile {
+                tenant: tenant.clone(),
+                customer: customer.clone(),
+                patch: Box::new(ProfilePatch {
+                    attributes: vec![("vip".to_owned(), Value::Bool(true))],
+                    opt_outs: SetPatch { clear: true, ..SetPatch::default() },
+                    ..ProfilePatch::default()
+                }),
+            },
+        ),
         ("DeleteProfile", ShardOp::DeleteProfile { tenant, customer: CustomerId::new("bob") }),
     ]
 }
@@ -298,7 +313,7 @@ fn measured(op: MeasuredOp) -> ShardOp {
 
 fn event() -> ShardOp {
     let (tenant, customer) = (TenantId::new("acme"), CustomerId::new("ann"));
-    measured(MeasuredOp::Event(Event { tenant, customer, idempotency: idempotency(3) }))
+    measured(MeasuredOp::Event(Event { tenant, customer, idempotency: idempotency(3), order: None }))
 }
 
 #[test]

@@ -185,6 +185,7 @@ impl World {
             counts: vec![unit(sold.global, self.now)],
             opt_out: None,
             withheld: false,
+            order: None,
         };
         Some((sold.shard, respond))
     }
@@ -232,6 +233,7 @@ impl World {
                     answerable_until: self.now.plus_ms(90 * DAY_MS),
                     audiences: Vec::new(),
                     answer: None,
+                    page: None,
                 };
                 let decision = take.decision;
                 let outcome = self.propose(shard, ShardOp::Take(Box::new(take)));

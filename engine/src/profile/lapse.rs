@@ -21,6 +21,8 @@ impl Profile {
         dealings.give_back(draft, |held| held.expires_at <= now);
         dealings.policy_holds.retain(|hold| now < hold.expires_at);
         dealings.keyed.lapse(now);
+        dealings.pages.retain(|given| now < given.until);
+        dealings.orders.retain(|mark| now < mark.until);
         dealings.forget_decisions(|record| record.until <= now);
         dealings.cap_uses.retain(|use_of| match &use_of.used {
             Used::Lifetime(_) => true,
@@ -35,6 +37,7 @@ impl Profile {
         if dealings.mandatory.as_ref().is_some_and(|(day, _)| day.until <= now) {
             dealings.mandatory = None;
         }
+        self.prune_buckets();
     }
 
     /// When [`Profile::lapse`] has something to do that others wait for: units to give back, keys to forget, experiments
@@ -145,7 +148,15 @@ impl Dealings {
         let holds = self.policy_holds.iter().map(|hold| hold.expires_at);
         let keyed = self.keyed.iter().map(|keyed| keyed.until);
         let decisions = self.decisions.iter().map(|record| record.until);
-        Due(held.chain(holds).chain(keyed).chain(decisions).chain(self.trials.due()).chain(self.merges.due()).min())
+        let marks = self.pages.iter().map(|given| given.until).chain(self.orders.iter().map(|mark| mark.until));
+        Due(held
+            .chain(holds)
+            .chain(marks)
+            .chain(keyed)
+            .chain(decisions)
+            .chain(self.trials.due())
+            .chain(self.merges.due())
+            .min())
     }
 
     /// Takes impressions out of the history: from now on they count at the time of the last that was taken out.
@@ -213,6 +224,7 @@ impl Dealings {
             of == decision && (ranks.is_empty() || ranks.contains(&rank)) && !shown.contains(&rank)
         };
         self.policy_holds.retain(|hold| !goes(hold.decision, hold.rank));
+        self.pages.retain(|given| !goes(given.decision, given.rank));
         self.give_back(draft, |held| goes(held.decision, held.rank))
     }
 
@@ -230,6 +242,8 @@ impl Dealings {
         self.answers.shrink_to_fit();
         self.lapsed.shrink_to_fit();
         self.keyed.shrink_to_fit();
+        self.pages.shrink_to_fit();
+        self.orders.shrink_to_fit();
         self.metrics.shrink_to_fit();
         self.trials.shrink_to_fit();
     }

@@ -10,7 +10,8 @@ use crate::profile::command::{Idempotency, Respond, Take};
 use crate::profile::draft::Draft;
 use crate::profile::keyed::{Keyed, KeyedAnswer};
 use crate::profile::metrics::{Feed, Trigger};
-use crate::profile::state::Profile;
+use crate::profile::orders::{Counter, Order};
+use crate::profile::state::{Dealings, Profile};
 use crate::profile::trials::Enrolment;
 
 /// A deed, and what metrics count if it is done.
@@ -29,8 +30,8 @@ pub struct Measured {
 pub struct Enrolled {
     /// What is done; metrics may make nothing of it.
     pub measured: Measured,
-    /// The place.
-    pub enrolment: Enrolment,
+    /// Its places: in the global holdout, and in the flow's experiment.
+    pub enrolments: Vec<Enrolment>,
 }
 
 /// The deeds that metrics look at.
@@ -53,6 +54,8 @@ pub struct Event {
     pub customer: CustomerId,
     /// Counts once under this key.
     pub idempotency: Idempotency,
+    /// The order that it reports.
+    pub order: Option<Order>,
 }
 
 impl<L: Look> Draft<'_, L> {
@@ -68,22 +71,24 @@ impl<L: Look> Draft<'_, L> {
 
     /// As [`Draft::measured`], with a place in an experiment.
     pub(crate) fn enrolled(&mut self, enrolled: &Enrolled) -> Result<Outcome, Refusal> {
-        if enrolled.enrolment.offers.len() > PROPOSITIONS_PER_TAKE {
+        if enrolled.enrolments.iter().any(|enrolment| enrolment.offers.len() > PROPOSITIONS_PER_TAKE) {
             return Err(Refusal::Malformed("too many offers".to_owned()));
         }
-        self.enrolment = Some(enrolled.enrolment.clone());
+        self.enrolments.clone_from(&enrolled.enrolments);
         self.measured(&enrolled.measured)
     }
 
-    /// Counts what the command's metrics count when `trigger` comes.
-    pub(crate) fn feed(&self, profile: &mut Profile, trigger: Trigger) {
+    /// Counts what the command's metrics count when `trigger` comes. Each counts an `order` once.
+    pub(crate) fn feed(&self, profile: &mut Profile, trigger: Trigger, order: Option<Order>) {
         if self.feeds.is_empty() && self.gone.is_empty() {
             return;
         }
-        let metrics = &mut profile.dealings.get_or_insert_default().metrics;
+        let Dealings { metrics, orders, .. } = &mut **profile.dealings.get_or_insert_default();
         metrics.forget(&self.gone);
         for feed in self.feeds.iter().filter(|feed| feed.trigger == trigger) {
-            metrics.feed(feed, self.now());
+            if order.is_none_or(|order| order.count_once(&Counter::Metric(feed.metric, &feed.group), orders)) {
+                metrics.feed(feed, self.now());
+            }
         }
     }
 
@@ -101,7 +106,7 @@ impl<L: Look> Draft<'_, L> {
             if !self.can_remember(&profile, &keyed) {
                 return Err(Refusal::KeyTableFull);
             }
-            self.feed(&mut profile, Trigger::Itself);
+            self.feed(&mut profile, Trigger::Itself, event.order);
             profile.dealings.get_or_insert_default().keyed.push(keyed);
         }
         self.store_profile(id, profile);

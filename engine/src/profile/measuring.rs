@@ -14,6 +14,7 @@ use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES,
 use crate::profile::command::{Idempotency, Respond, ShardOp, Take};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::metrics::{Feed, Group, GroupRef, Metrics, Trigger, aggregate};
+use crate::profile::orders::Order;
 use crate::profile::state::Profile;
 use crate::time::{Calendar, Timestamp};
 use crate::value::{Members, Value};
@@ -38,6 +39,8 @@ pub struct EventRequest {
     pub channel: Option<ChannelKey>,
     /// More about it, by name.
     pub properties: Members,
+    /// The id of the order that it reports.
+    pub order: Option<String>,
 }
 
 /// What happened, as metrics look at it.
@@ -129,7 +132,8 @@ pub fn measure_event(
     };
     let mut feeds = Vec::new();
     feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
-    let event = Event { tenant: request.tenant.clone(), customer: request.customer.clone(), idempotency };
+    let order = request.order.as_ref().map(|id| Order::new(catalog, id, request.value.and_then(micros), at.now));
+    let event = Event { tenant: request.tenant.clone(), customer: request.customer.clone(), idempotency, order };
     ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds, gone: gone(catalog, profile) }))
 }
 

@@ -469,7 +469,9 @@ impl<L: Look> Draft<'_, L> {
         let mut other = luggage.unpack(&mut names)?;
         let fresh = names.fresh();
         other.lapse(self);
+        profile.inherit_buckets(&other, &from);
         profile.take_in(other, key_scope(&from))?;
+        profile.prune_buckets();
         if self.look().keyed_bytes() + luggage.keyed_bytes() > crate::limits::KEYED_BYTES_PER_SHARD {
             return Err(Refusal::KeyTableFull);
         }

@@ -337,6 +337,21 @@ impl Metrics {
         self.0.remove(stalest.unwrap_or(0));
     }
 
+    /// Returns the wanted series as they stand at `now`, each as one tally that time does not change.
+    pub(crate) fn frozen(&self, now: Timestamp, is_wanted: impl Fn(&Series) -> bool) -> Vec<Series> {
+        let freeze = |series: &Series| {
+            Some(Series { kept: Kept::Ever(series.kept.at(now)?), group: series.group.clone(), ..*series })
+        };
+        self.0.iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
+    }
+
+    /// Puts `frozen` in the place of all series of `metrics`.
+    pub(crate) fn rewind(&mut self, metrics: &[MetricKey], frozen: &[Series]) {
+        self.forget(metrics);
+        self.0.extend(frozen.iter().filter(|series| metrics.contains(&series.metric)).cloned());
+        self.0.sort_by(|left, right| key(left).cmp(&key(right)));
+    }
+
     /// Takes out what metrics counted that are gone.
     pub(crate) fn forget(&mut self, gone: &[MetricKey]) {
         if !gone.is_empty() {

@@ -7,6 +7,9 @@
 //! which makes commands, does.
 
 pub mod apply;
+pub mod attributes;
+pub mod backfill;
+pub mod bucketing;
 pub mod by_cap;
 mod caps;
 pub mod cells;
@@ -21,6 +24,9 @@ pub mod measured;
 pub mod measuring;
 pub mod merging;
 pub mod metrics;
+pub mod orders;
+pub mod pages;
+pub mod patch;
 pub mod pending;
 pub mod planning;
 pub mod receptions;

@@ -1,14 +1,18 @@
 //! What an outcome counts for, from the catalogue's caps: planned by the leader, checked again by `apply`.
 
 use crate::catalog::caps::CapDefinition;
+use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::decide::counting::cap_window;
 use crate::decide::view::{EscrowView, Instant};
 use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::settings::Sentiment;
+use crate::profile::backfill::Backfill;
 use crate::profile::command::{AccountId, CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
+use crate::profile::orders::Order;
 use crate::profile::receptions::Audience;
+use crate::profile::state::Profile;
 use crate::time::Timestamp;
 
 /// An outcome as the channel reports it, names resolved to keys.
@@ -38,6 +42,8 @@ pub struct RespondRequest {
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
     pub value: Option<Micros>,
+    /// The id of the order that it reports.
+    pub order: Option<String>,
     /// See [`Respond::client_time`].
     pub client_time: Option<Timestamp>,
     /// For `opt_out`.
@@ -65,6 +71,7 @@ pub struct Proposed {
 /// that it may imply. An offer that is gone has none. O(caps of the offer).
 pub fn plan_respond(
     catalog: &TenantCatalog,
+    profile: Option<&Profile>,
     escrow: &impl EscrowView,
     request: RespondRequest,
     at: &Instant,
@@ -83,11 +90,15 @@ pub fn plan_respond(
             CountEvent::Impression => true,
             CountEvent::Outcome(outcome) => *outcome == request.outcome,
         })
-        .map(|(cap, count_on)| CapTake {
-            cap: cap.cap,
-            account: take_account(escrow, cap, at),
-            count_on,
-            expires_at: at.now,
+        .map(|(cap, count_on)| {
+            let mut account = take_account(escrow, cap, at);
+            if let (TakeAccount::Profile { limit, window }, Some(profile), true) =
+                (&mut account, profile, cap.is_backfilled)
+            {
+                let backfill = Backfill { cap: cap.cap, offer: request.offer, placement: cap.placement, count_on };
+                *limit = limit.saturating_sub(backfill.uses(profile, *window, at.now));
+            }
+            CapTake { cap: cap.cap, account, count_on, expires_at: at.now }
         })
         .collect();
     Respond {
@@ -105,6 +116,11 @@ pub fn plan_respond(
         outcome: request.outcome,
         sentiment: request.sentiment,
         value: request.value,
+        // Each impression counts, also on the page of one order.
+        order: request
+            .order
+            .filter(|_| request.outcome != IMPRESSION)
+            .map(|id| Order::new(catalog, &id, request.value, at.now)),
         client_time: request.client_time,
         evidence: request.proposition.is_some_and(|of| of.evidence),
         audiences: request.audiences,
@@ -162,7 +178,13 @@ mod tests {
     impl EscrowView for Held {
         fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {
             let account = AccountId { tenant: 3, cap, ordinal: 7 };
-            self.0.contains(&cap).then_some(Free { account, amount: 1, left: None })
+            self.0.contains(&cap).then_some(Free {
+                account,
+                amount: 1,
+                left: None,
+                next: None,
+                until: Timestamp::FOREVER,
+            })
         }
     }
 
@@ -222,8 +244,9 @@ mod tests {
                 client_time: None,
                 opt_out: None,
                 withheld: false,
+                order: None,
             };
-            plan_respond(tenant, &Held(vec![click.cap]), request, &at).counts
+            plan_respond(tenant, None, &Held(vec![click.cap]), request, &at).counts
         };
 
         let counts = plan("click");

@@ -1,15 +1,16 @@
 //! Recording what happened to a proposition (domain.md §5, `respond`).
 
 use crate::catalog::outcomes::IMPRESSION;
-use crate::keys::OutcomeKey;
+use crate::keys::{CapKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::cells::{Look, ProfileId};
-use crate::profile::command::{CountEvent, Idempotency, OptOut, Respond, TakeAccount};
+use crate::profile::command::{AccountId, CountEvent, Idempotency, OptOut, Respond, TakeAccount, Window};
 use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
 use crate::profile::keyed::{Keyed, KeyedAnswer};
 use crate::profile::metrics::Trigger;
+use crate::profile::orders::Counter;
 use crate::profile::state::{Answer, Dealings, DecisionRecord, Exposure, OutcomeRecord, Profile, Reservation};
 
 impl<L: Look> Draft<'_, L> {
@@ -38,9 +39,20 @@ impl<L: Look> Draft<'_, L> {
             return Ok(Outcome::Responded(Responded::default()));
         }
 
-        let mut responded = Responded { repeat: is_repeat(&profile, respond), ..Responded::default() };
-        if !responded.repeat && !respond.withheld {
+        let is_known_order = respond.order.is_some_and(|order| {
+            !order.count_once(
+                &Counter::Offer(respond.offer, respond.outcome),
+                &mut profile.dealings.get_or_insert_default().orders,
+            )
+        });
+        let is_answered = is_repeat(&profile, respond);
+        let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
+        if !is_answered && !respond.withheld {
             self.count(&id, &mut profile, respond, &mut responded);
+        }
+        if responded.repeat && respond.order.is_some() && !respond.withheld {
+            // One proposition may lead to several orders.
+            self.feed(&mut profile, Trigger::Itself, respond.order);
         }
         self.hear(&mut profile, respond);
         self.note_outcome(&mut profile, respond, responded);
@@ -54,12 +66,18 @@ impl<L: Look> Draft<'_, L> {
         if let Some(dealings) = profile.dealings.as_mut().filter(|_| respond.outcome != IMPRESSION) {
             let positive = respond.sentiment == Sentiment::Positive;
             let now = self.now();
-            let converted = dealings.trials.hear(respond.offer, (respond.outcome, positive), respond.value, now);
+            let value_in = |experiment| {
+                let counter = Counter::Experiment(experiment, respond.outcome);
+                respond
+                    .value
+                    .filter(|_| respond.order.is_none_or(|order| order.count_once(&counter, &mut dealings.orders)))
+            };
+            let converted = dealings.trials.hear(respond.offer, (respond.outcome, positive), value_in, now);
             self.writes().trialled.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
         }
     }
 
-    /// The impression, given or implied, then the outcome itself.
+    /// The impression, given or implied, then the outcome itself unless it repeats an order.
     fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) {
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
@@ -79,8 +97,11 @@ impl<L: Look> Draft<'_, L> {
                 holds.retain(|hold| (hold.decision, hold.rank) != (decision, rank));
             }
             self.note_answer(profile, respond, IMPRESSION, false);
-            self.feed(profile, Trigger::Impression(0));
+            self.feed(profile, Trigger::Impression(0), None);
             observe(self, true, false);
+        }
+        if responded.repeat {
+            return;
         }
         if !is_impression {
             let positive = respond.sentiment == Sentiment::Positive;
@@ -89,7 +110,7 @@ impl<L: Look> Draft<'_, L> {
                 observe(self, false, true);
             }
             self.note_answer(profile, respond, respond.outcome, positive);
-            self.feed(profile, Trigger::Itself);
+            self.feed(profile, Trigger::Itself, respond.order);
         }
         if respond.sentiment == Sentiment::Positive {
             let now = self.now();
@@ -113,16 +134,25 @@ impl<L: Look> Draft<'_, L> {
             let mine = |held: &Reservation| {
                 (held.decision, held.rank, held.count_on) == (decision, rank, event) && is_counted(held.cap)
             };
-            for unit in dealings.reservations.take(mine) {
-                confirmed.push(unit.cap);
+            // A reservation across midnight holds a unit of each period. One is confirmed, the other goes back.
+            for unit in dealings.reservations.take(mine).into_iter().rev() {
                 match unit.account {
-                    TakeAccount::Profile { window, .. } => dealings.count_use(unit.cap, window, now),
+                    TakeAccount::Profile { window, .. } => {
+                        dealings.count_use(unit.cap, window_now(respond, unit.cap).unwrap_or(window), now)
+                    }
+                    TakeAccount::Global { account, .. }
+                        if confirmed.contains(&unit.cap) || self.is_of_another_period(account) =>
+                    {
+                        self.give_back(unit.account);
+                        continue;
+                    }
                     TakeAccount::Global { account, amount } => {
                         if let Some(account) = self.account(account) {
                             account.confirm(amount, now);
                         }
                     }
                 }
+                confirmed.push(unit.cap);
             }
         }
         for unit in respond.counts.iter().filter(|unit| unit.count_on == event && !confirmed.contains(&unit.cap)) {
@@ -132,6 +162,10 @@ impl<L: Look> Draft<'_, L> {
                 .any(|lapsed| lapsed.cap == unit.cap);
             responded.over_cap |= !self.use_unit(profile, unit);
         }
+    }
+
+    fn is_of_another_period(&self, account: AccountId) -> bool {
+        self.look().account(account).is_some_and(|account| !account.span().contains(self.now()))
     }
 
     /// Remembers that the proposition had this outcome.
@@ -177,6 +211,14 @@ impl Dealings {
         if let Err(index) = self.opt_outs.binary_search(&opt_out) {
             self.opt_outs.insert(index, opt_out);
         }
+    }
+}
+
+/// Returns the window of a profile cap at the time of the outcome. It may be a later one than that of the decision.
+fn window_now(respond: &Respond, cap: CapKey) -> Option<Window> {
+    match respond.counts.iter().find(|unit| unit.cap == cap)?.account {
+        TakeAccount::Profile { window, .. } => Some(window),
+        TakeAccount::Global { .. } => None,
     }
 }
 

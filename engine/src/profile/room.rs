@@ -56,6 +56,8 @@ impl Profile {
             dealings.opt_outs = vec![OptOut::All];
         }
         drop_oldest(&mut dealings.ghosts, DEALINGS_PER_PROFILE);
+        drop_oldest(&mut dealings.pages, DEALINGS_PER_PROFILE);
+        drop_oldest(&mut dealings.orders, DEALINGS_PER_PROFILE);
         if dealings.answered.len() > DEALINGS_PER_PROFILE {
             self.prune_answered();
         }

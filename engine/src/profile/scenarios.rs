@@ -77,6 +77,7 @@ impl World {
             answerable_until: self.now.plus_ms(90 * DAY_MS),
             audiences: Vec::new(),
             answer: None,
+            page: None,
         }
     }
 
@@ -107,6 +108,7 @@ impl World {
             counts,
             opt_out: None,
             withheld: false,
+            order: None,
         }
     }
 
@@ -304,9 +306,9 @@ fn an_answer_is_kept_for_retries_without_computed_fields_that_no_log_entry_could
         };
         Decision { propositions: vec![chosen; 100], explanation: Some(Box::default()), ..said(1) }
     };
-    let kept = FirstAnswer::of(&with(1_000), false);
+    let kept = FirstAnswer::of(&with(1_000), false, Vec::new());
     assert_eq!(kept.decision, Decision { explanation: None, ..with(1_000) });
-    let kept = FirstAnswer::of(&with(2_000), false);
+    let kept = FirstAnswer::of(&with(2_000), false, Vec::new());
     assert!(kept.bytes() < KEPT_ANSWER_BYTES && kept.decision.propositions[99].computed.is_empty());
     assert_eq!(kept.decision.propositions.len(), 100);
 }
@@ -330,7 +332,7 @@ fn a_retried_decision_gets_the_first_answer_for_its_time() {
     let mut world = World::new();
     let key = Idempotency { key: 4, body: 9, until: world.now.plus_ms(15 * 60_000) };
     let own = world.own(9, Window::Lifetime);
-    let answer = |funnel| Some(Arc::new(FirstAnswer { decision: said(funnel), contended: false }));
+    let answer = |funnel| Some(Arc::new(FirstAnswer { decision: said(funnel), contended: false, metrics: Vec::new() }));
     let first = Take { idempotency: Some(key), answer: answer(1), ..world.take(1, vec![proposition(1, vec![own])]) };
     let again = Take { idempotency: Some(key), answer: answer(2), ..world.take(2, vec![proposition(2, vec![own])]) };
     assert_eq!(took(world.taking(first)).first_answer, None);
@@ -346,7 +348,7 @@ fn a_retried_decision_gets_the_first_answer_for_its_time() {
 }
 
 #[test]
-fn a_calendar_reservation_belongs_to_the_day_of_its_decision() {
+fn a_calendar_reservation_takes_room_in_the_day_that_it_reaches_into() {
     let mut world = World::new();
     let day = Span { from: world.now, until: world.now.plus_ms(DAY_MS) };
     let next = Span { from: day.until, until: day.until.plus_ms(DAY_MS) };
@@ -355,10 +357,10 @@ fn a_calendar_reservation_belongs_to_the_day_of_its_decision() {
     took(world.taking(world.take(1, vec![proposition(1, vec![yesterday])])));
     world.wait(2_000);
     let today = world.own(1, Window::Calendar(next));
-    took(world.taking(world.take(2, vec![proposition(1, vec![today])])));
+    assert_eq!(refused_offers(world.taking(world.take(2, vec![proposition(1, vec![today])]))), [1]);
     let shown = world.outcome(Some((1, 1)), IMPRESSION, vec![today]);
     assert_eq!(world.responding(shown), Responded::default());
-    assert_eq!(world.ann().cap_used(CAP, Window::Calendar(next), world.now), 1, "only today's reservation");
+    assert_eq!(world.ann().cap_used(CAP, Window::Calendar(next), world.now), 1, "the impression is today's");
 }
 
 #[test]

@@ -10,12 +10,15 @@ use crate::decide::decision::Ghost;
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
 };
+use crate::profile::bucketing::BucketingId;
 use crate::profile::by_cap::ByCap;
 use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount, Window};
 use crate::profile::keyed::KeyedCalls;
 use crate::profile::lapse::Due;
 use crate::profile::merging::Merges;
 use crate::profile::metrics::Metrics;
+use crate::profile::orders::Order;
+use crate::profile::pages::PageOffer;
 use crate::profile::trials::Trials;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
@@ -191,6 +194,12 @@ pub struct Dealings {
     pub forgotten_until: Timestamp,
     /// Keys of calls that must count once.
     pub keyed: KeyedCalls,
+    /// Offers given under page keys, oldest first.
+    pub pages: Vec<PageOffer>,
+    /// Marks of orders that were counted, oldest first.
+    pub orders: Vec<Order>,
+    /// Earlier ids that arms and variants are drawn by.
+    pub bucketing_ids: Vec<BucketingId>,
     /// What behavioural metrics counted.
     pub metrics: Metrics,
     /// What the customer is and did in experiments.
@@ -253,6 +262,10 @@ pub struct Reservation {
     pub rank: u16,
     /// Which cap.
     pub cap: CapKey,
+    /// The cap's offer.
+    pub offer: OfferKey,
+    /// The placement that the offer was proposed for.
+    pub placement: PlacementKey,
     /// Whose unit.
     pub account: TakeAccount,
     /// What turns it into use.
@@ -320,11 +333,7 @@ impl Dealings {
 impl Profile {
     /// Impressions that `counted` counts in `window` at `now`, plus live holds of strict policies. O(history).
     pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
-        let inside = |at: Timestamp| match window {
-            Window::Lifetime => true,
-            Window::Calendar(span) => span.contains(at),
-            Window::Rolling { ms } => now.since_ms(at) < ms,
-        };
+        let inside = |at: Timestamp| window.contains(at, now);
         let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
         let Some(dealings) = &self.dealings else { return shown };
         let crowds = dealings.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
@@ -381,27 +390,32 @@ impl Profile {
         Some(answered[index].1)
     }
 
-    /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation belongs to the
-    /// calendar period of its decision. O(log n), and what this cap alone has.
+    /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation takes room in every
+    /// period in which it is open. O(log n), and what this cap alone has.
     pub fn cap_used(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
         let Some(dealings) = &self.dealings else { return 0 };
-        let confirmed = dealings.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
+        let reserved = dealings
+            .reservations
+            .of(cap)
+            .iter()
+            .filter(|held| now < held.expires_at && matches!(held.account, TakeAccount::Profile { .. }));
+        self.cap_confirmed(cap, window, now) + reserved.count() as u64
+    }
+
+    /// The same without reservations.
+    #[inline]
+    pub(crate) fn cap_confirmed(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
+        let Some(dealings) = &self.dealings else { return 0 };
+        dealings.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
             (Used::Lifetime(count), Window::Lifetime) => *count,
-            (Used::Calendar(span, count), Window::Calendar(asked)) if span.overlaps(&asked) => *count,
+            (Used::Calendar(span, count), Window::Calendar(asked)) if span.overlaps(&asked) && now < span.until => {
+                *count
+            }
             (Used::Rolling(times), Window::Rolling { ms }) => {
                 times.iter().filter(|at| now.since_ms(**at) < ms).count() as u64
             }
             (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => 0,
-        });
-        let binds = |held: &Reservation| match (held.account, window) {
-            (TakeAccount::Global { .. }, _) => false,
-            (TakeAccount::Profile { window: Window::Calendar(span), .. }, Window::Calendar(asked)) => {
-                span.overlaps(&asked)
-            }
-            (TakeAccount::Profile { .. }, _) => true,
-        };
-        let reserved = dealings.reservations.of(cap).iter().filter(|held| now < held.expires_at && binds(held)).count();
-        confirmed + reserved as u64
+        })
     }
 
     /// Caps that this profile has used or holds units of (some twice): the only ones that can bar anything.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OfferKey};
-use crate::limits::{MANDATORY_PER_PROFILE, PROPOSITIONS_PER_TAKE};
+use crate::limits::{MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE};
 use crate::profile::apply::{Outcome, Refusal, Took};
 use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition, Window};
@@ -13,6 +13,7 @@ use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
 use crate::profile::keyed::{Keyed, KeyedAnswer};
 use crate::profile::metrics::Trigger;
+use crate::profile::pages::PageOffer;
 use crate::profile::state::{Answer, DecisionRecord, Exposure, PolicyHold, Profile, Reservation};
 use crate::time::Timestamp;
 
@@ -84,6 +85,22 @@ fn past_policies(profile: &Profile, take: &Take, now: Timestamp) -> Vec<u16> {
     past
 }
 
+/// Remembers the offers for the decision's page. Those that another decision put there are missing.
+fn put_on_page(profile: &mut Profile, take: &Take, now: Timestamp, missing: &mut Missing) {
+    let Some(page) = take.page else { return };
+    let earlier: Vec<OfferKey> = profile.offers_on(page, now).collect();
+    let proposed = take.propositions.iter().map(|proposition| (!proposition.fallback).then_some(proposition.offer));
+    // Ghosts fill the page too, or the two arms of an experiment would be enrolled for different offers.
+    for (offer, rank) in proposed.chain(take.ghosts.iter().map(|ghost| Some(ghost.offer))).zip(1..) {
+        let Some(offer) = offer else { continue };
+        if earlier.contains(&offer) {
+            missing.note(offer, None);
+        }
+        let given = PageOffer { page, offer, decision: take.decision, rank, until: now.plus_ms(PAGE_MS) };
+        profile.dealings.get_or_insert_default().pages.push(given);
+    }
+}
+
 impl<L: Look> Draft<'_, L> {
     pub(crate) fn take(&mut self, take: &Take) -> Result<Outcome, Refusal> {
         let sizes = [take.propositions.len(), take.ghosts.len(), take.policies.len(), take.counts.len()];
@@ -138,7 +155,7 @@ impl<L: Look> Draft<'_, L> {
                 dealings.ghosts.push((*ghost, self.now()));
             }
         }
-        if let Some(enrolment) = &self.enrolment {
+        for enrolment in &std::mem::take(&mut self.enrolments) {
             let joined = dealings.trials.enrol(enrolment, self.now());
             self.writes().trialled.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
         }
@@ -152,6 +169,7 @@ impl<L: Look> Draft<'_, L> {
     fn take_units(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take) -> Missing {
         let mut missing = Missing::default();
         let now = self.now();
+        put_on_page(profile, take, now, &mut missing);
         for rank in past_policies(profile, take, now) {
             if let Some(proposition) = take.propositions.get(usize::from(rank).wrapping_sub(1)) {
                 missing.note(proposition.offer, None);
@@ -227,6 +245,8 @@ impl<L: Look> Draft<'_, L> {
                 decision: take.decision,
                 rank,
                 cap: unit.cap,
+                offer: proposition.offer,
+                placement: proposition.placement,
                 account: unit.account,
                 count_on: unit.count_on,
                 expires_at: unit.expires_at,
@@ -279,7 +299,7 @@ impl<L: Look> Draft<'_, L> {
     fn show(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take, rank: u16, shown: &TakenProposition) {
         let exposure = Exposure::new(self.now(), shown.offer, shown.creative, shown.channel, shown.placement);
         profile.expose(exposure.in_category(shown.category));
-        self.feed(profile, Trigger::Impression(rank));
+        self.feed(profile, Trigger::Impression(rank), None);
         let dealings = profile.dealings.get_or_insert_default();
         dealings.answers.push(Answer { decision: take.decision, rank, outcome: IMPRESSION, positive: false });
         if shown.evidence {

@@ -59,6 +59,7 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrolment: Enrolment) -> 
         answerable_until: now.plus_ms(DAY_MS),
         audiences: Vec::new(),
         answer: None,
+        page: None,
     };
     ShardOp::Take(Box::new(take)).enrolling(enrolment)
 }
@@ -91,6 +92,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         counts: Vec::new(),
         opt_out: None,
         withheld: key.is_multiple_of(3),
+        order: None,
     }
 }
 

@@ -283,7 +283,7 @@ impl Trials {
         &mut self,
         offer: OfferKey,
         (outcome, positive): (OutcomeKey, bool),
-        value: Option<Micros>,
+        mut value_in: impl FnMut(ExperimentId) -> Option<Micros>,
         now: Timestamp,
     ) -> Vec<Trialled> {
         let mut converted = Vec::new();
@@ -296,7 +296,7 @@ impl Trials {
                 part.windows[place].awaited = false;
                 converted.extend(part.trialled(offer, true));
             }
-            let value = value.unwrap_or_default();
+            let value = value_in(part.experiment).unwrap_or_default();
             part.hear(Reaction { offer: Some(offer), outcome, positive, times: 1, value });
         }
         converted
@@ -358,7 +358,8 @@ impl ShardState {
             match (part, versus) {
                 (Some(part), None) => tally.count(part, slice, now),
                 (Some(part), Some(versus)) if !part.control => {
-                    let is_challenged = versus.is_challenged(tenant, &CustomerId::new(&entry.customer));
+                    let own = CustomerId::new(&entry.customer);
+                    let is_challenged = versus.is_challenged(tenant, entry.profile.bucketing_id().unwrap_or(&own));
                     tally.count_in(!is_challenged, part, slice, now);
                 }
                 (Some(_) | None, _) => {}

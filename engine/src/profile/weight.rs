@@ -13,9 +13,12 @@ use crate::limits::{
     METRIC_SERIES_PER_PROFILE, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PIECE_BYTES, REACTIONS_PER_EXPERIMENT,
     ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
 };
+use crate::profile::bucketing::BucketingId;
 use crate::profile::command::{Counted, OptOut};
 use crate::profile::merging::Arrival;
 use crate::profile::metrics::{Series, Tally};
+use crate::profile::orders::Order;
+use crate::profile::pages::PageOffer;
 use crate::profile::state::{
     Answer, CapUse, Dealings, DecisionRecord, Exposure, Lapsed, Named, OutcomeRecord, PolicyHold, Profile, Reservation,
     Used,
@@ -34,12 +37,15 @@ const DEALING_BYTES_MAX: usize = size_of::<Dealings>()
             + size_of::<Reservation>()
             + size_of::<PolicyHold>()
             + size_of::<OptOut>()
+            + size_of::<PageOffer>()
+            + size_of::<Order>()
             + size_of::<(OfferKey, Timestamp)>()
             + size_of::<(Ghost, Timestamp)>()
             + size_of::<DecisionRecord>())
     + ROLLING_TIMES_PER_PROFILE * size_of::<Timestamp>()
     + MANDATORY_PER_PROFILE as usize * size_of::<OfferKey>()
     + ANSWERS_PER_PROFILE * (size_of::<Answer>() + size_of::<Lapsed>())
+    + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
     + KEYED_BYTES_PER_PROFILE as usize;
 
 // Every profile can be read again, with room to spare for what is in a piece beside it.
@@ -116,6 +122,9 @@ impl Dealings {
             + size_of_val(self.decisions.as_slice())
             + size_of_val(self.answers.as_slice())
             + size_of_val(self.lapsed.as_slice())
+            + size_of_val(self.pages.as_slice())
+            + size_of_val(self.orders.as_slice())
+            + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
     }
 }

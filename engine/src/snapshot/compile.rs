@@ -90,6 +90,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         required: facts.required.arrange(&order),
         fields: Box::default(),
         cap_of: places(&caps, |cap: &CapPlan| (cap.scope == CapScope::Profile).then_some(cap.cap)),
+        has_backfills: caps.items().iter().any(|cap| cap.backfill.is_some()),
         closed: capped(|cap| cap.scope == CapScope::Profile && cap.limit == 0).collect(),
         global_caps: Bits::of(len, capped(|cap| cap.scope == CapScope::Global)).if_any().map(Arc::new),
         caps,
@@ -324,12 +325,12 @@ fn rules_of_contents(
 fn caps(catalog: &TenantCatalog, offers: &[OfferKey]) -> Collected<CapPlan> {
     let mut caps = Collected::new();
     for (row, offer) in offers.iter().enumerate() {
-        catalog.caps(*offer).iter().for_each(|cap| caps.push(row, plan_cap(catalog, cap)));
+        catalog.caps(*offer).iter().for_each(|cap| caps.push(row, plan_cap(catalog, *offer, cap)));
     }
     caps
 }
 
-fn plan_cap(catalog: &TenantCatalog, cap: &CapDefinition) -> CapPlan {
+fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> CapPlan {
     CapPlan {
         cap: cap.cap,
         scope: cap.scope,
@@ -346,6 +347,7 @@ fn plan_cap(catalog: &TenantCatalog, cap: &CapDefinition) -> CapPlan {
         strict: cap.enforcement == Enforcement::Strict,
         reservation_seconds: cap.reservation_seconds,
         origin: cap.origin,
+        backfill: cap.is_backfilled.then_some(offer),
     }
 }
 

@@ -48,6 +48,16 @@ pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
     catalog.metrics().iter().filter(|row| row.body.status == Status::Active).map(compile).collect()
 }
 
+/// Returns the metrics that count impressions and nothing else.
+pub(crate) fn of_impressions(catalog: &TenantCatalog) -> Vec<MetricKey> {
+    catalog
+        .metrics()
+        .iter()
+        .filter(|row| row.body.events.is_empty() && row.body.outcomes == ["impression"])
+        .map(|row| row.key)
+        .collect()
+}
+
 /// Whose metrics a request reads, and when.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Measures<'a> {

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use bitset::{Bits, words_for};
 
 use crate::catalog::{ReferenceRow, TenantCatalog};
+use crate::decide::view::{Instant, Subject};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId};
 use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::creative::Creative;
 use crate::model::offer::Offer;
-use crate::time::Calendar;
+use crate::time::{Calendar, Timestamp};
 
 pub mod bitset;
 pub mod checks;
@@ -164,6 +165,18 @@ impl Snapshot {
     /// The tenant's calendar: [`Calendar::frame`] gives the frame of a decision's instant.
     pub fn calendar(&self) -> &Calendar {
         &self.shared.calendar
+    }
+
+    /// Returns `now` on the customer's own calendar. `None` if neither their attributes nor their rows name a known time zone.
+    #[inline]
+    pub fn customer_instant(&self, subject: Subject<'_>, now: Timestamp) -> Option<Instant> {
+        let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
+        let profile = subject.profile?;
+        let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
+        let calendar = values
+            .filter(|(name, _)| *name == symbol)
+            .find_map(|(_, zone)| self.calendar().in_zone(zone.as_text()?))?;
+        Some(Instant { now, frame: calendar.frame(now) })
     }
 
     /// An offer as authored. O(1).

@@ -210,6 +210,8 @@ pub struct CapPlan {
     pub reservation_seconds: Option<u32>,
     /// Where it is written.
     pub origin: CapOrigin,
+    /// Its offer, if the profile's history of that offer counts too.
+    pub backfill: Option<OfferKey>,
 }
 
 impl CapPlan {
@@ -306,6 +308,8 @@ pub struct Segment {
     pub(crate) caps: Lists<CapPlan>,
     /// Position and place in `caps` of profile caps, sorted by cap.
     pub(crate) cap_of: Arc<[(CapKey, u32, u32)]>,
+    /// True if any cap is backfilled.
+    pub(crate) has_backfills: bool,
     /// Positions with a profile cap of limit 0.
     pub(crate) closed: Arc<[u32]>,
     /// Positions with a global cap, if there are any.

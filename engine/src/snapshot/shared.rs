@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::flows::{Flow, Parts, Plan};
+use super::flows::{Flow, Parts, Plan, Trial};
 use super::guardrails::Guardrails;
 use super::metrics::{self, Metric};
 use super::models::{self, Model};
@@ -13,12 +13,15 @@ use crate::catalog::TenantCatalog;
 use crate::decide::score::LargestValues;
 use crate::expr::Program;
 use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey,
+    ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, OfferKey, PlacementKey, RuleKey,
+    SubCategoryKey,
 };
 use crate::model::category::{Category, CustomFieldType, OutputType};
 use crate::model::channel::{CouplingMode, ImpressionMode};
 use crate::model::collection::Collection;
+use crate::model::flow::ControlGroupAction;
 use crate::model::rule::QualificationRule;
+use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::model::{Entity, Status};
 use crate::time::Calendar;
 use crate::value::Value;
@@ -116,6 +119,9 @@ pub struct Route {
 #[derive(Clone, Debug)]
 pub struct Shared {
     pub(crate) calendar: Calendar,
+    /// The attribute that holds a customer's own time zone.
+    pub(crate) zone_attribute: Option<String>,
+    pub(crate) global_holdout: Option<Trial>,
     pub(crate) mandatory_per_day: u32,
     pub(crate) reservation_seconds: u32,
     pub(crate) outcome_window_days: u32,
@@ -144,6 +150,8 @@ pub struct Shared {
     pub(crate) computed_of: BTreeMap<CategoryKey, Vec<u32>>,
     pub(crate) guardrails: Guardrails,
     pub(crate) metrics: Box<[Metric]>,
+    /// The metrics that count impressions and nothing else.
+    pub(crate) impression_metrics: Vec<MetricKey>,
     /// By key.
     pub(crate) models: Box<[Model]>,
     /// Largest margin and revenue of active general offers.
@@ -193,6 +201,13 @@ impl Shared {
         let models = models::compile(catalog, names);
         let collections: Vec<_> = catalog.collections().iter().cloned().collect();
         Shared {
+            zone_attribute: settings.zone_attribute(),
+            global_holdout: settings.global_holdout.as_ref().map(|holdout| Trial {
+                key: GLOBAL_HOLDOUT.to_owned(),
+                percent: holdout.percent,
+                action: ControlGroupAction::NoOffers,
+                window_days: holdout.window_days,
+            }),
             mandatory_per_day: settings.mandatory_per_day,
             reservation_seconds: settings.reservation_seconds,
             outcome_window_days: settings.outcome_window_days,
@@ -221,6 +236,7 @@ impl Shared {
             computed_of,
             guardrails,
             metrics: metrics::compile(catalog),
+            impression_metrics: metrics::of_impressions(catalog),
             models,
             largest: catalog.largest_values(),
         }

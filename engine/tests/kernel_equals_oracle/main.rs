@@ -23,12 +23,13 @@ use std::sync::Arc;
 
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::codec::encode;
-use proffer_engine::decide::decision::{Decision, Proposition, PropositionKind};
+use proffer_engine::decide::decision::{Arm, Decision, Proposition, PropositionKind};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotTarget};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::view::Subject;
-use proffer_engine::decide::{Scratch, Taking, decide, enrolment_of, take_of};
+use proffer_engine::decide::{Scratch, Situation, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::PlacementKey;
+use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{DecisionId, Idempotency, Take};
 use proffer_engine::profile::symbols::Symbols;
 use proffer_engine::profile::trials::{Enrolment, ExperimentId};
@@ -147,7 +148,8 @@ impl Kernel {
         let earlier =
             world.profile.iter().flat_map(|profile| &profile.dealings).map(|dealings| dealings.decisions.len());
         let decision_id = DecisionId(0xda7e + earlier.sum::<usize>() as u64);
-        let taking = Taking { decision: decision_id, idempotency, supersedes: None, contended: false, enrols };
+        let taking =
+            Taking { decision: decision_id, idempotency, supersedes: None, contended: false, enrols, page: None };
         let binding = &mut self.binding;
         take_of(snapshot, subject(world), binding, &world.escrow, request, decision, &world.at, taking)
     }
@@ -185,6 +187,22 @@ fn check_taken(
         Ok(next) => next,
         Err(refusal) => return Err(TestCaseError::fail(format!("{refusal:?} of {take:?} for {request:?}"))),
     };
+    // Nothing has happened but the decision itself, so its retry loses nothing.
+    let key = Idempotency { key: 1, body: 2, until: world.at.now };
+    let first = kernel
+        .take_as(snapshot, world, request, &decision, (Some(key), false))
+        .and_then(|take| take.answer)
+        .expect("it takes something");
+    let retry = Situation {
+        snapshot,
+        subject: subject(&next),
+        escrow: &next.escrow,
+        learned: &next.learned,
+        request,
+        at: &next.at,
+    };
+    let withdrawn = retry.withdrawn((take.decision, world.at.now), &first, &mut kernel.binding, &mut kernel.scratch);
+    prop_assert_eq!(withdrawn, [], "of {:?} for {:?}", decision, request);
     check_equal(kernel, snapshot, catalog, &next, request)
 }
 
@@ -256,8 +274,8 @@ fn check_equal(
     let found = kernel.decide(snapshot, world, request);
     prop_assert_eq!(&found, &expected, "kernel left, naive right, for {:?}", request);
     check_shape(catalog, request, &found)?;
-    let place = enrolment_of(snapshot, None, request, &found, &world.at);
-    prop_assert_eq!(place, enrolment(catalog, &expected), "compiled left, authored right, for {:?}", request);
+    let place = enrolments_of(snapshot, None, request, &found, &world.at);
+    prop_assert_eq!(place, enrolments(catalog, &expected), "compiled left, authored right, for {:?}", request);
     let silent = Request { explain: Explain::Off, ..request.clone() };
     let unexplained = Decision { explanation: None, ..found };
     prop_assert_eq!(&kernel.decide(snapshot, world, &silent), &unexplained, "explaining changes {:?}", request);
@@ -269,17 +287,30 @@ fn check_equal(
 }
 
 /// The place in an experiment that a decision gives somebody new, by the flow as it is authored.
-fn enrolment(catalog: &TenantCatalog, decision: &Decision) -> Option<Enrolment> {
-    let flow = catalog.current_version(decision.flow.key?)?;
-    let authored = flow.config.flow_config.experiment.as_ref().filter(|experiment| experiment.enabled)?;
-    let arm = decision.arm.as_ref().expect("a flow with an experiment has arms");
+fn enrolments(catalog: &TenantCatalog, decision: &Decision) -> Vec<Enrolment> {
+    let Some(arm) = &decision.arm else { return Vec::new() };
+    let treated = Arm { experiment: GLOBAL_HOLDOUT.to_owned(), control: false, stratum: None };
+    let is_global = arm.experiment == GLOBAL_HOLDOUT;
+    let global = catalog
+        .settings()
+        .global_holdout
+        .as_ref()
+        .map(|holdout| (if is_global { arm } else { &treated }, holdout.window_days));
+    let flow = decision.flow.key.and_then(|flow| catalog.current_version(flow)).filter(|_| !(is_global && arm.control));
+    let authored =
+        flow.and_then(|flow| flow.config.flow_config.experiment.as_ref()).filter(|experiment| experiment.enabled);
+    let places = global.into_iter().chain(authored.map(|experiment| (arm, experiment.window_days)));
+    places.filter_map(|(arm, days)| enrolment(decision, arm, days)).collect()
+}
+
+fn enrolment(decision: &Decision, arm: &Arm, window_days: u32) -> Option<Enrolment> {
     let regular = |proposed: &&Proposition| proposed.kind == PropositionKind::Regular;
     let proposed = decision.propositions.iter().filter(regular).map(|proposed| proposed.offer);
     let offers: BTreeSet<_> = proposed.chain(decision.ghosts.iter().map(|ghost| ghost.offer)).collect();
     (!offers.is_empty()).then(|| Enrolment {
         experiment: ExperimentId::of(&arm.experiment),
         control: arm.control,
-        window_days: authored.window_days as u16,
+        window_days: window_days as u16,
         offers: offers.into_iter().collect(),
         stratum: arm.stratum,
     })

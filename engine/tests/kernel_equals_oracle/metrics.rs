@@ -36,6 +36,7 @@ fn did(scene: &mut Scene, deeds: &[Deed<'_>]) {
             offer: offer.map(|offer| scene.key(offer)),
             channel: Some(ChannelKey(0)),
             properties: [("brand".into(), text(brand))].into(),
+            order: None,
         };
         let at =
             proffer_engine::decide::view::Instant { now, frame: Calendar::of(scene.catalog().settings()).frame(now) };

@@ -17,6 +17,7 @@ use proffer_engine::model::algorithm::{AlgorithmModel, ModelConfig, ModelType};
 use proffer_engine::model::flow::Arbitration;
 use proffer_engine::model::offer::{CapPer, CapScope, CapWindow, Enforcement};
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
+use proffer_engine::profile::bucketing::BucketingId;
 use proffer_engine::profile::cells::{Cells, Look, ProfileId};
 use proffer_engine::profile::command::{
     AccountId, CountEvent, Counted, DecisionId, EscrowMessage, Idempotency, Leader, OptOut, Position, Recall,
@@ -56,7 +57,7 @@ impl Escrow {
             let message = EscrowMessage {
                 account: free.account,
                 granted: free.amount,
-                span: Span::ALWAYS,
+                span: Span { until: free.until, ..Span::ALWAYS },
                 unit: 1,
                 cooling_ms: 0,
                 recall: Recall::Nothing,
@@ -65,13 +66,20 @@ impl Escrow {
                 soft: free.left.map(|limit| SoftTerms { limit, taken_elsewhere: 0, returned_elsewhere: 0 }),
             };
             state.put_account(free.account, EscrowAccount::open(&message, now));
+            if let Some((account, granted)) = free.next {
+                let span = Span { from: free.until, ..Span::ALWAYS };
+                state.put_account(
+                    account,
+                    EscrowAccount::open(&EscrowMessage { account, granted, span, ..message }, now),
+                );
+            }
         }
     }
 
     /// What such a shard has left.
     fn left(state: &ShardState) -> Self {
-        let free = |account, held: &EscrowAccount| Free { account, amount: held.free(), left: held.left() };
-        Escrow(state.accounts().map(|(account, held)| (account.cap, free(account, held))).collect())
+        let free = |cap| Some((cap, state.escrow(0).free(cap, state.log_time())?));
+        Escrow(state.accounts().filter_map(|(account, _)| free(account.cap)).collect())
     }
 }
 
@@ -91,7 +99,7 @@ impl World {
         let hours = dice.pick(&[0, 0, 1, 5, 24, 30, 24 * 8, 24 * 31]);
         let now = START.plus_ms(hours * HOUR_MS + dice.pick(&[0, 0, 1, 59_999]));
         let at = Instant { now, frame: Calendar::of(catalog.settings()).frame(now) };
-        let escrow = escrow(catalog, &mut dice);
+        let escrow = escrow(catalog, at.now, &mut dice);
         let profile = (!dice.chance(8)).then(|| profile(catalog, &mut symbols, &at, &mut dice, history));
         let learned = Arc::new(Learned::new(tallies(catalog, &mut dice)));
         World { profile, symbols, escrow, at, learned }
@@ -192,7 +200,7 @@ fn receptions(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(Reception, Tally
     counted.into_iter().collect()
 }
 
-fn escrow(catalog: &TenantCatalog, dice: &mut Dice) -> Escrow {
+fn escrow(catalog: &TenantCatalog, now: Timestamp, dice: &mut Dice) -> Escrow {
     let mut escrow = Escrow::default();
     for offer in catalog.offers().iter() {
         for cap in catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global) {
@@ -201,9 +209,12 @@ fn escrow(catalog: &TenantCatalog, dice: &mut Dice) -> Escrow {
             }
             let account = AccountId { tenant: 0, cap: cap.cap, ordinal: 3 };
             let amount = dice.pick(&[0, 1, 1, 2, 100]) * cap.cost + dice.pick(&[0, 0, cap.cost - 1]);
+            let until = dice.pick(&[Timestamp::FOREVER, now.plus_ms(400_000)]);
+            let next = (until < Timestamp::FOREVER && dice.chance(80))
+                .then(|| (AccountId { ordinal: 4, ..account }, dice.pick(&[0, 1, 100]) * cap.cost));
             let free = match cap.enforcement {
-                Enforcement::Strict => Free { account, amount, left: None },
-                Enforcement::Soft => Free { account, amount: 0, left: Some(amount) },
+                Enforcement::Strict => Free { account, amount, left: None, until, next },
+                Enforcement::Soft => Free { account, amount: 0, left: Some(amount), until, next: None },
             };
             escrow.0.insert(cap.cap, free);
         }
@@ -236,6 +247,7 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
     if dice.chance(70) {
         attributes.push((symbols.intern("tier"), word_value(dice)));
     }
+    attributes.push((symbols.intern("zone"), Value::text(dice.pick(&["Asia/Tokyo", "America/Lima", "nowhere"]))));
     if dice.chance(40) {
         let since = dice.pick(&[Value::text("2026-01-01"), Value::text("never"), Value::Number(1.0)]);
         attributes.push((symbols.intern("since"), since));
@@ -279,6 +291,9 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
     for seen in profile.exposures.iter_mut() {
         *seen = seen.in_category(latest[&seen.offer]);
     }
+    if dice.chance(20) {
+        dealings.bucketing_ids.push(BucketingId { experiment: None, id: CustomerId::new("visitor") });
+    }
     dealings.metrics = measured(catalog, at, dice);
     if dealings != Dealings::default() {
         profile.dealings = Some(Box::new(dealings));
@@ -305,6 +320,7 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
             offer: dice.chance(85).then_some(offer),
             channel: dice.pick(&[Some(ChannelKey(0)), Some(ChannelKey(1)), None]),
             properties: [("brand".into(), Value::text(brand))].into(),
+            order: None,
         };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let moment = Instant { now, frame: calendar.frame(now) };
@@ -443,12 +459,14 @@ fn use_cap(catalog: &TenantCatalog, at: &Instant, dealings: &mut Dealings, offer
         (CapWindow::Rolling, _) => Window::Rolling { ms: DAY_MS },
     };
     dealings.reservations.insert(Reservation {
+        placement: cap.placement.unwrap_or(PlacementKey::NONE),
         decision: DecisionId(1),
         rank: 1,
         cap: cap.cap,
         account: TakeAccount::Profile { limit: cap.limit, window },
         count_on: CountEvent::Impression,
         expires_at: at.now.plus_ms(dice.pick(&[0, 1, HOUR_MS])),
+        offer,
     });
 }
 

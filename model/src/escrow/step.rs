@@ -367,5 +367,6 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         answerable_until: FAR,
         audiences: Vec::new(),
         answer: None,
+        page: None,
     }))
 }

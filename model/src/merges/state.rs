@@ -101,6 +101,7 @@ fn impression(customer: usize, key: u64) -> ShardOp {
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
+        order: None,
     }))
 }
 

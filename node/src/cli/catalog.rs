@@ -73,7 +73,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             let gone = if prune { missing(&client, &catalogue).await? } else { Vec::new() };
             say(&changes, &gone)?;
             client
-                .post("/import?wait=all", &serde_json::to_value(&catalogue)?)
+                .post("/import?replace=true&wait=all", &serde_json::to_value(&catalogue)?)
                 .await
                 .map_err(|error| told(&file, error))?;
             let flows = changes.iter().filter(|change| publish && change.kind == EntityKind::Flow);
@@ -142,7 +142,7 @@ struct Change {
 
 /// Lets the node try the file.
 async fn changes(client: &Client, file: &Path, catalogue: &Catalogue) -> anyhow::Result<Vec<Change>> {
-    let tried = client.post("/import?dryRun=true", &serde_json::to_value(catalogue)?).await;
+    let tried = client.post("/import?replace=true&dryRun=true", &serde_json::to_value(catalogue)?).await;
     let tried = tried.map_err(|error| told(file, error))?;
     let mut changes = Vec::new();
     for of in tried["kinds"].as_array().into_iter().flatten() {

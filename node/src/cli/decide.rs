@@ -41,6 +41,12 @@ pub struct DecideArgs {
     /// Decide without recording or taking anything.
     #[arg(long)]
     simulate: bool,
+    /// Simulate at another instant: `tomorrow-09:00` or `2026-12-24T09:00`, in the tenant's time zone.
+    #[arg(long, value_name = "WHEN")]
+    at: Option<String>,
+    /// Say why the customer would or would not get this offer, by name or id. Nothing is recorded.
+    #[arg(long, value_name = "OFFER", conflicts_with_all = ["limit", "attributes", "context", "segments"])]
+    why: Option<String>,
     /// Print the answer as the node sent it.
     #[arg(long)]
     json: bool,
@@ -54,12 +60,37 @@ fn name_value(text: &str) -> Result<(String, Value), String> {
 }
 
 impl DecideArgs {
+    fn is_real(&self) -> bool {
+        !self.simulate && self.at.is_none() && self.why.is_none()
+    }
+
+    /// Path and query of the call for `--why`.
+    fn why_not(&self) -> anyhow::Result<String> {
+        anyhow::ensure!(
+            self.placements.len() + self.activities.len() <= 1,
+            "--why takes one placement or activity at most"
+        );
+        let given = [
+            ("customerId", Some(&self.customer)),
+            ("offerId", self.why.as_ref()),
+            ("at", self.at.as_ref()),
+            ("channel", self.channel.as_ref()),
+            ("placement", self.placements.first()),
+            ("activity", self.activities.first()),
+            ("decisionFlowKey", self.flow.as_ref()),
+        ];
+        let query: Vec<String> =
+            given.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", segment(value?)))).collect();
+        Ok(format!("/why-not?{}", query.join("&")))
+    }
+
     /// Path and body of the call.
     fn call(&self) -> (&'static str, Value) {
         let mut body = Map::new();
         body.insert("customerId".into(), json!(self.customer));
         body.insert("explain".into(), json!(true));
         let given = [
+            ("at", self.at.as_ref().map(|at| json!(at))),
             ("channel", self.channel.as_ref().map(|name| json!(name))),
             ("decisionFlowKey", self.flow.as_ref().map(|key| json!(key))),
             ("limit", self.limit.map(|limit| json!(limit))),
@@ -70,7 +101,7 @@ impl DecideArgs {
             ("context", (!self.context.is_empty()).then(|| self.context.iter().cloned().collect())),
         ];
         body.extend(given.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
-        let path = match (self.simulate, self.activities.is_empty()) {
+        let path = match (!self.is_real(), self.activities.is_empty()) {
             (true, _) => "/simulate",
             (false, true) => "/recommend",
             (false, false) => "/decisions",
@@ -87,16 +118,30 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target.clone())?;
     let (path, body) = args.call();
     let is_unknown = !args.json && lacks_profile(&client, &args.customer).await;
-    let answer = client.post(path, &body).await?;
+    let answer =
+        if args.why.is_some() { client.get(&args.why_not()?).await? } else { client.post(path, &body).await? };
     let mut out = std::io::stdout().lock();
     if args.json {
         writeln!(out, "{}", serde_json::to_string_pretty(&answer)?)?;
     } else {
-        write!(out, "{}", table::decision(&client, &answer).await)?;
+        if args.why.is_some() {
+            let at = table::text(&answer["at"]).replacen('T', " at ", 1);
+            writeln!(out, "On {at}:")?;
+            for sentence in answer["summary"].as_array().into_iter().flatten() {
+                writeln!(out, "  {}", table::text(sentence))?;
+            }
+        } else {
+            write!(out, "{}", table::decision(&client, &answer).await)?;
+        }
+        for warning in
+            answer["warnings"].as_array().or(answer["explanation"]["warnings"].as_array()).into_iter().flatten()
+        {
+            writeln!(out, "Warning: {}.", table::text(warning))?;
+        }
         if is_unknown {
             writeln!(out, "{} had no profile: this is the decision for an unknown customer.", args.customer)?;
         }
-        if !args.simulate {
+        if args.is_real() {
             writeln!(out, "This was a real decision: it counts against caps. --simulate only looks.")?;
         }
     }

@@ -50,11 +50,12 @@ fn the_demo_fits_100_columns_and_logs_no_warning() {
 }
 
 #[test]
-fn the_readmes_first_calls_work_as_they_stand() {
+fn the_readmes_first_calls_and_the_everyday_tasks_work_as_they_stand() {
     let node = Node::start(None);
     let section =
         include_str!("../../../README.md").split("\n## ").find(|part| part.starts_with("First calls")).unwrap();
-    let blocks: String = section.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+    let guides = [section, include_str!("../../../docs/everyday-tasks.md")].concat();
+    let blocks: String = guides.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
     let strict = format!(
         "set -euo pipefail; curl() {{ command curl --fail-with-body \"$@\"; }}; proffer() {{ '{BINARY}' \"$@\"; }}\n"
     );
@@ -64,4 +65,5 @@ fn the_readmes_first_calls_work_as_they_stand() {
     let output = bash.args(["-c", &script]).current_dir(&directory).env("PROFFER_URL", &node.url).output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success() && said.contains("\"duplicate\":false") && said.contains("2 proposed"), "{said}");
+    assert!(said.contains("Hi Ann, you save 4,90 €."), "{said}");
 }

@@ -19,7 +19,9 @@ use proffer_engine::decide::score;
 use proffer_engine::keys::{CreativeKey, OfferKey};
 use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
 use proffer_engine::model::offer::OfferKind;
+use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::template;
+use proffer_engine::profile::trials::ExperimentId;
 use proffer_engine::value::Value;
 
 /// One offer picked for one slot.
@@ -44,9 +46,16 @@ struct Filling {
 type Reasons = Vec<Option<RemovalReason>>;
 
 pub(super) fn answer(case: &Case<'_>) -> Decision {
-    let arm = arm(case);
+    let global = case.catalog.settings().global_holdout.as_ref().map(|holdout| Arm {
+        experiment: GLOBAL_HOLDOUT.to_owned(),
+        control: is_control(case, GLOBAL_HOLDOUT, holdout.percent),
+        stratum: None,
+    });
+    let is_out_of_all = global.as_ref().is_some_and(|arm| arm.control);
+    let arm = if is_out_of_all { global } else { arm(case).or(global) };
     let control = arm.as_ref().is_some_and(|arm| arm.control);
     let action = case.flow.experiment.as_ref().map(|experiment| experiment.control_group_action);
+    let action = if is_out_of_all { Some(ControlGroupAction::NoOffers) } else { action };
     let by_priority = control && action == Some(ControlGroupAction::PriorityOnly);
     let withholds = control && action == Some(ControlGroupAction::NoOffers);
 
@@ -124,10 +133,15 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
     }
 }
 
+fn is_control(case: &Case<'_>, experiment: &str, percent: f64) -> bool {
+    let id = case.profile.bucketing_id_in(ExperimentId::of(experiment)).unwrap_or(&case.request.customer);
+    is_held_out(&case.request.tenant, experiment, id, percent)
+}
+
 fn arm(case: &Case<'_>) -> Option<Arm> {
     let experiment = case.flow.experiment.as_ref()?;
     let name = experiment.key.clone().unwrap_or_else(|| case.flow.name.clone());
-    let control = is_held_out(&case.request.tenant, &name, &case.request.customer, experiment.holdout_percent);
+    let control = is_control(case, &name, experiment.holdout_percent);
     let withholds = experiment.control_group_action == ControlGroupAction::NoOffers;
     let stratum = case.stratum().filter(|_| withholds).map(|(stratum, _)| stratum);
     Some(Arm { experiment: name, control, stratum })

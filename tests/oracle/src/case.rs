@@ -10,7 +10,7 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::decide::view::{EscrowView, Instant};
 use proffer_engine::expr::compare::fold_case;
 use proffer_engine::expr::{self, Environment, Name, Namespace, Resolver, Source};
-use proffer_engine::keys::{CategoryKey, OfferKey, Slot as FactSlot, SubCategoryKey};
+use proffer_engine::keys::{CategoryKey, CustomerId, OfferKey, Slot as FactSlot, SubCategoryKey};
 use proffer_engine::learn::Tallies;
 use proffer_engine::model::category::{CustomField, CustomFieldType, OutputType};
 use proffer_engine::model::offer::Offer;
@@ -20,7 +20,7 @@ use proffer_engine::model::scoring::FACTOR_NAMES;
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::time::{Calendar, Timestamp};
+use proffer_engine::time::{Calendar, CalendarFrame, Timestamp};
 use proffer_engine::value::Value;
 
 pub(super) type OfferRow = Entity<OfferKey, Offer>;
@@ -34,7 +34,9 @@ pub(super) struct Case<'a> {
     /// What was counted, of all shards together.
     pub(super) tallies: &'a Tallies,
     pub(super) request: &'a Request,
+    /// On the customer's calendar.
     pub(super) at: Instant,
+    pub(super) tenant_frame: CalendarFrame,
     /// What random draws derive from.
     pub(super) seed: u64,
     pub(super) flow: Flow,
@@ -80,9 +82,15 @@ impl<'a> Case<'a> {
             known = facts(catalog, profile, symbols, request, &flow);
         }
         let facts = known;
+        let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
+        let mut zones =
+            values.filter(|(name, _)| Some(symbols.name(*name).to_string()) == catalog.settings().zone_attribute());
+        let own = zones.find_map(|(_, zone)| Calendar::new(zone.as_text()?, catalog.settings().week_start).ok());
+        let (tenant_frame, at) = (at.frame, Instant { frame: own.map_or(at.frame, |own| own.frame(at.now)), ..at });
         Case {
             catalog,
             calendar,
+            tenant_frame,
             profile,
             escrow,
             tallies,
@@ -98,6 +106,10 @@ impl<'a> Case<'a> {
 
     pub(super) fn now(&self) -> Timestamp {
         self.at.now
+    }
+
+    pub(super) fn bucketing_id(&self) -> &CustomerId {
+        self.profile.bucketing_id().unwrap_or(&self.request.customer)
     }
 
     pub(super) fn is_in_all(&self, segments: &[String]) -> bool {

@@ -61,7 +61,7 @@ impl Case<'_> {
     /// The variant this customer sees.
     pub(super) fn variant(&self, fitting: &[CreativeRow]) -> Option<CreativeRow> {
         let variants = fitting.iter().map(|creative| (creative.id.as_str(), creative.body.split));
-        let index = variant::choose(&self.request.tenant, &self.request.customer, variants)?;
+        let index = variant::choose(&self.request.tenant, self.bucketing_id(), variants)?;
         Some(Arc::clone(&fitting[index]))
     }
 

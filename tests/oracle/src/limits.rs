@@ -7,16 +7,27 @@ use proffer_engine::catalog::CapDefinition;
 use proffer_engine::decide::counting::cap_window;
 use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::keys::{OfferKey, PlacementKey};
+use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::model::offer::{CapScope, CountOn, Enforcement};
-use proffer_engine::profile::command::{CapTake, CountEvent, TakeAccount};
-use proffer_engine::time::SECOND_MS;
+use proffer_engine::profile::backfill::Backfill;
+use proffer_engine::profile::command::{AccountId, CapTake, TakeAccount};
+use proffer_engine::profile::planning::counted_event;
+use proffer_engine::time::{SECOND_MS, Timestamp};
 
 impl Case<'_> {
     /// The first profile cap of the offer that has no unit left, else the first global one.
     pub(super) fn cap_reached(&self, offer: &OfferRow, slot: &Slot, chosen: &Choices) -> Option<RemovalReason> {
         let caps = || self.catalog.caps(offer.key).iter().filter(|cap| counts_in(cap, slot.placement));
         let profile = caps().find(|cap| cap.scope == CapScope::Profile && self.is_used_up(cap, offer.key, chosen));
-        let global = || caps().find(|cap| cap.scope == CapScope::Global && self.is_exhausted(cap, offer.key, chosen));
+        let is_short_later = |cap| {
+            self.next_period(cap, slot)
+                .is_some_and(|(_, free)| free < (taken_by(cap, offer.key, chosen) + 1) * cap.cost)
+        };
+        let global = || {
+            caps().find(|cap| {
+                cap.scope == CapScope::Global && (self.is_exhausted(cap, offer.key, chosen) || is_short_later(cap))
+            })
+        };
         profile
             .map(|cap| RemovalReason::ProfileCap(cap.cap))
             .or_else(|| global().map(|cap| RemovalReason::GlobalCap(cap.cap)))
@@ -25,7 +36,8 @@ impl Case<'_> {
     /// Whether a profile cap has no unit left for one more proposition.
     fn is_used_up(&self, cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> bool {
         let window = cap_window(cap.per, cap.window, &self.at.frame);
-        self.profile.cap_used(cap.cap, window, self.now()) + taken_by(cap, offer, chosen) >= cap.limit
+        self.profile.cap_used(cap.cap, window, self.now()) + self.backfill(cap, offer) + taken_by(cap, offer, chosen)
+            >= cap.limit
     }
 
     /// Whether the shard's account of a global cap cannot pay for one more proposition. A strict cap takes units in hand, and
@@ -45,30 +57,54 @@ impl Case<'_> {
     pub(super) fn takes(&self, offer: &OfferRow, slot: &Slot) -> Vec<CapTake> {
         let caps = self.catalog.caps(offer.key).iter();
         let strict = caps.filter(|cap| cap.enforcement == Enforcement::Strict && counts_in(cap, slot.placement));
-        strict.filter_map(|cap| self.take(cap, slot)).collect()
+        strict.filter_map(|cap| self.take(cap, offer.key, slot)).flatten().collect()
     }
 
-    fn take(&self, cap: &CapDefinition, slot: &Slot) -> Option<CapTake> {
-        let account = match cap.scope {
+    fn take(&self, cap: &CapDefinition, offer: OfferKey, slot: &Slot) -> Option<Vec<CapTake>> {
+        let (count_on, mut expires_at) = (counted_event(self.catalog, cap)?, self.expiry(cap, slot));
+        let accounts = match cap.scope {
             CapScope::Profile => {
-                TakeAccount::Profile { limit: cap.limit, window: cap_window(cap.per, cap.window, &self.at.frame) }
+                let limit = cap.limit.saturating_sub(self.backfill(cap, offer));
+                vec![TakeAccount::Profile { limit, window: cap_window(cap.per, cap.window, &self.at.frame) }]
             }
             CapScope::Global => {
-                TakeAccount::Global { account: self.escrow.free(cap.cap, self.now())?.account, amount: cap.cost }
+                let (free, next) = (self.escrow.free(cap.cap, self.now())?, self.next_period(cap, slot));
+                if next.is_none() {
+                    expires_at = expires_at.min(free.until);
+                }
+                let accounts = [free.account].into_iter().chain(next.map(|(account, _)| account));
+                accounts.map(|account| TakeAccount::Global { account, amount: cap.cost }).collect()
             }
         };
-        let count_on = match &cap.count_on {
-            CountOn::Decision => CountEvent::Decision,
-            CountOn::Impression => CountEvent::Impression,
-            CountOn::Outcome(word) => CountEvent::Outcome(self.catalog.outcomes().get(word)?.key),
-        };
+        Some(accounts.into_iter().map(|account| CapTake { cap: cap.cap, account, count_on, expires_at }).collect())
+    }
+
+    /// Uses and reservations from before the cap was added.
+    fn backfill(&self, cap: &CapDefinition, offer: OfferKey) -> u64 {
+        let Some(count_on) = counted_event(self.catalog, cap).filter(|_| cap.is_backfilled) else { return 0 };
+        let backfill = Backfill { cap: cap.cap, offer, placement: cap.placement, count_on };
+        let window = cap_window(cap.per, cap.window, &self.at.frame);
+        backfill.uses(self.profile, window, self.now()) + backfill.reservations(self.profile, self.now())
+    }
+
+    /// The next account of a global cap, if a reservation would be open when its period begins.
+    fn next_period(&self, cap: &CapDefinition, slot: &Slot) -> Option<(AccountId, u64)> {
+        let free = self.escrow.free(cap.cap, self.now())?;
+        let mode = self.catalog.channels().get(slot.channel).map(|channel| channel.body.impression_mode);
+        let counts_at_once = cap.count_on == CountOn::Decision
+            || cap.count_on == CountOn::Impression && mode == Some(ImpressionMode::Implicit);
+        free.next.filter(|_| {
+            cap.enforcement == Enforcement::Strict && !counts_at_once && self.expiry(cap, slot) > free.until
+        })
+    }
+
+    fn expiry(&self, cap: &CapDefinition, slot: &Slot) -> Timestamp {
         let channel = self.catalog.channels().get(slot.channel);
         let seconds = cap
             .reservation_seconds
             .or_else(|| channel.and_then(|channel| channel.body.reservation_seconds))
             .unwrap_or(self.catalog.settings().reservation_seconds);
-        let expires_at = self.now().plus_ms(i64::from(seconds) * SECOND_MS);
-        Some(CapTake { cap: cap.cap, account, count_on, expires_at })
+        self.now().plus_ms(i64::from(seconds) * SECOND_MS)
     }
 }
 

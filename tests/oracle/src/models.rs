@@ -6,7 +6,6 @@ use super::case::{Case, OfferRow};
 use super::rules::RuleRow;
 use super::slots::Slot;
 use proffer_engine::decide::decision::RemovalReason;
-use proffer_engine::decide::request::Request;
 use proffer_engine::decide::stable_hash::draw;
 use proffer_engine::expr::{self, Namespace, compare};
 use proffer_engine::keys::ModelKey;
@@ -42,7 +41,7 @@ impl Case<'_> {
         let Some(ModelConfig::ChampionChallenger(config)) = model.body.typed().filter(|_| in_force) else {
             return None;
         };
-        let Request { tenant, customer, .. } = self.request;
+        let (tenant, customer) = (&self.request.tenant, self.bucketing_id());
         let drawn = draw(tenant, "challenger", model.body.key.as_deref().unwrap_or_default(), customer);
         Some(match config.percent >= 100.0 || drawn * 100.0 < config.percent {
             true => (config.challenger, config.champion),

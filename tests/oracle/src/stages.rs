@@ -84,7 +84,7 @@ impl Case<'_> {
         if !self.is_live(offer) {
             return Err(RemovalReason::Status);
         }
-        if !self.hours(offer).are_open(self.now(), &self.at.frame) {
+        if !self.hours(offer).are_open(self.now(), &self.tenant_frame) {
             return Err(RemovalReason::Schedule);
         }
         if offer.body.emergency_excluded {

@@ -34,6 +34,12 @@ pub(in crate::v1) struct Export<'a> {
     /// What they are made of.
     pub(super) metric_series: Vec<SeriesEntry<'a>>,
     pub(super) experiments: Vec<Experiment<'a>>,
+    /// Offers given under page keys.
+    pub(super) page_offers: Vec<Mark<'a>>,
+    /// Marks of orders that were counted.
+    pub(super) orders: Vec<Mark<'a>>,
+    /// Earlier ids that arms and variants are drawn by.
+    pub(super) bucketing_ids: Vec<&'a str>,
     /// Other ids of the same person.
     pub(super) merged: Vec<Merged<'a>>,
     /// Those that this node keeps, newest first.
@@ -266,4 +272,15 @@ pub(super) struct TraceEntry<'a> {
     pub(super) revision: u64,
     /// Null beyond what one document holds: `GET /traces/{id}` has it.
     pub(super) trace: Option<&'a str>,
+}
+
+/// A hash of a key that is remembered for some time.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedMark")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Mark<'a> {
+    pub(super) hash: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) offer_id: Option<&'a str>,
+    pub(super) until: String,
 }

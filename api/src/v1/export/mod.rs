@@ -23,8 +23,8 @@ use proffer_engine::profile::trials::{ExperimentId, Participation};
 use proffer_engine::time::{Span, Timestamp};
 
 use self::document::{
-    Answer, At, Cap, CapName, Count, Decision, Earlier, Experiment, Held, Key, Mandatory, Merged, Of, Opened, Outcome,
-    Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, Thing, TraceEntry,
+    Answer, At, Cap, CapName, Count, Decision, Earlier, Experiment, Held, Key, Mandatory, Mark, Merged, Of, Opened,
+    Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, Thing, TraceEntry,
 };
 use crate::asked::Asked;
 use crate::limits::{EXPORTED_TRACE_BYTES_MAX, PAGE_TRACES_MAX};
@@ -325,6 +325,7 @@ fn describe<'a>(
     static NONE: std::sync::LazyLock<Dealings> = std::sync::LazyLock::new(Dealings::default);
     let dealings = profile.dealings.as_deref().unwrap_or(&NONE);
     let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
+    let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
     let mut trace_bytes = 0;
     Export {
         customer_id,
@@ -381,6 +382,13 @@ fn describe<'a>(
         metrics: Metrics { catalog: names.catalog, counted: Some(&dealings.metrics), now },
         metric_series: dealings.metrics.series().iter().map(|series| names.series(series)).collect(),
         experiments: dealings.trials.participations().iter().map(|part| names.experiment(part)).collect(),
+        page_offers: dealings
+            .pages
+            .iter()
+            .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
+            .collect(),
+        orders: dealings.orders.iter().map(|order| mark(order.hash, None, order.until)).collect(),
+        bucketing_ids: dealings.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: dealings
             .merges
             .arrivals()

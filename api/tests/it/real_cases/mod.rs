@@ -1,6 +1,10 @@
 //! Cases from public reports by marketers and channel developers (docs/adr/0042), over HTTP.
 
 mod authoring;
+mod counting;
+mod explaining;
+mod profiles;
+mod retries;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -95,7 +95,7 @@ fn check_outcomes(tenant: &TenantCatalog, outcomes: &[String], faults: &mut Faul
     faults.within("outcomes", |faults| {
         for (index, word) in outcomes.iter().enumerate().take(limits::LIST_ITEMS_MAX) {
             if tenant.outcomes().get(word).is_none() {
-                faults.add_at(&index.to_string(), format!("no outcome is named {:?}", shown(word)));
+                faults.add_at(&index.to_string(), tenant.outcomes().unknown(word));
             }
         }
     });

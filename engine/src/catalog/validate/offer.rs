@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::catalog::apply::derive_category_id;
 use crate::catalog::caps;
 use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, NewCategory, resolve, shown, stored_in, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, NewCategory, resolve, stored_in, thing_of};
 use crate::catalog::index::Thing;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
@@ -97,13 +97,13 @@ impl Authored for Offer {
         tenant.index.add_tags(after.map_or(&[], |body| &body.tags));
     }
 
-    fn settle(tenant: &mut TenantCatalog, key: OfferKey, _before: Option<&Self>, after: Option<&Self>) {
+    fn settle(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
         let Some(offer) = after else {
             tenant.caps.remove(&key);
             return;
         };
         let mut next = tenant.state.next_cap;
-        let defined = caps::define(tenant, offer, tenant.caps(key), &mut next);
+        let defined = caps::define(tenant, offer, before.map(|_| tenant.caps(key)), &mut next);
         tenant.state.next_cap = next;
         if defined.is_empty() {
             tenant.caps.remove(&key);
@@ -371,7 +371,7 @@ fn check_counted(count_on: &CountOn, tenant: &TenantCatalog, faults: &mut Faults
     if let CountOn::Outcome(word) = count_on
         && tenant.outcomes().get(word).is_none()
     {
-        let message = format!("must be decision, impression or an outcome; {:?} is none", shown(word));
+        let message = format!("must be decision or an outcome: {}", tenant.outcomes().unknown(word));
         faults.add_at("countOn", message);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::catalog::command::EntityKind;
-use crate::catalog::entity::{Authored, Context, Findings, resolve_all, shown, stored_in, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
 use crate::catalog::index::Thing;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::refusal::Touched;
@@ -120,7 +120,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                 }
                 for (index, word) in config.outcomes.iter().enumerate() {
                     match tenant.outcomes().get(word) {
-                        None => faults.add_at(&index.to_string(), format!("no outcome is named {:?}", shown(word))),
+                        None => faults.add_at(&index.to_string(), tenant.outcomes().unknown(word)),
                         Some(outcome) if outcome.key == IMPRESSION => {
                             faults.add_at(&index.to_string(), "impressions are counted by other types of policy");
                         }

@@ -93,7 +93,7 @@ impl QualificationRule {
 }
 
 /// The names of facts and fields that a rule reads.
-fn names_read(config: &RuleConfig) -> BTreeSet<String> {
+pub(crate) fn names_read(config: &RuleConfig) -> BTreeSet<String> {
     match config {
         RuleConfig::AttributeCondition(config) => BTreeSet::from([config.condition().0.to_string()]),
         RuleConfig::OfferAttribute(config) => BTreeSet::from([config.condition().0.to_string()]),

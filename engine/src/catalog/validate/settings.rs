@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use crate::catalog::entity::{resolve, shown};
 use crate::catalog::outcomes;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::text;
+use crate::catalog::validate::{rule, text};
+use crate::expr::{Name, Namespace};
 use crate::limits;
 use crate::model::channel::Channel;
 use crate::model::fault::Faults;
@@ -19,6 +20,18 @@ use crate::time::Calendar;
 pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Faults) {
     if let Err(unknown) = Calendar::new(&settings.time_zone, settings.week_start) {
         faults.add_at("timeZone", unknown.to_string());
+    }
+    if let Some(name) = &settings.customer_time_zone_attribute {
+        rule::check_attribute("customerTimeZoneAttribute", name, faults);
+        if !matches!(Name::from(name.as_str()).namespace, Namespace::Bare | Namespace::Customer) {
+            faults.add_at("customerTimeZoneAttribute", "must name an attribute of the profile, such as timeZone");
+        }
+    }
+    if let Some(holdout) = &settings.global_holdout {
+        faults.within("globalHoldout", |faults| {
+            text::check_range("percent", holdout.percent, 0.0, 100.0, faults);
+            text::check_range("windowDays", f64::from(holdout.window_days), 1.0, 365.0, faults);
+        });
     }
     text::check_range("mandatoryPerDay", f64::from(settings.mandatory_per_day), 0.0, 1_000.0, faults);
     text::check_reservation_seconds(Some(settings.reservation_seconds), faults);

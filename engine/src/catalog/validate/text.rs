@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::catalog::refusal::Refusal;
 use crate::limits;
 use crate::model::fault::Faults;
+use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::value::Value;
 
 /// A required name: 1–255 characters, not only white space.
@@ -96,6 +97,9 @@ pub(crate) fn check_weekdays(member: &str, days: &[u8], faults: &mut Faults) {
 
 /// A word that requests and formulas use: `[A-Za-z0-9_-]`, 1–64 bytes.
 pub(crate) fn check_key(member: &str, key: &str, faults: &mut Faults) {
+    if key == GLOBAL_HOLDOUT {
+        faults.add_at(member, "is reserved for settings.globalHoldout: choose another key");
+    }
     let fits = (1..=64).contains(&key.len())
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
     if !fits {

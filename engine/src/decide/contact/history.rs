@@ -322,7 +322,7 @@ pub(super) fn is_budget_exhausted(case: &Case<'_>, restraint: &Restraint, global
             | CapOrigin::FrequencyWeekly
             | CapOrigin::FrequencyMonthly => false,
         };
-        looked_at && suppress::is_short(case, cap, 0)
+        looked_at && suppress::is_short(case, cap, None, 0)
     })
 }
 

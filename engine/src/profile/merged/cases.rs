@@ -152,7 +152,11 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
     for schema in 0..20 {
         let ProfileId { tenant, customer } = id("large");
         let columns = vec![("text".to_owned(), Value::text("x".repeat(LUGGAGE_BYTES / 16)))];
-        run(&mut state, START, ShardOp::PutRow(PutRow { tenant, customer, schema: SchemaKey(schema), columns }));
+        run(
+            &mut state,
+            START,
+            ShardOp::PutRow(PutRow { tenant, customer, schema: SchemaKey(schema), columns, merge: false }),
+        );
     }
     assert_eq!(
         merge_within(&mut state, START, 2, "large", "ann"),

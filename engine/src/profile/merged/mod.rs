@@ -104,6 +104,7 @@ fn taking(customer: &str, decision: u64, offer: u32, now: Timestamp, takes: Vec<
         answerable_until: now.plus_ms(90 * DAY_MS),
         audiences: Vec::new(),
         answer: None,
+        page: None,
     }))
 }
 
@@ -137,6 +138,7 @@ fn responding(
         counts: units(now, false, 1_000),
         opt_out: None,
         withheld: false,
+        order: None,
     }
 }
 
@@ -152,7 +154,7 @@ fn viewing(customer: &str, key: u128, number: i64, now: Timestamp) -> ShardOp {
     };
     let feeds = (0..).zip(windows(now)).map(feed).collect();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
-    let op = MeasuredOp::Event(Event { tenant, customer, idempotency });
+    let op = MeasuredOp::Event(Event { tenant, customer, idempotency, order: None });
     ShardOp::Measured(Box::new(Measured { op, feeds, gone: Vec::new() }))
 }
 

@@ -6,8 +6,7 @@ use super::estimator::LEAST;
 use super::learner::Known;
 use super::{Model, ModelKind};
 use crate::decide::challenge::is_challenged;
-use crate::decide::request::Request;
-use crate::keys::ModelKey;
+use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::learn::{Draws, Propensity, PropensitySource, Purpose, lean};
 use crate::snapshot::shared::Shared;
 use crate::snapshot::world::OfferWorld;
@@ -16,7 +15,8 @@ use crate::snapshot::world::OfferWorld;
 #[derive(Debug, Default)]
 pub struct Models<'a> {
     pub(super) all: &'a [Model],
-    request: Option<&'a Request>,
+    /// Tenant and bucketing id.
+    customer: Option<(&'a TenantId, &'a CustomerId)>,
     seed: u64,
     /// By place, made when the first model is asked.
     pub(super) found: OnceCell<Box<[Found<'a>]>>,
@@ -36,9 +36,9 @@ pub(super) struct Found<'a> {
 }
 
 impl<'a> Models<'a> {
-    /// Those of `shared`, for the decision of `seed` on `request`.
-    pub(crate) fn new(shared: &'a Shared, seed: u64, request: &'a Request) -> Self {
-        Models { all: &shared.models, request: Some(request), seed, ..Models::default() }
+    /// Those of `shared`, for the decision of `seed` for `customer`.
+    pub(crate) fn new(shared: &'a Shared, seed: u64, customer: (&'a TenantId, &'a CustomerId)) -> Self {
+        Models { all: &shared.models, customer: Some(customer), seed, ..Models::default() }
     }
 
     pub(super) fn found(&self, place: usize) -> &Found<'a> {
@@ -49,11 +49,9 @@ impl<'a> Models<'a> {
     fn turn(&self, place: usize) -> Option<(usize, usize)> {
         let model = &self.all[place];
         let ModelKind::Versus { champion, challenger, percent } = model.kind else { return None };
-        let request = self.request.filter(|_| model.active)?;
-        let is_challenged = self
-            .found(place)
-            .is_challenged
-            .get_or_init(|| is_challenged(&request.tenant, &model.name, &request.customer, percent));
+        let (tenant, customer) = self.customer.filter(|_| model.active)?;
+        let is_challenged =
+            self.found(place).is_challenged.get_or_init(|| is_challenged(tenant, &model.name, customer, percent));
         Some(if *is_challenged { (challenger, champion) } else { (champion, challenger) })
     }
 

@@ -314,6 +314,12 @@ fn settings(dice: &mut Dice) -> Value {
         ("outcomes", Value::list([Value::map([("key", text("installed")), ("sentiment", text("positive"))])])),
     ];
     if dice.chance(50) {
+        members.push(("customerTimeZoneAttribute", text("zone")));
+    }
+    if dice.chance(20) {
+        members.push(("globalHoldout", Value::map([("percent", Value::Number(30.0))])));
+    }
+    if dice.chance(50) {
         members.push(("reservationSeconds", Value::Number(300.0)));
     }
     Value::map(members)

@@ -1,0 +1,44 @@
+//! Warnings about attribute names that no profile has, such as `agge`.
+
+use std::collections::BTreeSet;
+
+use proffer_cluster::calls::Decided;
+use proffer_engine::expr::Namespace;
+use proffer_engine::value::Value;
+use tokio::time::{Instant, timeout_at};
+
+use crate::asked::Asked;
+use crate::limits::WARNING_TIMEOUT;
+
+/// Returns a warning for each of `names` that neither a schema nor a profile has. There is none if a shard is slow to answer.
+pub async fn of_names(asked: &Asked, mut names: BTreeSet<String>) -> Vec<String> {
+    let columns = || asked.view.catalog.schemas().iter().flat_map(|schema| &schema.body.fields);
+    names.retain(|name| columns().all(|column| column.name != *name));
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let now = Instant::now();
+    let deadline = now + WARNING_TIMEOUT.min(asked.deadline.saturating_duration_since(now) / 2);
+    let asking = Box::pin(asked.handle().unknown_attributes(asked.tenant(), names, deadline));
+    let Ok(Ok(unknown)) = timeout_at(deadline, asking).await else { return Vec::new() };
+    unknown
+        .iter()
+        .map(|name| format!("no profile has an attribute {name:?}: check its spelling with GET /attributes"))
+        .collect()
+}
+
+/// The same for the attributes that an explanation found missing.
+pub async fn of_decision(asked: &Asked, decided: &Decided) -> Vec<String> {
+    let inputs = decided.comparisons.values().flatten().flat_map(|comparison| &comparison.inputs);
+    let missing = inputs.filter(|(name, value)| name.namespace == Namespace::Customer && value.is_null());
+    let names = missing.map(|(name, _)| name.path.clone()).collect();
+    of_names(asked, names).await
+}
+
+/// Returns `object` with the member `warnings`, if there are any.
+pub fn attach(object: Value, warnings: Vec<String>) -> Value {
+    if warnings.is_empty() {
+        return object;
+    }
+    object.merge_patch(&Value::map([("warnings", Value::list(warnings.iter().map(Value::text)))]))
+}

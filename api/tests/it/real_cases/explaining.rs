@@ -1,0 +1,87 @@
+//! Answers say what was compared, and what is likely a mistake.
+
+use proffer_engine::catalog::Role;
+use serde_json::{Value, json};
+
+use super::{NOTHING, Shop, names};
+
+const WHY: &str = "why-not?customerId=ann&offerId=A";
+
+#[tokio::test]
+async fn an_explanation_shows_a_customers_value_only_to_who_may_read_profiles() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ann", json!({"attributes": {"unsubscribed": "TRUE"}})).await;
+    for config in [
+        json!({"attribute": "unsubscribed", "operator": "neq", "value": true}),
+        json!({"expression": "customer.unsubscribed != true && offer.priority > 1"}),
+    ] {
+        shop.rule(config).await;
+        let compared = &shop.get(WHY).await["removed"]["compared"][0];
+        assert_eq!(compared["inputs"], json!([{"name": "customer.unsubscribed", "type": "text", "value": "TRUE"}]));
+        let real = shop.post("recommend?explain=true", json!({"customerId": "ann"})).await;
+        assert_eq!(real["explanation"]["removed"][0]["compared"][0], *compared);
+        for (method, path) in [("GET", WHY), ("POST", "simulate?explain=true")] {
+            let seen = shop
+                .node
+                .call_as(Role::Viewer, method, &format!("/api/v1/{path}"), r#"{"customerId": "ann"}"#)
+                .await
+                .json()
+                .to_string();
+            assert!(seen.contains("text compared with boolean") && !seen.contains("TRUE"), "{seen}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_misspelled_attribute_is_pointed_out() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ben", json!({"attributes": {"age": 40}})).await;
+    let written = shop
+        .post("guardrails", json!({"name": "Adult", "expression": "customer.agge > 17 && customer.age < 99"}))
+        .await;
+    assert_eq!(written["warnings"].as_array().unwrap().len(), 1);
+    assert!(written["warnings"].to_string().contains("agge"));
+    let why = shop.get(WHY).await;
+    assert_eq!(why["warnings"], written["warnings"]);
+    assert_eq!(why["summary"][2], "`customer.agge > 17` cannot be checked: customer.agge is missing.");
+}
+
+#[tokio::test]
+async fn a_simulation_can_ask_about_tomorrow_at_nine() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 5, "per": "day"})).await;
+    shop.put("settings", json!({"timeZone": "Europe/Berlin"})).await;
+    shop.put("offers/a", json!({"schedule": {"daysOfWeek": [2], "timeWindow": {"start": "09:00", "end": "10:00"}}}))
+        .await;
+    let at = |at: &str| json!({"customerId": "ann", "at": at});
+    assert_eq!(names(&shop.post("simulate", at("tomorrow-09:00")).await), ["A"]);
+    assert_eq!(names(&shop.post("simulate", at("2026-06-02T09:00Z")).await), NOTHING);
+    let why = shop.get(&format!("{WHY}&at=tomorrow-08:59")).await;
+    assert_eq!(why["at"], "2026-06-02T08:59:00+02:00");
+    assert_eq!(why["summary"][1], "It runs only on Tue, 09:00 to 10:00.");
+    shop.refused("POST", "simulate", at("soon")).await;
+    shop.refused("POST", "recommend", at("tomorrow-09:00")).await;
+}
+
+#[tokio::test]
+async fn names_work_wherever_ids_do() {
+    let shop = Shop::open().await;
+    shop.activity().await;
+    shop.put("offers/A", json!({"name": "Free delivery"})).await;
+    assert_eq!(shop.get("offers/Free%20delivery/budget").await, shop.get("offers/a/budget").await);
+    assert_eq!(shop.post("decisions", json!({"customerId": "ann", "activities": ["Start"]})).await["count"], 1);
+    assert_eq!(shop.post("recommend", json!({"customerId": "ann", "placement": "Top"})).await["count"], 1);
+    shop.put("creatives/banner", json!({"name": "F"})).await;
+    assert!(shop.refused("DELETE", "creatives/F", Value::Null).await.contains("several things"));
+    let bought = json!({"customerId": "ann", "offerId": "a", "outcome": "purchase", "idempotencyKey": "k"});
+    assert!(shop.refused("POST", "respond", bought).await.contains("impression, click, conversion"));
+}
+
+#[tokio::test]
+async fn a_draft_is_said_not_to_be_live() {
+    let shop = Shop::open().await;
+    let mut draft = shop.post("offers", json!({"name": "B"})).await;
+    assert!(draft["warnings"].to_string().contains("NOT LIVE"));
+    assert_eq!(shop.post("import/offers", json!({"name": "C"})).await["warnings"], draft["warnings"]);
+    draft["status"] = json!("active");
+    assert_eq!(shop.put("offers/B", draft).await["warnings"], Value::Null);
+}

@@ -1,0 +1,176 @@
+//! A retry repeats the first answer, less what may not be shown now (docs/adr/0042).
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::decide::candidates::{Show, Spotting};
+use crate::decide::case::{Case, Scratch, Spot};
+use crate::decide::decision::{Decision, Proposition, PropositionKind, RemovalReason};
+use crate::decide::pools::Pools;
+use crate::decide::situation::Situation;
+use crate::decide::slots::{self, Lane};
+use crate::decide::view::{EscrowView, Free, Subject};
+use crate::decide::{contact, explain, mandatory, qualify, suppress};
+use crate::keys::{CapKey, CreativeKey};
+use crate::model::offer::CapScope;
+use crate::profile::command::{DecisionId, FirstAnswer};
+use crate::profile::metrics::Series;
+use crate::profile::state::Profile;
+use crate::snapshot::Binding;
+use crate::time::Timestamp;
+
+/// The first call has taken its units, perhaps the last ones.
+struct Paid;
+
+impl EscrowView for Paid {
+    fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {
+        Some(Free::unlimited(cap))
+    }
+}
+
+impl Situation<'_> {
+    /// Returns the rank (from 1) of each proposition of `first` that may not be shown now, with the reason. `first` is the answer of the
+    /// decision `id`, made at `decided_at`. O(profile + one qualification).
+    pub fn withdrawn(
+        &self,
+        (id, decided_at): (DecisionId, Timestamp),
+        first: &FirstAnswer,
+        binding: &mut Binding,
+        scratch: &mut Scratch,
+    ) -> Vec<(u16, RemovalReason)> {
+        let propositions = &first.decision.propositions;
+        let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, |case, _, _| {
+            propositions.iter().zip(1..).map(|(proposition, rank)| lost_unit(case, proposition, (id, rank))).collect()
+        });
+        let profile = self.subject.profile.map(|profile| self.before(profile, first, (id, decided_at)));
+        let mut request = self.request.clone();
+        request.exclude_creatives = self.other_creatives(propositions);
+        let subject = Subject { profile: profile.as_ref(), ..self.subject };
+        Situation { subject, request: &request, escrow: &Paid, ..*self }.examine(
+            binding,
+            |case, mut track, binding| {
+                qualify::qualify(case, &mut track, scratch);
+                contact::look(case, &mut track, 0, scratch);
+                let is_active = track.flow.active && slots::choose_flow(case.shared, case.request).is_some();
+                let lanes = slots::open(case, track.flow, is_active);
+                let pools = Pools::new(case, &track, lanes.len(), binding, scratch);
+                for (proposition, reason) in propositions.iter().zip(&mut reasons) {
+                    let lane = lanes.iter().find(|lane| lane.number == proposition.slot && lane.active);
+                    let spotting = lane.map(|lane| Spotting::new(case, &track, lane.spot, lane.assortment));
+                    *reason = spotting
+                        .map_or(Some(RemovalReason::Status), |here| objection(&here, &pools.available, proposition))
+                        .or(*reason);
+                }
+                couple(&lanes, propositions, &mut reasons);
+                pools.recycle(scratch);
+                track.recycle(scratch);
+            },
+        );
+        (1..).zip(reasons).filter_map(|(rank, reason)| Some((rank, reason?))).collect()
+    }
+
+    /// Copies the profile without what the first answer added to it, and without counters of caps.
+    fn before(&self, profile: &Profile, first: &FirstAnswer, (id, decided_at): (DecisionId, Timestamp)) -> Profile {
+        let mut before = profile.clone();
+        let dealings = before.dealings.get_or_insert_default();
+        let mut exposures = profile.exposures.to_vec();
+        for shown in dealings.answers.iter().filter(|answer| (answer.decision, answer.outcome) == (id, IMPRESSION)) {
+            let offer =
+                first.decision.propositions.get(usize::from(shown.rank) - 1).map(|proposition| proposition.offer);
+            if let Some(own) = exposures.iter().position(|seen| Some(seen.offer) == offer && seen.at() >= decided_at) {
+                exposures.remove(own);
+            }
+        }
+        before.exposures = exposures.into_iter().collect();
+        (dealings.cap_uses, dealings.reservations) = Default::default();
+        dealings.policy_holds.retain(|hold| hold.decision != id);
+        dealings.metrics.rewind(&self.snapshot.shared.impression_metrics, &first.metrics);
+        before
+    }
+
+    /// Returns the creatives of these offers that were not answered. None of them may step in.
+    fn other_creatives(&self, propositions: &[Proposition]) -> Vec<CreativeKey> {
+        let with_content = propositions.iter().filter(|proposition| proposition.creative != CreativeKey::NONE);
+        let contents = with_content.flat_map(|proposition| {
+            let place = self.snapshot.place(proposition.offer);
+            let all =
+                place.map_or(&[][..], |place| self.snapshot.parts[place.part].segment.contents.of(place.position));
+            all.iter().filter(|content| content.channel == proposition.channel)
+        });
+        contents
+            .map(|content| content.key)
+            .filter(|key| propositions.iter().all(|proposition| proposition.creative != *key))
+            .collect()
+    }
+}
+
+/// Returns the cap that is full, if the proposition's reservation lapsed or was released before it was shown.
+fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
+    let dealings = case.profile?.dealings.as_ref()?;
+    if dealings.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
+        return None;
+    }
+    let lapsed = dealings.lapsed.iter().filter(|lapsed| (lapsed.decision, lapsed.rank) == which);
+    let expired = dealings
+        .reservations
+        .iter()
+        .filter(|held| (held.decision, held.rank) == which && held.expires_at <= case.at.now);
+    let lost: Vec<CapKey> = lapsed.map(|lapsed| lapsed.cap).chain(expired.map(|held| held.cap)).collect();
+    let spot = Spot { channel: proposition.channel, placement: proposition.placement };
+    case.snapshot.caps(proposition.offer).iter().filter(|cap| lost.contains(&cap.cap)).find_map(|cap| match cap.scope {
+        CapScope::Profile => (suppress::used(case, cap) >= cap.limit).then_some(RemovalReason::ProfileCap(cap.cap)),
+        CapScope::Global => suppress::is_short(case, cap, Some(spot), 0).then_some(RemovalReason::GlobalCap(cap.cap)),
+    })
+}
+
+/// Returns the first stage that removes the proposition from its slot.
+fn objection(spotting: &Spotting<'_, '_>, available: &[u64], proposition: &Proposition) -> Option<RemovalReason> {
+    let case = spotting.case;
+    let Some(global) = case.snapshot.global(proposition.offer) else { return Some(RemovalReason::Status) };
+    let (part, position) = case.locate(global);
+    let (reason, show) = match proposition.kind {
+        PropositionKind::Fallback if !part.live.has(position) => return Some(RemovalReason::Status),
+        PropositionKind::Fallback if part.excluded.has(position) => return Some(RemovalReason::EmergencyExcluded),
+        PropositionKind::Fallback => (
+            suppress::is_opted_out(case, global, spotting.spot).then_some(RemovalReason::OptOut),
+            spotting.show_fallback(global),
+        ),
+        PropositionKind::Mandatory if mandatory::now_mandatory(case).contains(&global) => {
+            (mandatory::admit(spotting, available, global, &[]).err(), spotting.show_by(global, false))
+        }
+        PropositionKind::Mandatory | PropositionKind::Regular => {
+            // `ZeroFactor` is what is left when no stage objects.
+            let reason = Some(explain::reason(spotting, available, global))
+                .filter(|reason| *reason != RemovalReason::ZeroFactor);
+            (reason, spotting.show(global))
+        }
+    };
+    let has_content = proposition.creative == CreativeKey::NONE
+        || matches!(show, Show::Creative(content) if content.key == proposition.creative);
+    match reason {
+        None | Some(RemovalReason::Excluded) if !has_content => Some(RemovalReason::Creative),
+        reason => reason,
+    }
+}
+
+/// On an atomic channel one emptied slot empties all.
+fn couple(lanes: &[Lane], propositions: &[Proposition], reasons: &mut [Option<RemovalReason>]) {
+    for lane in lanes.iter().filter(|lane| lane.atomic) {
+        let mut its =
+            propositions.iter().zip(&*reasons).filter(|(proposition, _)| proposition.slot == lane.number).peekable();
+        if its.peek().is_some() && its.all(|(_, reason)| reason.is_some()) {
+            let siblings = propositions
+                .iter()
+                .zip(&mut *reasons)
+                .filter(|(proposition, _)| proposition.channel == lane.spot.channel);
+            siblings.for_each(|(_, reason)| _ = reason.get_or_insert(RemovalReason::Coupled));
+        }
+    }
+}
+
+/// Returns the metrics of impressions that a retry of `decision` may read.
+pub(super) fn impression_metrics(case: &Case<'_>, decision: &Decision) -> Vec<Series> {
+    let was_given = |offer| decision.propositions.iter().any(|proposition| proposition.offer == offer);
+    let is_read = |series: &Series| {
+        case.shared.impression_metrics.contains(&series.metric) && series.group.offer.is_none_or(was_given)
+    };
+    case.profile.and_then(Profile::metrics).map_or(Vec::new(), |metrics| metrics.frozen(case.at.now, is_read))
+}

@@ -1,0 +1,57 @@
+//! The inputs of a decision, for questions about single offers.
+
+use crate::decide::case::{Case, look_back, measured};
+use crate::decide::qualify::{self, Track};
+use crate::decide::request::Request;
+use crate::decide::slots;
+use crate::decide::view::{EscrowView, Instant, Subject};
+use crate::learn::Learned;
+use crate::snapshot::{Binding, Snapshot};
+
+/// One request of one customer at one instant.
+#[derive(Clone, Copy)]
+pub struct Situation<'a> {
+    /// The catalogue.
+    pub snapshot: &'a Snapshot,
+    /// The customer.
+    pub subject: Subject<'a>,
+    /// The shard's units of global caps.
+    pub escrow: &'a dyn EscrowView,
+    /// The evidence that propensities come from.
+    pub learned: &'a Learned,
+    /// The request.
+    pub request: &'a Request,
+    /// The instant, on the tenant's calendar.
+    pub at: &'a Instant,
+}
+
+impl Situation<'_> {
+    /// Loads the facts of the request's flow, as a decision does, and hands them to `ask`.
+    pub(super) fn examine<T>(
+        &self,
+        binding: &mut Binding,
+        ask: impl for<'c> FnOnce(&Case<'c>, Track<'c>, &Binding) -> T,
+    ) -> T {
+        let Situation { snapshot, subject, escrow, learned, request, at } = *self;
+        binding.follow(&snapshot.names, subject.symbols);
+        binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
+        let (shared, profile) = (&*snapshot.shared, subject.profile);
+        let (measured, local) = (measured(snapshot, profile, request, at), snapshot.customer_instant(subject, at.now));
+        let case = Case {
+            snapshot,
+            shared,
+            profile,
+            escrow,
+            request,
+            at: local.as_ref().unwrap_or(at),
+            tenant_frame: &at.frame,
+            learned,
+            seed: 0,
+            history: look_back(snapshot, profile),
+            measured: &measured,
+        };
+        let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
+        let (flow, world) = qualify::lead(&case, flow, subject, binding, &mut Vec::new());
+        ask(&case, Track::bare(flow, world), binding)
+    }
+}

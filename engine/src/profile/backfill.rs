@@ -1,0 +1,79 @@
+//! Counts for a profile cap that was added or changed while its offer was live: "1 a day" becomes "1 a week", and today's impression counts.
+
+use std::collections::BTreeSet;
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::keys::{CapKey, OfferKey, PlacementKey};
+use crate::profile::command::{CountEvent, Counted, Window};
+use crate::profile::state::Profile;
+use crate::time::Timestamp;
+
+/// A profile cap whose counter is younger than its offer.
+#[derive(Clone, Copy, Debug)]
+pub struct Backfill {
+    /// The cap.
+    pub cap: CapKey,
+    /// Its offer.
+    pub offer: OfferKey,
+    /// The only placement that it counts in.
+    pub placement: Option<PlacementKey>,
+    /// The event that it counts.
+    pub count_on: CountEvent,
+}
+
+impl Backfill {
+    /// Returns the uses in `window` that the history has and the cap's counter lacks. O(history).
+    pub fn uses(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        let in_history = match self.count_on {
+            // Decisions are not kept, but each impression had one.
+            CountEvent::Impression | CountEvent::Decision => self.impressions(profile, window, now),
+            CountEvent::Outcome(_) if self.placement.is_some() => 0,
+            CountEvent::Outcome(outcome) => {
+                let records =
+                    profile.outcomes().iter().filter(|record| (record.offer, record.outcome) == (self.offer, outcome));
+                records
+                    .filter(|record| !record.repeat && window.contains(record.at, now))
+                    .map(|record| u64::from(record.times))
+                    .sum()
+            }
+        };
+        in_history.saturating_sub(profile.cap_confirmed(self.cap, window, now))
+    }
+
+    fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
+        let crowds = profile.dealings.iter().flat_map(|dealings| dealings.crowds.iter().copied());
+        let kept = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).filter(|(seen, _)| {
+            seen.offer == self.offer
+                && self.placement.is_none_or(|only| only == seen.placement())
+                && window.contains(seen.at(), now)
+        });
+        let totals = profile
+            .dealings
+            .iter()
+            .filter(|dealings| self.placement.is_none() && window.contains(dealings.older_until, now));
+        let older = totals.map(|dealings| dealings.older(Counted::Offer(self.offer)));
+        kept.map(|(_, times)| times).chain(older).map(u64::from).sum()
+    }
+
+    /// Counts the open propositions of the offer that hold units of earlier caps only. O(reservations + answers).
+    pub fn reservations(&self, profile: &Profile, now: Timestamp) -> u64 {
+        let Some(dealings) = &profile.dealings else { return 0 };
+        let live = dealings
+            .reservations
+            .iter()
+            .filter(|held| (held.offer, held.count_on) == (self.offer, self.count_on) && now < held.expires_at)
+            .filter(|held| self.placement.is_none_or(|only| only == held.placement));
+        let mut open: BTreeSet<_> = live.map(|held| (held.decision, held.rank)).collect();
+        let awaited = if let CountEvent::Outcome(outcome) = self.count_on { outcome } else { IMPRESSION };
+        let answered = dealings
+            .answers
+            .iter()
+            .filter(|answer| answer.outcome == awaited)
+            .map(|answer| (answer.decision, answer.rank));
+        for counted in answered.chain(dealings.reservations.of(self.cap).iter().map(|held| (held.decision, held.rank)))
+        {
+            open.remove(&counted);
+        }
+        open.len() as u64
+    }
+}

@@ -1,0 +1,43 @@
+//! Offers that were given under a `pageKey`. Two slots of one page that ask separately get different ones.
+
+use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::keys::OfferKey;
+use crate::profile::command::DecisionId;
+use crate::profile::state::Profile;
+use crate::time::Timestamp;
+
+/// XXH3-64 of a `pageKey`. It is unique within one profile only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PageKey(pub u64);
+
+impl PageKey {
+    /// Hashes the caller's key.
+    pub fn of(key: &str) -> Self {
+        PageKey(xxh3_64(key.as_bytes()))
+    }
+}
+
+/// One offer on one page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PageOffer {
+    /// The page.
+    pub page: PageKey,
+    /// The offer.
+    pub offer: OfferKey,
+    /// The decision that gave it. Releasing that frees the offer.
+    pub decision: DecisionId,
+    /// Its rank there, from 1.
+    pub rank: u16,
+    /// The instant at which it is forgotten.
+    pub until: Timestamp,
+}
+
+impl Profile {
+    /// Returns the offers that `page` has at `now`.
+    pub fn offers_on(&self, page: PageKey, now: Timestamp) -> impl Iterator<Item = OfferKey> {
+        let all = self.dealings.iter().flat_map(|dealings| &dealings.pages);
+        all.filter(move |given| given.page == page && now < given.until).map(|given| given.offer)
+    }
+}
