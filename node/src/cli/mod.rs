@@ -20,7 +20,6 @@ pub mod demo;
 pub mod demo_cluster;
 pub mod import;
 pub mod keys;
-mod lines;
 pub mod manual;
 pub mod recover_meta;
 pub mod replay;

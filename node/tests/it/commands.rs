@@ -74,7 +74,7 @@ async fn every_bad_line_is_told_whoever_finds_it() {
         assert!(said.contains(&format!("offers.ndjson:{line}: ")), "{said}");
     }
     assert!(said.contains("4 faults"), "{said}");
-    let said = refused(&["import", &path("profiles.csv")]);
+    let said = refused(&["import", "--type", "age=number", &path("profiles.csv")]);
     assert!(said.contains("profiles.csv:2: ") && said.contains("profiles.csv:3: "), "{said}");
     let said = refused(&["import", "--kind", "profiles", &path("twice.csv")]);
     assert!(said.contains("\"age\""), "{said}");
@@ -223,6 +223,9 @@ async fn decide_prints_a_table_with_what_was_removed_and_why() {
     assert!(said.contains("ann had no profile") && said.contains("--simulate only looks"), "{said}");
     let gold = run(&node, &["decide", "--customer", "ann", "--segment", "gold", "--json"]);
     assert!(text(&gold.stdout).contains("for gold"), "{}", text(&gold.stdout));
+    let why = run(&node, &["decide", "--customer", "ann", "--at", "tomorrow-09:00", "--why", "for gold"]);
+    let said = text(&why.stdout);
+    assert!(["would not get", "09:00", "gold only"].iter().all(|words| said.contains(words)), "{said}");
 }
 
 #[tokio::test]

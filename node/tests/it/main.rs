@@ -10,6 +10,7 @@ mod demo_cluster;
 mod exclusion;
 mod first_steps;
 mod growth;
+mod imports;
 mod jwt;
 mod keys;
 mod malformed;

@@ -1,0 +1,63 @@
+//! Calls that are repeated while the node is busy. Every call of an import is safe to repeat.
+
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::segment;
+use crate::client::{Client, Problem};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+pub(super) async fn post(client: Client, path: String, content_type: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+    retry(|| client.send(Method::POST, &path, content_type, body.clone(), &[])).await
+}
+
+/// Returns the items of all pages.
+pub(super) async fn list(client: &Client, path: &str) -> anyhow::Result<Vec<Value>> {
+    let (mut items, mut next) = (Vec::new(), path.to_owned());
+    loop {
+        let page = retry(|| client.get(&next)).await?;
+        items.extend(page["items"].as_array().into_iter().flatten().cloned());
+        let Some(cursor) = page["nextCursor"].as_str() else { return Ok(items) };
+        next = format!("{path}?cursor={}", segment(cursor));
+    }
+}
+
+async fn retry<F: Future<Output = anyhow::Result<Value>>>(mut call: impl FnMut() -> F) -> anyhow::Result<Value> {
+    let (deadline, mut pause) = (Instant::now() + PATIENCE, PAUSE_MIN);
+    loop {
+        match call().await {
+            Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {
+                sleep(pause).await;
+                pause = PAUSE_MAX.min(pause * 2);
+            }
+            answer => return answer,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::StatusCode;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_is_repeated_only_while_the_node_says_it_may_succeed() {
+        let mut calls = 0;
+        let answer = retry(|| {
+            calls += 1;
+            let problem =
+                Problem { status: StatusCode::SERVICE_UNAVAILABLE, problem: json!({"retryable": calls == 1}) };
+            std::future::ready(Err(problem.into()))
+        });
+        assert!(answer.await.is_err());
+        assert_eq!(calls, 2);
+    }
+}

@@ -1,0 +1,144 @@
+//! The types of cells, and their JSON.
+
+use std::fmt;
+
+use proffer_api::wire::value;
+
+use super::date::{DateOrder, WrittenDate};
+use super::number::{self, DIGITS_MAX, Decimal};
+
+/// The cell that removes a value.
+pub(super) const NULL: &str = "null";
+
+/// The words that spreadsheets save for true and false, in their languages.
+const BOOLEANS: [(&str, &str); 14] = [
+    ("true", "false"),
+    ("wahr", "falsch"),
+    ("vrai", "faux"),
+    ("verdadero", "falso"),
+    ("verdadeiro", "falso"),
+    ("vero", "falso"),
+    ("waar", "onwaar"),
+    ("sant", "falskt"),
+    ("sand", "falsk"),
+    ("sann", "usann"),
+    ("tosi", "epätosi"),
+    ("prawda", "fałsz"),
+    ("pravda", "nepravda"),
+    ("истина", "ложь"),
+];
+/// The words that are booleans only in a column of that type.
+const ANSWERS: [(&str, &str); 7] =
+    [("yes", "no"), ("y", "n"), ("1", "0"), ("t", "f"), ("ja", "nein"), ("oui", "non"), ("sí", "no")];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub(super) enum Type {
+    Text,
+    Number,
+    Boolean,
+    Date,
+    List,
+    Object,
+    /// Any JSON value. A cell that is no JSON is text.
+    Json,
+}
+
+impl Type {
+    /// Returns the type that a filled cell has by itself.
+    pub fn of(cell: &str) -> Type {
+        let is_number = || {
+            let is_code = cell.contains(['e', 'E']) || (cell.len() > DIGITS_MAX && number::is_digits(cell));
+            !is_code && [Decimal::Point, Decimal::Comma].into_iter().any(|mark| number::parse(cell, mark).is_some())
+        };
+        match cell.as_bytes().first() {
+            Some(b'0'..=b'9' | b'-') if is_number() => Type::Number,
+            Some(b'0'..=b'9') if WrittenDate::parse(cell).is_some() => Type::Date,
+            Some(b'[') if is_json(cell) => Type::List,
+            Some(b'{') if is_json(cell) => Type::Object,
+            // Danish for true, and a colour in English.
+            _ if cell == "sand" || cell == "Sand" => Type::Text,
+            _ if boolean(cell, &BOOLEANS).is_some() => Type::Boolean,
+            _ => Type::Text,
+        }
+    }
+
+    /// Returns true if one attribute can hold both types. Dates are stored as text.
+    pub fn agrees_with(self, other: Type) -> bool {
+        self == other || matches!((self.min(other), self.max(other)), (Type::Text, Type::Date) | (_, Type::Json))
+    }
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+fn is_json(cell: &str) -> bool {
+    value::read(cell.as_bytes()).is_ok()
+}
+
+fn boolean(cell: &str, words: &[(&str, &str)]) -> Option<bool> {
+    let lower = (!cell.is_ascii()).then(|| cell.to_lowercase());
+    let is = |word: &str| lower.as_deref().unwrap_or(cell).eq_ignore_ascii_case(word);
+    words.iter().find(|(yes, no)| is(yes) || is(no)).map(|(yes, _)| is(yes))
+}
+
+/// The rules that turn the cells of one column into JSON.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Conversion {
+    pub to: Type,
+    /// The type of a list's items.
+    pub items: Type,
+    pub decimal: Decimal,
+    pub order: DateOrder,
+}
+
+impl Conversion {
+    /// Appends a filled cell as JSON on one line, or returns its fault.
+    pub fn write(self, cell: &str, out: &mut Vec<u8>) -> Result<(), String> {
+        let mismatch = || format!("is {}", Type::of(cell));
+        match self.to {
+            Type::Number => {
+                let json = number::parse(cell, self.decimal).ok_or_else(|| match Type::of(cell) {
+                    Type::Number => "has another decimal mark".to_owned(),
+                    Type::Text if number::is_digits(cell) => "is text (a number would lose digits of it)".to_owned(),
+                    Type::Text | Type::Boolean | Type::Date | Type::List | Type::Object | Type::Json => mismatch(),
+                })?;
+                out.extend_from_slice(json.as_bytes());
+            }
+            Type::Boolean => {
+                let is_true = boolean(cell, &BOOLEANS).or_else(|| boolean(cell, &ANSWERS)).ok_or_else(mismatch)?;
+                out.extend_from_slice(if is_true { b"true" } else { b"false" });
+            }
+            Type::Date => write_text(&WrittenDate::parse(cell).ok_or_else(mismatch)?.to_iso(self.order)?, out),
+            Type::List if !cell.starts_with(['[', '{']) => {
+                out.push(b'[');
+                for item in cell.split('|').map(str::trim).filter(|item| !item.is_empty()) {
+                    Conversion { to: self.items, items: Type::Text, ..self }.write(item, out)?;
+                    out.push(b',');
+                }
+                close(b']', out);
+            }
+            Type::List | Type::Object if Type::of(cell) == self.to => write_json(cell, out),
+            Type::List | Type::Object => return Err(mismatch()),
+            Type::Json if is_json(cell) => write_json(cell, out),
+            Type::Text | Type::Json => write_text(cell, out),
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn write_text(text: &str, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, text).expect("text can be written to memory");
+}
+
+fn write_json(json: &str, out: &mut Vec<u8>) {
+    out.extend(json.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')));
+}
+
+/// Ends a list or an object in which a comma follows every item.
+pub(super) fn close(bracket: u8, out: &mut Vec<u8>) {
+    out.pop_if(|last| *last == b',');
+    out.push(bracket);
+}

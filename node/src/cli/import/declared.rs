@@ -1,0 +1,193 @@
+//! The types that exist before a file is read: those of entities, of schemas and of the tenant's attributes.
+
+use anyhow::ensure;
+use clap::ValueEnum;
+use hyper::StatusCode;
+use proffer_engine::catalog::EntityKind;
+use proffer_engine::model::moment::Moment;
+use proffer_engine::model::record::Field;
+use proffer_engine::model::shape::Shape;
+use serde_json::Value;
+
+use super::call::list;
+use super::cell::Type;
+use super::kind::Kind;
+use super::quoted;
+use crate::client::{Client, Problem};
+
+/// The tenant's declarations that bear on one kind.
+#[derive(Default)]
+pub(super) struct Tenant {
+    /// All customer schemas for profiles, the one schema for rows. Empty if the key may not read schemas.
+    pub schemas: Vec<Value>,
+    pub attributes: Vec<Value>,
+}
+
+/// The meaning of a column.
+#[derive(Default)]
+pub(super) struct Declared {
+    /// The members that lead to its value in a line.
+    pub path: Vec<String>,
+    /// The types that it is said to have, each with the reason. The first has precedence.
+    pub claims: Vec<(Type, String)>,
+    /// The type of a list's items, where that is declared.
+    pub items: Option<Type>,
+    /// True if the node takes no other type.
+    pub is_fixed: bool,
+    /// True if it identifies a customer or a row.
+    pub is_key: bool,
+    /// True if an empty cell is a fault.
+    pub is_required: bool,
+}
+
+impl Declared {
+    fn open(path: &[&str]) -> Declared {
+        Declared { path: path.iter().map(|step| (*step).to_owned()).collect(), ..Declared::default() }
+    }
+
+    fn fixed(path: &[&str], to: Type) -> Declared {
+        let claims = vec![(to, format!("{} is always {to}", path.join(".")))];
+        Declared { claims, is_fixed: true, ..Declared::open(path) }
+    }
+}
+
+impl Tenant {
+    pub async fn fetch(client: &Client, kind: &Kind) -> anyhow::Result<Tenant> {
+        let mut tenant = Tenant::default();
+        match kind {
+            Kind::Entity(_) | Kind::OptOuts => {}
+            Kind::Profiles => {
+                tenant.schemas = fetch_schemas(client).await?.unwrap_or_default();
+                tenant.schemas.retain(|schema| schema["entityType"] == "customer" && schema["status"] != "archived");
+                tenant.attributes = list(client, "/attributes").await?;
+            }
+            Kind::Rows(name) => {
+                let Some(all) = fetch_schemas(client).await? else { return Ok(tenant) };
+                let find = |member: &str| all.iter().find(|schema| schema[member] == **name);
+                tenant.schemas.extend(find("id").or_else(|| find("name")).cloned());
+                ensure!(!tenant.schemas.is_empty(), "there is no schema {name:?}; the tenant has [{}]", names(&all));
+            }
+        }
+        Ok(tenant)
+    }
+
+    /// Returns the meaning of a column, or the reason why the kind has no such column.
+    pub fn declare(&self, kind: &Kind, column: &str) -> Result<Declared, String> {
+        let plain = column.to_lowercase().replace([' ', '_', '-'], "");
+        Ok(match (kind, plain.as_str()) {
+            (Kind::Profiles | Kind::OptOuts, "customerid") => {
+                Declared { is_key: true, is_required: true, ..Declared::fixed(&["customerId"], Type::Text) }
+            }
+            (Kind::Profiles, "segments") => Declared::fixed(&["segments"], Type::List),
+            (Kind::Profiles, "removesegments") => Declared::fixed(&["removeSegments"], Type::List),
+            (Kind::Profiles, _) => self.attribute(column),
+            (Kind::OptOuts, "scope" | "id") => Declared::fixed(&[&plain], Type::Text),
+            // The node's default is true, but people leave this cell empty for those who did not opt out.
+            (Kind::OptOuts, "optedout") => {
+                Declared { is_required: true, ..Declared::fixed(&["optedOut"], Type::Boolean) }
+            }
+            (Kind::OptOuts, _) => return Err(unknown(&quoted(["customerId", "scope", "id", "optedOut"]))),
+            (Kind::Rows(_), _) => self.row_column(column)?,
+            (Kind::Entity(kind), _) => entity_member(*kind, column)?,
+        })
+    }
+
+    pub fn attribute(&self, column: &str) -> Declared {
+        let mut claims: Vec<_> = self.schemas.iter().filter_map(|schema| schema_claim(schema, column)).collect();
+        if let Some(attribute) = self.attributes.iter().find(|attribute| attribute["name"] == column) {
+            // Text comes before date, so an attribute that has both is text.
+            claims.extend(Type::value_variants().iter().filter_map(|stored| {
+                let count = attribute["types"][stored.to_string()].as_u64()?;
+                Some((*stored, format!("the tenant's attribute is {stored} in {count} of its profiles")))
+            }));
+        }
+        Declared { claims, ..Declared::open(&["attributes", column]) }
+    }
+
+    fn row_column(&self, column: &str) -> Result<Declared, String> {
+        let Some(schema) = self.schemas.first() else { return Ok(Declared::open(&[column])) };
+        let claim = schema_claim(schema, column).ok_or_else(|| unknown(&names(fields(schema))))?;
+        let is_key = fields(schema).iter().any(|field| field["name"] == column && field["isUnique"] == true);
+        Ok(Declared { claims: vec![claim], is_fixed: true, is_key, is_required: is_key, ..Declared::open(&[column]) })
+    }
+}
+
+/// Returns all schemas, or `None` if the key may not read them.
+async fn fetch_schemas(client: &Client) -> anyhow::Result<Option<Vec<Value>>> {
+    match list(client, "/schemas").await {
+        Err(error) if error.downcast_ref().is_some_and(|problem: &Problem| problem.status == StatusCode::FORBIDDEN) => {
+            Ok(None)
+        }
+        listed => listed.map(Some),
+    }
+}
+
+fn fields(schema: &Value) -> &[Value] {
+    schema["fields"].as_array().map_or(&[], Vec::as_slice)
+}
+
+fn names(items: &[Value]) -> String {
+    quoted(items.iter().filter_map(|item| item["name"].as_str()))
+}
+
+fn unknown(known: &str) -> String {
+    format!("is unknown; the known columns are {known}")
+}
+
+fn schema_claim(schema: &Value, column: &str) -> Option<(Type, String)> {
+    let to = match fields(schema).iter().find(|field| field["name"] == column)?["dataType"].as_str()? {
+        "varchar" | "text" => Type::Text,
+        "integer" | "bigint" | "decimal" | "float" => Type::Number,
+        "boolean" => Type::Boolean,
+        "date" | "timestamp" => Type::Date,
+        _ => Type::Json,
+    };
+    Some((to, format!("the schema {} says {to}", schema["name"])))
+}
+
+/// Follows a column such as `schedule.endDate` through the shape of an entity.
+fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
+    let path: Vec<&str> = column.split('.').collect();
+    match column {
+        "id" | "createdAt" | "updatedAt" => return Ok(Declared::fixed(&path, Type::Text)),
+        "revision" => return Ok(Declared::fixed(&path, Type::Number)),
+        _ => {}
+    }
+    let mut shape = kind.shape();
+    for (depth, step) in path.iter().enumerate() {
+        shape = match without_null(shape) {
+            Shape::Object(declaration) => {
+                let members = (declaration.members)();
+                let known = members.iter().map(|member| [&path[..depth], &[member.name]].concat().join("."));
+                members.iter().find(|member| member.name == *step).ok_or_else(|| unknown(&quoted(known)))?.shape.clone()
+            }
+            Shape::Map(values) => *values,
+            Shape::Any | Shape::Either(_) | Shape::Nullable(_) => Shape::Any,
+            Shape::Boolean | Shape::Number { .. } | Shape::Text { .. } | Shape::Words(_) | Shape::List(_) => {
+                return Err(format!("is unknown; {:?} has no members", path[..depth].join(".")));
+            }
+        };
+    }
+    let Some(to) = type_of(&shape) else { return Ok(Declared::open(&path)) };
+    let items = if let Shape::List(items) = without_null(shape) { type_of(&items) } else { None };
+    Ok(Declared { items, ..Declared::fixed(&path, to) })
+}
+
+fn without_null(shape: Shape) -> Shape {
+    if let Shape::Nullable(inner) = shape { *inner } else { shape }
+}
+
+fn type_of(shape: &Shape) -> Option<Type> {
+    let is_moment = |found| matches!(Moment::shape(), Shape::Text { pattern, .. } if pattern == found);
+    match shape {
+        Shape::Any => None,
+        Shape::Nullable(inner) => type_of(inner),
+        Shape::Boolean => Some(Type::Boolean),
+        Shape::Number { .. } => Some(Type::Number),
+        Shape::Text { pattern, .. } if is_moment(*pattern) => Some(Type::Date),
+        Shape::Text { .. } | Shape::Words(_) => Some(Type::Text),
+        Shape::List(_) => Some(Type::List),
+        Shape::Map(_) | Shape::Object(_) => Some(Type::Object),
+        Shape::Either(_) => Some(Type::Json),
+    }
+}

@@ -1,0 +1,67 @@
+//! The bad lines of a file.
+
+use std::fmt;
+use std::io::IsTerminal;
+
+use super::input::Input;
+
+/// Most faults printed for a file that is refused whole.
+const PRINTED_MAX: usize = 50;
+
+pub(super) struct Faults {
+    /// For each part, a flag by line number.
+    is_bad: Vec<Vec<bool>>,
+    /// Part, line and message of the faults that wait to be printed.
+    pending: Vec<(usize, usize, String)>,
+    count: usize,
+    /// True if every bad line must be found and printed.
+    pub is_exhaustive: bool,
+    /// True if the node found more bad lines than it listed.
+    pub has_more: bool,
+}
+
+impl Faults {
+    pub fn new(parts: usize, is_exhaustive: bool) -> Faults {
+        Faults { is_bad: vec![Vec::new(); parts], pending: Vec::new(), count: 0, is_exhaustive, has_more: false }
+    }
+
+    pub fn add(&mut self, part: usize, line: usize, message: String) {
+        let flags = &mut self.is_bad[part];
+        flags.resize(flags.len().max(line + 1), false);
+        flags[line] = true;
+        self.pending.push((part, line, message));
+    }
+
+    pub fn is_bad(&self, part: usize, line: usize) -> bool {
+        self.is_bad[part].get(line) == Some(&true)
+    }
+
+    /// Counts the bad lines.
+    pub fn lines(&self) -> usize {
+        self.is_bad.iter().flatten().filter(|is_bad| **is_bad).count()
+    }
+
+    /// Prints the new faults in the order of the file.
+    pub fn print(&mut self, input: &Input) {
+        self.pending.sort_by_key(|(part, line, _)| (*part, *line));
+        let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
+        for (part, line, message) in self.pending.drain(..) {
+            self.count += 1;
+            if self.is_exhaustive || self.count <= PRINTED_MAX {
+                let kind = if input.parts.len() > 1 { format!("{}/", input.parts[part].kind) } else { String::new() };
+                eprintln!("{erase_bar}{}:{kind}{line}: {message}", input.source);
+            }
+        }
+    }
+}
+
+impl fmt::Display for Faults {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let at_least = if self.has_more { "at least " } else { "" };
+        write!(out, "{at_least}{} {}", self.count, if self.count == 1 { "fault" } else { "faults" })?;
+        if self.count > PRINTED_MAX {
+            write!(out, ", of which {PRINTED_MAX} are shown")?;
+        }
+        Ok(())
+    }
+}

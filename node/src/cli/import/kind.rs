@@ -1,0 +1,63 @@
+//! The kinds of lines.
+
+use std::fmt;
+
+use anyhow::Context;
+use proffer_engine::catalog::EntityKind;
+
+use super::segment;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Entity(EntityKind),
+    Profiles,
+    OptOuts,
+    /// Rows of the schema with this id or name.
+    Rows(String),
+}
+
+impl Kind {
+    pub fn parse(word: &str) -> anyhow::Result<Kind> {
+        match (word, word.strip_prefix("rows:")) {
+            (_, Some(schema)) if !schema.is_empty() => Ok(Kind::Rows(schema.to_owned())),
+            ("profiles", _) => Ok(Kind::Profiles),
+            ("opt-outs", _) => Ok(Kind::OptOuts),
+            _ => EntityKind::parse(word).map(Kind::Entity).with_context(|| {
+                let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
+                format!(
+                    "{word:?} is an unknown kind; the kinds are profiles, opt-outs, rows:SCHEMA, {}",
+                    kinds.join(", ")
+                )
+            }),
+        }
+    }
+
+    /// Returns the place in the order of writing: each kind comes after those that it may refer to.
+    pub fn place(&self) -> usize {
+        match self {
+            Kind::Entity(kind) => kind.place(),
+            Kind::Profiles => EntityKind::ALL.len(),
+            Kind::OptOuts => EntityKind::ALL.len() + 1,
+            Kind::Rows(_) => EntityKind::ALL.len() + 2,
+        }
+    }
+
+    /// Returns the path that takes lines of this kind.
+    pub fn path(&self) -> String {
+        match self {
+            Kind::Rows(schema) => format!("/schemas/{}/rows", segment(schema)),
+            Kind::Entity(_) | Kind::Profiles | Kind::OptOuts => format!("/import/{self}"),
+        }
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Kind::Entity(kind) => out.write_str(kind.as_str()),
+            Kind::Profiles => out.write_str("profiles"),
+            Kind::OptOuts => out.write_str("opt-outs"),
+            Kind::Rows(schema) => write!(out, "rows:{schema}"),
+        }
+    }
+}

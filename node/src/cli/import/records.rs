@@ -1,0 +1,231 @@
+//! The header and the records of a CSV file.
+//!
+//! The crate `csv` accepts any quoting by design, so a stray quote there joins rows without an error. This reader refuses that.
+//! It also counts lines that end in CR, and keeps each record as written.
+
+use std::collections::BTreeSet;
+use std::io::BufRead;
+
+use anyhow::{anyhow, bail, ensure};
+
+use super::options::parse_separator;
+use super::quoted;
+use super::source::Reader;
+
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// Most bytes of a record. It bounds the memory that an unclosed quote takes.
+const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
+const QUOTE_REMEDY: &str = "put the whole cell in quotes, and write a quote inside it twice";
+
+pub(super) struct Header {
+    pub separator: u8,
+    /// The names of the columns. A name may be empty.
+    pub names: Vec<String>,
+    /// The header as written, with the line `sep=` before it.
+    pub raw: Vec<u8>,
+    line: usize,
+}
+
+impl Header {
+    /// Reads the header. Its separator is the given one, else that of a line `sep=`, else the one that fits best.
+    pub fn find(open: impl Fn() -> anyhow::Result<Reader>, given: Option<u8>) -> anyhow::Result<Header> {
+        let mut start = Records::new(open()?, b',');
+        start.read_line()?;
+        let first = String::from_utf8_lossy(&start.raw).to_lowercase();
+        let stated = first.trim_matches(['"', '\r', '\n']).strip_prefix("sep=");
+        let stated = stated.and_then(|mark| parse_separator(mark).ok());
+        let preamble = if stated.is_some() { start.raw.as_slice() } else { &[] };
+        let read = |separator| Header::read(Records::new(open()?, separator), preamble);
+        let mut found: Vec<Header> = match given.or(stated) {
+            Some(separator) => vec![read(separator)?],
+            None => SEPARATORS.into_iter().rev().filter_map(|separator| read(separator).ok()).collect(),
+        };
+        found.sort_by_key(Header::fit);
+        let header = found.pop().map_or_else(|| read(b','), Ok)?;
+        if let Some(other) = found.pop().filter(|other| other.fit() == header.fit() && other.names.len() > 1) {
+            let marks = [header.separator, other.separator].map(char::from);
+            bail!("the separator may be {:?} or {:?}: give --separator", marks[0], marks[1]);
+        }
+        let mut seen = BTreeSet::new();
+        let twice: BTreeSet<_> = header.names.iter().filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
+        ensure!(twice.is_empty(), "the header names columns more than once: {}", quoted(twice));
+        Ok(header)
+    }
+
+    fn read(mut records: Records, preamble: &[u8]) -> anyhow::Result<Header> {
+        if !preamble.is_empty() {
+            records.read_line()?;
+        }
+        loop {
+            ensure!(records.advance()?, "it is empty: the first line must name the columns");
+            // An empty row is empty under every separator.
+            if !records.raw.trim_ascii().iter().all(|byte| SEPARATORS.contains(byte)) {
+                break;
+            }
+        }
+        let names = records.cells().map_err(|fault| anyhow!("the header {fault}"))?;
+        let names = names.into_iter().map(str::to_owned).collect();
+        Ok(Header { separator: records.separator, names, raw: [preamble, &records.raw].concat(), line: records.lines })
+    }
+
+    /// Ranks a separator: first by a well-known column that it sets apart, then by the number of columns.
+    fn fit(&self) -> (bool, usize) {
+        (self.names.iter().any(|name| ["customerId", "name"].contains(&name.as_str())), self.names.len())
+    }
+
+    /// Names the separator, for a message.
+    pub fn assumption(&self) -> String {
+        format!("the separator {:?} was assumed", char::from(self.separator))
+    }
+
+    /// Returns the records below the header.
+    pub fn records(&self, reader: Reader) -> anyhow::Result<Records> {
+        let mut records = Records::new(reader, self.separator);
+        while records.lines < self.line && records.read_line()? {}
+        Ok(records)
+    }
+
+    /// Returns the cells of the current record, one for each named column at least.
+    pub fn cells<'a>(&self, records: &'a Records) -> Result<Vec<&'a str>, String> {
+        let cells = records.cells()?;
+        if !self.names.get(cells.len()..).is_some_and(|missing| missing.iter().all(String::is_empty)) {
+            let (found, wanted) = (cells.len(), self.names.len());
+            return Err(format!("has {found} cells, the header names {wanted} columns; {}", self.assumption()));
+        }
+        match self.names.iter().zip(&cells).position(|(name, cell)| name.is_empty() && !cell.is_empty()) {
+            Some(index) => Err(format!("column {} is without a name, but holds {:?}", index + 1, cells[index])),
+            None => Ok(cells),
+        }
+    }
+}
+
+/// The position within a cell.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Start,
+    Plain,
+    Quoted,
+    /// After a quote that ends the cell, unless another follows.
+    Quote,
+    Closed,
+}
+
+/// A cursor over records.
+pub(super) struct Records {
+    reader: Reader,
+    separator: u8,
+    /// The number of lines read.
+    lines: usize,
+    /// The line on which the current record starts, from 1.
+    pub line: usize,
+    /// The current record as written.
+    pub raw: Vec<u8>,
+    /// Its cells without quotes, one after the other.
+    text: Vec<u8>,
+    ends: Vec<usize>,
+    has_stray_quote: bool,
+}
+
+impl Records {
+    fn new(reader: Reader, separator: u8) -> Records {
+        let (raw, text, ends) = Default::default();
+        Records { reader, separator, lines: 0, line: 1, raw, text, ends, has_stray_quote: false }
+    }
+
+    /// Moves to the next record that is not empty. Returns false at the end.
+    pub fn advance(&mut self) -> anyhow::Result<bool> {
+        while self.read_record()? {
+            if !self.text.trim_ascii().is_empty() || self.has_stray_quote {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn read_record(&mut self) -> anyhow::Result<bool> {
+        self.raw.clear();
+        self.text.clear();
+        self.ends.clear();
+        self.has_stray_quote = false;
+        self.line = self.lines + 1;
+        if !self.read_line()? {
+            return Ok(false);
+        }
+        let mut state = self.split(0, State::Start);
+        while state == State::Quoted {
+            let from = self.raw.len();
+            let has_more = self.read_line()?;
+            state = self.split(from, state);
+            ensure!(has_more && !self.has_stray_quote, "line {}: a quote is not closed; {QUOTE_REMEDY}", self.line);
+        }
+        self.ends.push(self.text.len());
+        Ok(true)
+    }
+
+    /// Splits the raw bytes from this offset into cells.
+    fn split(&mut self, from: usize, mut state: State) -> State {
+        for &byte in &self.raw[from..] {
+            state = match (state, byte) {
+                (State::Quoted, b'"') => State::Quote,
+                (State::Quoted, _) | (State::Quote, b'"') => {
+                    self.text.push(byte);
+                    State::Quoted
+                }
+                _ if byte == self.separator => {
+                    self.ends.push(self.text.len());
+                    State::Start
+                }
+                (State::Start, b'"') => State::Quoted,
+                (State::Start, b' ' | b'\t') => State::Start,
+                (State::Quote | State::Closed, b' ' | b'\t' | b'\r' | b'\n') => State::Closed,
+                (State::Quote | State::Closed, _) => {
+                    self.has_stray_quote = true;
+                    State::Plain
+                }
+                (State::Start | State::Plain, _) => {
+                    self.text.push(byte);
+                    State::Plain
+                }
+            };
+        }
+        state
+    }
+
+    /// Appends a line with its LF, CRLF or CR to the raw bytes. Returns false at the end.
+    fn read_line(&mut self) -> anyhow::Result<bool> {
+        let before = self.raw.len();
+        loop {
+            let buffer = self.reader.fill_buf()?;
+            let end = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+            let taken = end.map_or(buffer.len(), |end| end + 1);
+            self.raw.extend_from_slice(&buffer[..taken]);
+            self.reader.consume(taken);
+            let fits = self.raw.len() <= RECORD_BYTES_MAX;
+            ensure!(fits, "line {}: a quote is not closed, or the row has over {RECORD_BYTES_MAX} bytes", self.line);
+            if end.is_some() || taken == 0 {
+                break;
+            }
+        }
+        if self.raw.ends_with(b"\r") && self.reader.fill_buf()?.starts_with(b"\n") {
+            self.raw.push(b'\n');
+            self.reader.consume(1);
+        }
+        self.lines += 1;
+        Ok(self.raw.len() > before)
+    }
+
+    fn cells(&self) -> Result<Vec<&str>, String> {
+        if self.has_stray_quote {
+            return Err(format!("has text after a closing quote; {QUOTE_REMEDY}"));
+        }
+        let fault = "is not UTF-8: save the file as \"CSV UTF-8\", or name its encoding, as in --encoding windows-1252";
+        let text = str::from_utf8(&self.text).map_err(|_| fault)?;
+        let mut cells = Vec::with_capacity(self.ends.len());
+        let mut start = 0;
+        for &end in &self.ends {
+            cells.push(text.get(start..end).ok_or(fault)?.trim());
+            start = end;
+        }
+        Ok(cells)
+    }
+}

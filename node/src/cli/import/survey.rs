@@ -1,0 +1,116 @@
+//! The first pass over a table. It notes the types and notations that occur in each column.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::cell::{NULL, Type};
+use super::date::{DateOrder, WrittenDate};
+use super::number::{self, Decimal};
+use super::records::Header;
+use super::source::Reader;
+
+/// A cell that serves as an example.
+pub(super) struct Sample {
+    pub line: usize,
+    pub cell: String,
+}
+
+impl fmt::Display for Sample {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:?} on line {}", shorten(&self.cell), self.line)
+    }
+}
+
+/// Cuts a cell to a length that suits a message.
+pub(super) fn shorten(cell: &str) -> String {
+    cell.char_indices().nth(40).map_or_else(|| cell.to_owned(), |(end, _)| format!("{}…", &cell[..end]))
+}
+
+/// The first cell that proves each notation, and under `None` the first that could be either.
+pub(super) struct Evidence<T>(Vec<(Option<T>, Sample)>);
+
+impl<T: Copy + PartialEq> Evidence<T> {
+    fn add(&mut self, notation: Option<T>, sample: impl Fn() -> Sample) {
+        if self.0.iter().all(|(known, _)| *known != notation) {
+            self.0.push((notation, sample()));
+        }
+    }
+
+    /// Returns the notation of the column, `None` if no cell depends on it, or the reason for doubt.
+    pub fn notation(&self) -> Result<Option<T>, String> {
+        let mut proofs = self.0.iter().filter(|(notation, _)| notation.is_some());
+        match (proofs.next(), proofs.next(), self.0.first()) {
+            (Some((_, one)), Some((_, other)), _) => Err(format!("{one} and {other} are written in different ways")),
+            (Some((notation, _)), None, _) => Ok(*notation),
+            (None, _, Some((_, open))) => Err(format!("{open} can be read in two ways")),
+            (None, _, None) => Ok(None),
+        }
+    }
+}
+
+/// The findings about one column.
+pub(super) struct Survey {
+    /// The number of cells of each type, and the first of them.
+    pub types: BTreeMap<Type, (usize, Sample)>,
+    pub decimal: Evidence<Decimal>,
+    pub order: Evidence<DateOrder>,
+}
+
+impl Survey {
+    /// Surveys all columns. Records that cannot be read are skipped: the next pass reports them.
+    pub fn of_table(header: &Header, reader: Reader) -> anyhow::Result<Vec<Survey>> {
+        let new = |_| Survey { types: BTreeMap::new(), decimal: Evidence(Vec::new()), order: Evidence(Vec::new()) };
+        let mut surveys: Vec<Survey> = header.names.iter().map(new).collect();
+        let mut records = header.records(reader)?;
+        while records.advance()? {
+            for (survey, cell) in surveys.iter_mut().zip(header.cells(&records).unwrap_or_default()) {
+                if !cell.is_empty() && cell != NULL {
+                    survey.add(cell, records.line, header.separator);
+                }
+            }
+        }
+        Ok(surveys)
+    }
+
+    fn add(&mut self, cell: &str, line: usize, separator: u8) {
+        let sample = || Sample { line, cell: cell.to_owned() };
+        let found = Type::of(cell);
+        self.types.entry(found).or_insert_with(|| (0, sample())).0 += 1;
+        if found == Type::Date {
+            if let Some(date) = WrittenDate::parse(cell).filter(WrittenDate::needs_order) {
+                self.order.add(date.order(), sample);
+            }
+        } else if cell.contains(['.', ',']) {
+            // Only a fraction proves a mark: `10.100.200.250` may be an address. Between commas, "1,2" may be a list.
+            let mark = match (number::parse(cell, Decimal::Point), number::parse(cell, Decimal::Comma)) {
+                (None, None) => return,
+                (Some(_), None) if cell.contains('.') => Some(Decimal::Point),
+                (None, Some(_)) if cell.contains(',') && separator != b',' => Some(Decimal::Comma),
+                _ => None,
+            };
+            self.decimal.add(mark, sample);
+        }
+    }
+
+    /// Returns the type that all filled cells have, else text, with the reason.
+    pub fn infer(&self) -> (Type, String) {
+        let mut types = self.types.iter();
+        match (types.next(), types.next()) {
+            (None, _) => (Type::Text, "no cell has a value".to_owned()),
+            (Some((only, _)), None) => (*only, format!("every filled cell looks like {only}")),
+            (Some((one, (_, first))), Some((other, (_, second)))) => {
+                (Type::Text, format!("{first} is {one}, {second} is {other}"))
+            }
+        }
+    }
+
+    /// Returns the type of most cells.
+    pub fn commonest(&self) -> Option<Type> {
+        self.types.iter().max_by_key(|(_, (count, _))| *count).map(|(found, _)| *found)
+    }
+
+    /// Returns the first filled cell.
+    pub fn example(&self) -> Option<&str> {
+        self.types.values().min_by_key(|(_, sample)| sample.line).map(|(_, sample)| sample.cell.as_str())
+    }
+}

@@ -1,0 +1,252 @@
+//! Tables from their bytes to the lines that are sent.
+
+use std::io::Write;
+
+use clap::Parser;
+use serde_json::{Value, json};
+
+use super::declared::Tenant;
+use super::input::Content;
+use super::render::Template;
+use super::survey::Survey;
+use super::*;
+
+#[derive(Parser)]
+struct Flags {
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Returns each line as JSON, and a bad one as the text `LINE: FAULTS`.
+fn read_for(tenant: &Tenant, bytes: impl AsRef<[u8]>, flags: &str) -> anyhow::Result<Value> {
+    let options = Flags::try_parse_from(format!("import {flags}").split_whitespace())?.options;
+    let folder = tempfile::tempdir()?;
+    let path = folder.path().join("profiles.csv");
+    std::fs::write(&path, bytes)?;
+    let source = Source::new(&path, &options)?;
+    let header = source.header().context("a table has a header")?;
+    options.check_columns(header.names.iter())?;
+    let surveys = Survey::of_table(header, source.open("reading")?)?;
+    let columns = columns::plan(header, &surveys, &source.kind(&options)?, tenant, &options)?;
+    let content = Content::Table(header, Template::new(columns, options.replace));
+    let lines = content.lines(&source, "reading")?.map(|line| {
+        let line = line?;
+        Ok(match line.json {
+            Ok(json) if json.contains(&b'\n') => panic!("a record must be one line of NDJSON"),
+            Ok(json) => serde_json::from_slice(&json)?,
+            Err(faults) => json!(format!("{}: {}", line.number, faults.join("; "))),
+        })
+    });
+    lines.collect()
+}
+
+fn read(bytes: impl AsRef<[u8]>, flags: &str) -> anyhow::Result<Value> {
+    read_for(&Tenant::default(), bytes, flags)
+}
+
+/// Reads cells as the attribute `x`.
+fn column_for(tenant: &Tenant, cells: &[&str], flags: &str) -> anyhow::Result<Value> {
+    let lines = read_for(tenant, format!("customerId;x\nc;{}", cells.join("\nc;")), flags)?;
+    Ok(lines
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|line| line.pointer("/attributes/x").unwrap_or(line).clone())
+        .collect())
+}
+
+fn column(cells: &[&str], flags: &str) -> anyhow::Result<Value> {
+    column_for(&Tenant::default(), cells, flags)
+}
+
+/// Asserts that the error, or the faults of lines, have these words.
+#[track_caller]
+fn assert_refused(read: anyhow::Result<Value>, words: &[&str]) {
+    let faults = |lines: Value| lines.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<String>();
+    let said = read.map_or_else(|error| format!("{error:#}"), faults);
+    assert!(words.iter().all(|word| said.contains(word)), "{said}");
+}
+
+#[test]
+fn every_dialect_gives_the_same_profile() {
+    let expected = json!([{"customerId": "c 1", "segments": ["gold", "new"], "attributes": {"age": 41}}]);
+    for text in [
+        "customerId,segments,age\nc 1,gold|new,41",
+        "\u{feff}\"customerId\";\"segments\";\"age\"\r\nc 1;gold|new;41\r\n",
+        "customerId\tsegments\tage\rc 1\tgold|new\t41\r",
+        "customerId|segments|age\nc 1|\"gold|new\"|41\n",
+        "sep=:\r\ncustomerId:segments:age\nc 1:gold|new:41\n",
+        ";;;;\n\n Customer ID ; Segments ;;age;\n;;;;\n c 1 ; \" gold | new |\" ;; 41\n\n",
+    ] {
+        assert_eq!(read(text, "").unwrap(), expected, "{text:?}");
+    }
+}
+
+#[test]
+fn an_unclear_separator_is_named_or_asked_for() {
+    assert_eq!(read("customerId;a, b, c\nann;1", "").unwrap()[0]["attributes"], json!({"a, b, c": 1}));
+    assert_refused(read("a;b,c\n", ""), &["--separator"]);
+    assert_refused(read("customerId:age\nann:1", ""), &["\"customerId\" is missing", "separator ','"]);
+    assert_eq!(read("customerId:age\nann:1", "--separator :").unwrap()[0]["customerId"], "ann");
+}
+
+#[test]
+fn encodings_and_gzip_keep_every_letter() {
+    let (text, expected) = ("\u{feff}customerId\nJörg\n", json!([{"customerId": "Jörg"}]));
+    for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let wide: Vec<u8> = text.encode_utf16().flat_map(to_bytes).collect();
+        assert_eq!(read(&wide, "").unwrap(), expected);
+        assert_refused(read(&wide[2..], ""), &["--encoding"]);
+    }
+    assert_refused(read(b"customerId\nJ\xf6rg", ""), &["2: ", "--encoding"]);
+    assert_eq!(read(b"customerId\nJ\xf6rg", "--encoding windows-1252").unwrap(), expected);
+    assert_eq!(read(text, "--encoding windows-1252").unwrap(), expected);
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packed.write_all(text.as_bytes()).unwrap();
+    let packed = packed.finish().unwrap();
+    assert_eq!(read(&packed, "").unwrap(), expected);
+    assert!(read(&packed[..packed.len() - 9], "").is_err(), "a file that was cut off is refused");
+}
+
+#[test]
+fn an_unclosed_quote_swallows_no_rows() {
+    assert_eq!(column(&["\"a;\n\"\"b\"\"\"", "5\" disk"], "").unwrap(), json!(["a;\n\"b\"", "5\" disk"]));
+    assert_refused(column(&["a", "\"b", "c"], ""), &["line 3: a quote is not closed"]);
+    assert_refused(column(&["\"a", "b", "\"c\""], ""), &["line 2: a quote is not closed"]);
+    assert_refused(column(&["\"a\nb\"", "\"c\" d"], ""), &["4: has text after"]);
+}
+
+#[test]
+fn every_bad_row_of_a_table_is_told() {
+    let lines =
+        read(b"customerId,age\r\nann,41\rbob\ncid,1e999\r\ndan,1,2\n\xff,3\neve,5\n", "--type age=number").unwrap();
+    let starts: Vec<_> =
+        lines.as_array().unwrap().iter().map(|line| line.as_str().map_or("good", |bad| &bad[..6])).collect();
+    assert_eq!(starts, ["good", "3: has", "4: col", "5: has", "6: is ", "good"]);
+}
+
+#[test]
+fn columns_named_twice_or_not_at_all_are_refused() {
+    assert_refused(read("name,age,name,x,age,age\na,1,b,2,3,4\n", ""), &["once: \"age\", \"name\""]);
+    assert_refused(read("customerId,,x\na,1,2\n", ""), &["without a name"]);
+    assert_refused(column(&["1"], "--type y=text"), &["no column \"y\"", "\"customerId\", \"x\""]);
+}
+
+#[test]
+fn a_column_has_the_type_that_all_its_cells_have() {
+    assert_eq!(
+        column(&["TRUE", "False", "WAHR", "FAUX", "ЛОЖЬ"], "").unwrap(),
+        json!([true, false, true, false, false])
+    );
+    assert_eq!(column(&["Yes", "no", "1", "0"], "--type x=boolean").unwrap(), json!([true, false, true, false]));
+    assert_eq!(column(&["[\"a\"]", "\"[1,\n2]\""], "").unwrap(), json!([["a"], [1, 2]]));
+    assert_eq!(column(&["10115", "01067"], "").unwrap(), json!(["10115", "01067"]));
+    for text in "NO sand 12E5 0123 4111111111111111 1. .5 +1 1e NaN 0x10 - 1_000 ٣ 1.2.10 1234-56-78 a|b [a]".split(' ')
+    {
+        assert_eq!(column(&[text], "").unwrap(), json!([text]));
+    }
+}
+
+#[test]
+fn a_number_is_kept_to_its_last_digit_or_refused() {
+    for kept in
+        ["9007199254740992", "-0.1", "1.50000000000000000000", "1e300", "0", "-0.000", "123456789012345", "5e-324"]
+    {
+        assert!(column(&[kept], "--type x=number").unwrap()[0].is_number(), "{kept}");
+    }
+    for lost in ["9007199254740993", "-12345678901234567890", "0.12345678901234567890", "1e400", "-1e999", "1e-400"] {
+        assert_refused(column(&[lost], "--type x=number"), &["\"x\"", lost]);
+        assert_eq!(column(&[lost], "").unwrap(), json!([lost]));
+    }
+}
+
+#[test]
+fn a_decimal_mark_is_proved_by_the_column_or_asked_for() {
+    assert_eq!(column(&["1.234", "119,90", "-1.000,5"], "").unwrap(), json!([1234, 119.9, -1000.5]));
+    assert_eq!(column(&["1.234", "12.5", "1,234"], "").unwrap(), json!([1.234, 12.5, 1234]));
+    for cells in [["1.234", "7"], ["1,234", "7"], ["1,5", "1.5"], ["10.100.200.250", "7"]] {
+        assert_refused(column(&cells, ""), &["column \"x\"", cells[0], "--decimal x=comma"]);
+    }
+    assert_eq!(column(&["1,234"], "--decimal x=comma --decimal point").unwrap(), json!([1.234]));
+    assert_refused(column(&["1.5"], "--decimal comma"), &["another decimal mark"]);
+}
+
+#[test]
+fn dates_become_iso_and_their_order_is_never_guessed() {
+    for (cell, iso) in [
+        ("24.12.2026", "2026-12-24"),
+        ("24.12.2026 9:05", "2026-12-24T09:05:00"),
+        ("12/24/2026 12:30 AM", "2026-12-24T00:30:00"),
+        ("12/24/2026, 1:30:15 pm", "2026-12-24T13:30:15"),
+        ("2026/1/2 10:00:01", "2026-01-02T10:00:01"),
+        ("2026-01-02T10:00:00.5+01:00", "2026-01-02T10:00:00.5+01:00"),
+    ] {
+        assert_eq!(column(&[cell], "").unwrap(), json!([iso]));
+    }
+    assert_eq!(column(&["1/2/2026", "12/24/2026"], "").unwrap()[0], "2026-01-02");
+    assert_eq!(column(&["1/2/2026"], "--dates dmy").unwrap()[0], "2026-02-01");
+    assert_refused(column(&["1/2/2026", "2026-12-24"], ""), &["--dates x=dmy", "--dates x=mdy"]);
+    assert_refused(column(&["24/12/2026", "12/24/2026"], ""), &["line 2", "line 3"]);
+    assert_refused(
+        column(&["31.02.2026", "24.12.26", "24.12.2026 25:00"], ""),
+        &["no date", "four digits", "time of day"],
+    );
+}
+
+#[test]
+fn an_id_that_a_spreadsheet_rounded_is_refused() {
+    for id in ["1.23E+15", "1,23E+15", "1E+15"] {
+        assert_refused(read(format!("customerId;x\n{id};1"), ""), &["rounded", id]);
+    }
+    assert_eq!(read("customerId\n12E5\n42", "").unwrap(), json!([{"customerId": "12E5"}, {"customerId": "42"}]));
+}
+
+#[test]
+fn known_types_have_precedence_and_a_conflict_names_both() {
+    let stored = |types| Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "x", "types": types})] };
+    assert_eq!(column_for(&stored(json!({"date": 9, "text": 1})), &["10115"], "").unwrap(), json!(["10115"]));
+    let mixed = stored(json!({"text": 1, "number": 2}));
+    assert_refused(column_for(&mixed, &["1"], ""), &["text in 1", "number in 2", "--type x=text"]);
+    assert_eq!(column_for(&mixed, &["null"], "").unwrap(), json!([null]));
+    let mut tenant = stored(json!({"number": 2}));
+    assert_refused(column_for(&tenant, &["01067"], ""), &["is text", "attribute is number", "--type x=text"]);
+    assert_eq!(column_for(&tenant, &["01067"], "--type x=text").unwrap(), json!(["01067"]));
+    tenant.schemas.push(json!({"name": "crm", "fields": [{"name": "x", "dataType": "varchar"}]}));
+    assert_refused(column_for(&tenant, &["1"], ""), &["\"crm\" says text", "attribute is number"]);
+    tenant.attributes.clear();
+    assert_eq!(column_for(&tenant, &["1"], "").unwrap(), json!(["1"]));
+    assert_eq!(read_for(&tenant, "x\n42", "--kind rows:crm").unwrap(), json!([{"x": "42"}]));
+    assert_refused(read_for(&tenant, "x\n42", "--kind rows:crm --type x=number"), &["says number", "says text"]);
+}
+
+#[test]
+fn only_null_and_replace_remove_anything() {
+    let text = "customerId,age,segments\na,,\na,null,null";
+    let removing = json!({"customerId": "a", "attributes": {"age": null}, "segments": null});
+    assert_eq!(read(text, "").unwrap(), json!([{"customerId": "a"}, removing]));
+    let emptied = json!({"customerId": "a", "attributes": {}, "segments": []});
+    assert_eq!(read(text, "--replace").unwrap(), json!([emptied, emptied]));
+    assert_eq!(read("customerId\na", "--replace").unwrap(), json!([{"customerId": "a"}]));
+}
+
+#[test]
+fn an_empty_cell_opts_nobody_out_or_in() {
+    let lines = read("customerId,optedOut\nann,no\nbob,", "--kind opt-outs").unwrap();
+    assert_eq!(lines, json!([{"customerId": "ann", "optedOut": false}, "3: column \"optedOut\": needs a value"]));
+}
+
+#[test]
+fn columns_of_an_entity_have_the_types_of_its_members() {
+    let offers = |text| read(text, "--kind offers");
+    let text = "name;schedule.endDate;tags;schedule.daysOfWeek;customFields.price;budget.maxImpressions\n2024;24.12.2026;1|b;1|2;9,5;";
+    let schedule = json!({"endDate": "2026-12-24", "daysOfWeek": [1, 2]});
+    let expected = json!([{"name": "2024", "tags": ["1", "b"], "schedule": schedule, "customFields": {"price": 9.5}}]);
+    assert_eq!(offers(text).unwrap(), expected);
+    assert_refused(offers("name,prio,schedule.end"), &["\"prio\"", "\"priority\"", "\"schedule.endDate\""]);
+    assert_refused(offers("name,schedule,schedule.endDate"), &["same value"]);
+}
+
+#[test]
+fn a_segment_of_a_path_is_never_more_than_one() {
+    assert_eq!(segment("a b/c?d#é"), "a%20b%2Fc%3Fd%23%C3%A9");
+}

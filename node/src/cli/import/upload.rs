@@ -1,0 +1,257 @@
+//! Sends a file to the node twice: as a dry run, then to be written.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail, ensure};
+use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
+use proffer_api::wire::value;
+use serde_json::Value;
+
+use super::call::post;
+use super::cell::{close, write_text};
+use super::faults::Faults;
+use super::input::{Input, Line, Lines};
+use super::kind::Kind;
+use crate::client::{Client, LineFault, Problem};
+
+/// A call takes lines until it has so many bytes or lines. Small calls keep the node's memory low.
+const CHUNK_BYTES: usize = 1024 * 1024;
+const CHUNK_LINES: usize = 10_000;
+/// Most bytes of linked lines that are checked in one call; below the node's limit for bulk bodies.
+const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Check,
+    Write,
+}
+
+/// The index of a part, and the numbers of its lines in a call.
+type Sent = (usize, Vec<usize>);
+
+pub(super) struct Upload<'a> {
+    client: &'a Client,
+    input: &'a Input<'a>,
+    replace: bool,
+    pub faults: Faults,
+    /// The number of good lines of each part.
+    valid: Vec<usize>,
+    warnings: BTreeSet<String>,
+}
+
+impl<'a> Upload<'a> {
+    pub fn new(client: &'a Client, input: &'a Input<'a>, replace: bool, keeps_rejected: bool) -> Self {
+        let (faults, valid) = (Faults::new(input.parts.len(), keeps_rejected), vec![0; input.parts.len()]);
+        Upload { client, input, replace, faults, valid, warnings: BTreeSet::new() }
+    }
+
+    /// Finds the bad lines. Linked parts go in one call as far as they fit, so that they may refer to each other.
+    pub async fn validate(&mut self) -> anyhow::Result<()> {
+        let (mut together, mut apart) = (Vec::new(), Vec::new());
+        let (mut bytes_left, mut lines_left) = (LINKED_BYTES_MAX, BULK_LINES_MAX);
+        for (index, part) in self.input.parts.iter().enumerate() {
+            if part.is_linked {
+                let mut rest = part.content.lines(self.input.source, "checking")?;
+                let lines = take_chunk(&mut rest, bytes_left, lines_left)?;
+                if rest.next().is_none() {
+                    bytes_left = bytes_left.saturating_sub(lines.iter().map(size).sum());
+                    lines_left -= lines.len();
+                    together.push((index, lines));
+                    continue;
+                }
+                ensure!(!matches!(part.kind, Kind::Entity(_)), "it has too many {} for one call: split it", part.kind);
+            }
+            apart.push(index);
+        }
+        if !together.is_empty() {
+            self.validate_together(&together).await?;
+        }
+        for part in apart {
+            self.valid[part] = self.stream(part, Pass::Check).await?;
+        }
+        Ok(())
+    }
+
+    async fn validate_together(&mut self, parts: &[(usize, Vec<Line>)]) -> anyhow::Result<()> {
+        for (part, lines) in parts {
+            self.add_unreadable(*part, lines);
+            // One line that is no JSON would spoil the whole body.
+            for line in lines {
+                if let Ok(Err(problem)) = line.json.as_deref().map(value::read) {
+                    self.faults.add(*part, line.number, problem.detail());
+                }
+            }
+        }
+        // A line may refer to one that is rejected, so the rest is checked again until it passes.
+        loop {
+            let (mut body, mut sent) = (vec![b'{'], Vec::new());
+            for (part, lines) in parts {
+                write_text(&self.input.parts[*part].kind.to_string(), &mut body);
+                body.extend_from_slice(b":[");
+                let numbers = self.append_good(*part, lines, b',', &mut body);
+                close(b']', &mut body);
+                body.push(b',');
+                self.valid[*part] = numbers.len();
+                sent.push((*part, numbers));
+            }
+            close(b'}', &mut body);
+            let answer = post(self.client.clone(), self.url("/import", Pass::Check), "application/json", body).await;
+            if self.record(answer, &sent)? == 0 || !self.faults.is_exhaustive {
+                self.faults.print(self.input);
+                return Ok(());
+            }
+        }
+    }
+
+    /// Writes the good lines in the order of the file.
+    pub async fn write(&mut self) -> anyhow::Result<()> {
+        self.warnings.clear();
+        for (index, part) in self.input.parts.iter().enumerate() {
+            let written = self.stream(index, Pass::Write).await?;
+            eprintln!("{}: {written} {} written", self.input.source, part.kind);
+        }
+        Ok(())
+    }
+
+    /// Sends a part in chunks and counts its good lines. One call is in flight while the next chunk is read.
+    async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
+        let activity = if pass == Pass::Check { "checking" } else { "writing" };
+        let mut lines = self.input.parts[part].content.lines(self.input.source, activity)?;
+        let mut chunk = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?;
+        let mut good = 0;
+        while !chunk.is_empty() {
+            self.add_unreadable(part, &chunk);
+            let (call, sent) = self.prepare(part, &chunk, pass);
+            let call = tokio::spawn(call);
+            let next = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES);
+            let refused = self.record(call.await?, &[sent])?;
+            if pass == Pass::Check && self.faults.is_exhaustive && refused >= BAD_LINES_MAX {
+                // The node lists every bad line of a call this small.
+                for piece in chunk.chunks(BAD_LINES_MAX) {
+                    let (call, sent) = self.prepare(part, piece, pass);
+                    self.record(call.await, &[sent])?;
+                }
+            }
+            self.faults.print(self.input);
+            ensure!(pass == Pass::Check || refused == 0, "the node refused lines that had passed the check");
+            good += chunk.iter().filter(|line| !self.faults.is_bad(part, line.number)).count();
+            chunk = next?;
+        }
+        Ok(good)
+    }
+
+    /// Returns the call that sends the good lines as NDJSON.
+    fn prepare(
+        &self,
+        part: usize,
+        lines: &[Line],
+        pass: Pass,
+    ) -> (impl Future<Output = anyhow::Result<Value>> + use<>, Sent) {
+        let mut body = Vec::with_capacity(lines.iter().map(size).sum());
+        let numbers = self.append_good(part, lines, b'\n', &mut body);
+        let (client, url) = (self.client.clone(), self.url(&self.input.parts[part].kind.path(), pass));
+        let call = async move {
+            if body.is_empty() { Ok(Value::Null) } else { post(client, url, "application/x-ndjson", body).await }
+        };
+        (call, (part, numbers))
+    }
+
+    fn url(&self, path: &str, pass: Pass) -> String {
+        format!("{path}?dryRun={}{}", pass == Pass::Check, if self.replace { "&replace=true" } else { "" })
+    }
+
+    /// Appends the lines without a known fault to a body, and returns their numbers.
+    fn append_good(&self, part: usize, lines: &[Line], terminator: u8, body: &mut Vec<u8>) -> Vec<usize> {
+        let mut numbers = Vec::with_capacity(lines.len());
+        for line in lines.iter().filter(|line| !self.faults.is_bad(part, line.number)) {
+            if let Ok(json) = &line.json {
+                body.extend_from_slice(json);
+                body.push(terminator);
+                numbers.push(line.number);
+            }
+        }
+        numbers
+    }
+
+    fn add_unreadable(&mut self, part: usize, lines: &[Line]) {
+        for line in lines {
+            if let Err(faults) = &line.json
+                && !self.faults.is_bad(part, line.number)
+            {
+                faults.iter().for_each(|fault| self.faults.add(part, line.number, fault.clone()));
+            }
+        }
+    }
+
+    /// Notes the warnings and faults of an answer, and counts the lines that it refuses. A refusal of the whole call is an error.
+    fn record(&mut self, answer: anyhow::Result<Value>, sent: &[Sent]) -> anyhow::Result<usize> {
+        let problem: Problem = match answer {
+            Ok(answer) => {
+                let kinds = answer["kinds"].as_array().into_iter().flatten().chain([&answer]);
+                let warnings = kinds.filter_map(|kind| kind["warnings"].as_array()).flatten();
+                self.warnings.extend(warnings.filter_map(Value::as_str).map(str::to_owned));
+                return Ok(0);
+            }
+            Err(error) => error.downcast()?,
+        };
+        let mut refused = BTreeSet::new();
+        for LineFault { kind, line, fault } in problem.line_faults() {
+            let is_meant =
+                |(part, _): &&Sent| kind.as_ref().is_none_or(|kind| *kind == self.input.parts[*part].kind.to_string());
+            let found = sent
+                .iter()
+                .find(is_meant)
+                .and_then(|(part, numbers)| Some((*part, *numbers.get(line.checked_sub(1)?)?)));
+            let (part, number) = found.with_context(|| format!("{problem}: {fault}"))?;
+            self.faults.add(part, number, fault);
+            refused.insert((part, number));
+        }
+        if refused.is_empty() {
+            bail!("{}", [vec![problem.to_string()], problem.faults()].concat().join("\n  "));
+        }
+        self.faults.has_more |= refused.len() >= BAD_LINES_MAX;
+        Ok(refused.len())
+    }
+
+    pub fn print_valid(&self) {
+        for (part, count) in self.input.parts.iter().zip(&self.valid) {
+            eprintln!("{}: {count} {} valid", self.input.source, part.kind);
+        }
+    }
+
+    pub fn print_warnings(&self) {
+        for warning in &self.warnings {
+            eprintln!("{}: warning: {warning}", self.input.source);
+        }
+    }
+}
+
+fn size(line: &Line) -> usize {
+    line.json.as_ref().map_or_else(|faults| faults.iter().map(String::len).sum(), |json| json.len() + 1)
+}
+
+/// Takes lines until one of the bounds is reached.
+fn take_chunk(lines: &mut Lines, bytes: usize, count: usize) -> anyhow::Result<Vec<Line>> {
+    let (mut chunk, mut taken) = (Vec::new(), 0);
+    while taken < bytes
+        && chunk.len() < count
+        && let Some(line) = lines.next().transpose()?
+    {
+        taken += size(&line);
+        chunk.push(line);
+    }
+    Ok(chunk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_takes_at_least_one_line_and_stops_when_it_is_full() {
+        for (bytes, expected) in [(2 * CHUNK_BYTES, 1), (CHUNK_BYTES / 2, 2), (1, CHUNK_LINES)] {
+            let mut lines: Lines = Box::new((1..).map(|number| Ok(Line { number, json: Ok(vec![b'1'; bytes]) })));
+            assert_eq!(take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES).unwrap().len(), expected);
+        }
+    }
+}

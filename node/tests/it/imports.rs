@@ -1,0 +1,163 @@
+//! `proffer import` with files as people have them.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::process::{BINARY, Node};
+
+/// A node and a folder for files.
+struct Shop {
+    node: Node,
+    folder: TempDir,
+}
+
+impl Shop {
+    fn start() -> Shop {
+        Shop { node: Node::start(None), folder: tempfile::tempdir().expect("a temporary directory") }
+    }
+
+    /// Starts with one offer for the customers who meet the condition.
+    async fn offering_if(attribute: &str, operator: &str, value: Value) -> Shop {
+        let shop = Shop::start();
+        let config = json!({"attribute": attribute, "operator": operator, "value": value});
+        let catalogue = json!({
+            "channels": [{"name": "web"}],
+            "offers": [{"name": "A", "status": "active"}],
+            "qualification-rules": [{"name": "rule", "ruleType": "attribute_condition", "config": config}],
+        });
+        shop.node.client().post("/import?wait=all", &catalogue).await.expect("the catalogue is valid");
+        shop
+    }
+
+    /// Writes a file and imports it. Both results hold all output.
+    fn import(&self, arguments: &str, text: &str) -> Result<String, String> {
+        let arguments: Vec<_> = arguments.split(' ').collect();
+        std::fs::write(self.folder.path().join(arguments[0]), text).expect("written");
+        let mut command = Command::new(BINARY);
+        command.arg("import").args(arguments).current_dir(&self.folder).env("PROFFER_URL", &self.node.url);
+        let output = command.output().expect("the binary runs");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.folder.path().join(name)).expect("the file exists")
+    }
+
+    /// Returns the profile, or null.
+    async fn profile(&self, customer: &str) -> Value {
+        self.node.client().get(&format!("/profiles/{customer}")).await.unwrap_or_default()
+    }
+
+    async fn offers_to(&self, customer: &str) -> bool {
+        let request = json!({"customerId": customer, "channel": "web"});
+        let answer = self.node.client().post("/recommend", &request).await.expect("a decision");
+        !answer["decisions"].as_array().expect("a list of decisions").is_empty()
+    }
+}
+
+#[tokio::test]
+async fn a_spreadsheets_true_keeps_the_unsubscribed_from_the_mail() {
+    let shop = Shop::offering_if("unsubscribed", "neq", json!(true)).await;
+    shop.import("profiles.csv", "customerId,unsubscribed\nann,TRUE\nbob,False\n").unwrap();
+    assert_eq!(shop.profile("ann").await["attributes"]["unsubscribed"], true);
+    assert!(!shop.offers_to("ann").await && shop.offers_to("bob").await);
+}
+
+#[tokio::test]
+async fn an_import_removes_only_what_the_file_names() {
+    let shop = Shop::start();
+    shop.import("profiles.csv", "customerId,age,consent,segments\nann,41,true,new\n").unwrap();
+    for (arguments, text, attributes, segments) in [
+        ("profiles.csv", "customerId,segments\nann,gold", json!({"age": 41, "consent": true}), 2),
+        ("profiles.csv", "customerId,age,consent,segments\nann,null,,", json!({"consent": true}), 2),
+        ("profiles.csv --replace", "customerId,segments\nann,vip", json!({"consent": true}), 1),
+        ("profiles.csv --replace", "customerId,age\nann,42", json!({"age": 42}), 1),
+    ] {
+        shop.import(arguments, text).unwrap();
+        let ann = shop.profile("ann").await;
+        assert_eq!((&ann["attributes"], ann["segments"].as_array().unwrap().len()), (&attributes, segments), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn postcodes_are_all_text_and_a_dry_run_says_why() {
+    let shop = Shop::offering_if("postcode", "in", json!(["10115"])).await;
+    let text = "customerId,postcode\nann,01067\nbob,10115\n";
+    let said = shop.import("profiles.csv --dry-run", text).unwrap();
+    assert!(said.contains("\"01067\" on line 2 is text") && said.contains("01067 → \"01067\""), "{said}");
+    assert!(shop.profile("ann").await.is_null());
+    shop.import("profiles.csv", text).unwrap();
+    assert!(!shop.offers_to("ann").await && shop.offers_to("bob").await);
+}
+
+#[tokio::test]
+async fn an_attribute_keeps_its_type_until_it_is_changed_on_purpose() {
+    let shop = Shop::start();
+    shop.import("profiles.csv", "customerId,postcode\nbob,10115\n").unwrap();
+    let text = "customerId,postcode\nann,01067\nbob,10115\n";
+    let said = shop.import("profiles.csv", text).unwrap_err();
+    assert!(said.contains("attribute is number") && said.contains("--type postcode=text"), "{said}");
+    shop.import("profiles.csv --type postcode=text", text).unwrap();
+    shop.import("profiles.csv", "customerId,postcode\ncid,80331\n").unwrap();
+    assert_eq!(shop.profile("cid").await["attributes"]["postcode"], "80331");
+}
+
+#[tokio::test]
+async fn semicolons_and_a_decimal_comma_give_a_price() {
+    let shop = Shop::start();
+    shop.import("profiles.csv", "\u{feff}customerId;price\r\nann;119,90\r\n").unwrap();
+    assert_eq!(shop.profile("ann").await["attributes"]["price"], 119.9);
+    let said = shop.import("profiles.csv", "customerId;price\nann;1.234\n").unwrap_err();
+    assert!(said.contains("--decimal price=comma") && said.contains("separator ';'"), "{said}");
+}
+
+#[tokio::test]
+async fn a_list_of_opt_outs_is_never_taken_for_profiles() {
+    let shop = Shop::offering_if("age", "gte", json!(18)).await;
+    shop.import("profiles.csv", "customerId,age\nann,41\nbob,35\n").unwrap();
+    assert!(shop.import("leavers.csv", "customerId\nann\n").unwrap_err().contains("--kind"));
+    shop.import("leavers.csv --kind opt-outs", "customerId\nann\n").unwrap();
+    assert!(!shop.offers_to("ann").await && shop.offers_to("bob").await);
+}
+
+#[tokio::test]
+async fn rejected_rows_keep_their_dialect_and_import_once_corrected() {
+    let shop = Shop::start();
+    let header = "\u{feff}sep=;\r\nname;priority;description\r\n";
+    let bad = "B;high;\"two\nlines\"\r\nC;101;\r\n";
+    let text = format!("{header}2024;1;\r\n{bad}D;2;\r\n");
+    assert!(shop.import("offers.csv --rejected ./offers.csv", &text).unwrap_err().contains("overwrite"));
+    let said = shop.import("offers.csv --rejected offers.bad.csv", &text).unwrap();
+    assert!(said.contains("offers.csv:6: /priority") && said.contains("2 offers written"), "{said}");
+    let kept = shop.read("offers.bad.csv");
+    assert_eq!(kept, format!("{header}{bad}"));
+    shop.import("offers.bad.csv", &kept.replace("high", "9").replace("101", "10")).unwrap();
+    assert_eq!(shop.node.client().get("/offers").await.unwrap()["items"].as_array().unwrap().len(), 4);
+}
+
+#[tokio::test]
+async fn more_bad_lines_than_the_node_lists_are_all_rejected() {
+    let shop = Shop::start();
+    // The bad lines fill the first call, so ann's two lines are written by two calls.
+    let bad = format!("{{\"customerId\": \"x\",{}\"segments\": 1}}\n", " ".repeat(4_000)).repeat(300);
+    let ann = |age| json!({"customerId": "ann", "attributes": {"age": age}});
+    let text = format!("{}\n\n{bad}{}", ann(1), ann(2));
+    assert!(shop.import("profiles.ndjson", &text).unwrap_err().contains("at least"));
+    assert!(shop.profile("ann").await.is_null());
+    shop.import("profiles.ndjson --rejected bad.ndjson", &text).unwrap();
+    assert!(shop.read("bad.ndjson") == bad);
+    assert_eq!(shop.profile("ann").await["attributes"]["age"], 2);
+}
+
+#[test]
+fn a_line_that_refers_to_a_rejected_one_is_rejected_too() {
+    let shop = Shop::start();
+    let bad = json!({"channels": [{"name": "app", "status": 1}], "placements": [{"name": "top", "channelId": "app"}]});
+    let mut all = bad.clone();
+    all["channels"].as_array_mut().unwrap().push(json!({"name": "web"}));
+    assert!(shop.import("all.json --rejected bad.json", &all.to_string()).unwrap().contains("1 channels written"));
+    assert_eq!(serde_json::from_str::<Value>(&shop.read("bad.json")).unwrap(), bad);
+}
