@@ -161,3 +161,9 @@ fn a_line_that_refers_to_a_rejected_one_is_rejected_too() {
     assert!(shop.import("all.json --rejected bad.json", &all.to_string()).unwrap().contains("1 channels written"));
     assert_eq!(serde_json::from_str::<Value>(&shop.read("bad.json")).unwrap(), bad);
 }
+
+#[test]
+fn repeated_customers_and_amounts_with_a_sign_are_pointed_out() {
+    let said = Shop::start().import("profiles.csv", "customerId;spent\nann;12,50 €\nann;3 €").expect("they are valid");
+    assert!(said.contains("line 3 has an earlier row") && said.contains("without the sign"), "{said}");
+}

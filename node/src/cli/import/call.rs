@@ -33,6 +33,9 @@ async fn retry<F: Future<Output = anyhow::Result<Value>>>(mut call: impl FnMut()
     loop {
         match call().await {
             Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {
+                if pause < PAUSE_MAX && pause * 2 >= PAUSE_MAX {
+                    eprintln!("{error}; trying again for up to {} s", PATIENCE.as_secs());
+                }
                 sleep(pause).await;
                 pause = PAUSE_MAX.min(pause * 2);
             }

@@ -27,6 +27,9 @@ const BOOLEANS: [(&str, &str); 14] = [
     ("pravda", "nepravda"),
     ("истина", "ложь"),
 ];
+/// The cells that a failed formula leaves, without the `!` or `?` at their end.
+const ERRORS: [&str; 12] =
+    ["#N/A", "#NV", "#N/D", "#REF", "#BEZUG", "#VALUE", "#WERT", "#VALEUR", "#DIV/0", "#NAME", "#NUM", "#ZAHL"];
 /// The words that are booleans only in a column of that type.
 const ANSWERS: [(&str, &str); 7] =
     [("yes", "no"), ("y", "n"), ("1", "0"), ("t", "f"), ("ja", "nein"), ("oui", "non"), ("sí", "no")];
@@ -74,6 +77,10 @@ impl fmt::Display for Type {
     }
 }
 
+pub(super) fn is_formula_error(cell: &str) -> bool {
+    cell.starts_with('#') && ERRORS.contains(&cell.trim_end_matches(['!', '?']))
+}
+
 fn is_json(cell: &str) -> bool {
     value::read(cell.as_bytes()).is_ok()
 }
@@ -113,6 +120,9 @@ impl Conversion {
             }
             Type::Date => write_text(&WrittenDate::parse(cell).ok_or_else(mismatch)?.to_iso(self.order)?, out),
             Type::List if !cell.starts_with(['[', '{']) => {
+                if self.items == Type::Text && !cell.contains('|') && cell.contains([',', ';']) {
+                    return Err("needs | between its items, or the form [\"a, b\"]".to_owned());
+                }
                 out.push(b'[');
                 for item in cell.split('|').map(str::trim).filter(|item| !item.is_empty()) {
                     Conversion { to: self.items, items: Type::Text, ..self }.write(item, out)?;
@@ -123,6 +133,9 @@ impl Conversion {
             Type::List | Type::Object if Type::of(cell) == self.to => write_json(cell, out),
             Type::List | Type::Object => return Err(mismatch()),
             Type::Json if is_json(cell) => write_json(cell, out),
+            Type::Json if Type::of(cell) == Type::Boolean => {
+                Conversion { to: Type::Boolean, ..self }.write(cell, out)?
+            }
             Type::Text | Type::Json => write_text(cell, out),
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 
-use super::cell::{Conversion, NULL, Type};
+use super::cell::{Conversion, NULL, Type, is_formula_error};
 use super::date::DateOrder;
 use super::declared::{Declared, Tenant};
 use super::kind::Kind;
@@ -61,6 +61,24 @@ pub(super) fn plan(
     Ok(columns)
 }
 
+/// Asks about a new attribute that rules would miss: `Consent` beside `consent`, or `vip|excluded` as one text.
+fn check_new(name: &str, declared: &Declared, survey: &Survey, to: Type) -> Result<(), String> {
+    if let Some(twin) = &declared.twin {
+        return Err(format!(
+            "is new, but profiles have {twin:?}; rename the column, or give {} to have both",
+            flag("type", name, to)
+        ));
+    }
+    match &survey.piped {
+        Some(cell) if declared.claims.is_empty() && declared.path[0] == "attributes" => Err(format!(
+            "{cell} may be a list; give {} or {}",
+            flag("type", name, Type::List),
+            flag("type", name, Type::Text)
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the table that a dry run prints.
 pub(super) fn describe(columns: &[Column]) -> comfy_table::Table {
     let mut table = new_table(&["column", "type", "why", "example"]);
@@ -82,6 +100,9 @@ impl Column {
             Some(to) => (to, format!("--type says {to}")),
             None => declared.claims.first().cloned().unwrap_or_else(|| survey.infer()),
         };
+        if given.is_none() {
+            check_new(name, &declared, survey, to)?;
+        }
         // A column of empty cells and nulls writes no value, so it conflicts with nothing.
         let conflict = declared.claims.iter().find(|(other, _)| !other.agrees_with(to) && !survey.types.is_empty());
         let warning = match (conflict, given) {
@@ -100,9 +121,24 @@ impl Column {
                 let is_odd = |most: &Type| *most != to && (*most != Type::Number || declared.claims.is_empty());
                 let warn =
                     |most| format!("is text, because {reason}; if that is wrong, give {}", flag("type", name, most));
-                survey.commonest().filter(is_odd).map(warn)
+                let piped = || {
+                    survey
+                        .piped
+                        .as_ref()
+                        .map(|cell| format!("{cell} is one text; for a list give {}", flag("type", name, Type::List)))
+                };
+                let amount = || {
+                    survey
+                        .amount
+                        .as_ref()
+                        .map(|cell| format!("{cell} is text; for a number, save the column without the sign"))
+                };
+                survey.commonest().filter(is_odd).map(warn).or_else(piped).or_else(amount)
             }
-            (None, _) => None,
+            (None, _) => survey
+                .repeated
+                .as_ref()
+                .map(|id| format!("{id} has an earlier row; where they disagree, the later one wins")),
         };
         let ask = |doubt: String, option: &str, choices: [(&str, &str); 2]| {
             let flags = choices.map(|(value, meaning)| format!("{} ({meaning})", flag(option, name, value)));
@@ -133,6 +169,9 @@ impl Column {
             "" | NULL => {
                 out.extend_from_slice(cell.as_bytes());
                 Ok(())
+            }
+            _ if is_formula_error(cell) => {
+                Err(format!("column {name:?}: {cell} is the error of a formula; correct or empty the cell"))
             }
             _ if declared.is_key && number::is_rounded(cell) => Err(format!(
                 "column {name:?}: a spreadsheet has rounded the id to {cell}; load the original ids there as text, and save again"

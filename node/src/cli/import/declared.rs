@@ -38,6 +38,8 @@ pub(super) struct Declared {
     pub is_key: bool,
     /// True if an empty cell is a fault.
     pub is_required: bool,
+    /// The attribute that the tenant has in another spelling, if this one is new.
+    pub twin: Option<String>,
 }
 
 impl Declared {
@@ -73,7 +75,7 @@ impl Tenant {
 
     /// Returns the meaning of a column, or the reason why the kind has no such column.
     pub fn declare(&self, kind: &Kind, column: &str) -> Result<Declared, String> {
-        let plain = column.to_lowercase().replace([' ', '_', '-'], "");
+        let plain = plain(column);
         Ok(match (kind, plain.as_str()) {
             (Kind::Profiles | Kind::OptOuts, "customerid") => {
                 Declared { is_key: true, is_required: true, ..Declared::fixed(&["customerId"], Type::Text) }
@@ -101,7 +103,10 @@ impl Tenant {
                 Some((*stored, format!("the tenant's attribute is {stored} in {count} of its profiles")))
             }));
         }
-        Declared { claims, ..Declared::open(&["attributes", column]) }
+        let mut known = self.attributes.iter().filter_map(|attribute| attribute["name"].as_str());
+        let twin =
+            known.find(|name| claims.is_empty() && *name != column && plain(name) == plain(column)).map(str::to_owned);
+        Declared { claims, twin, ..Declared::open(&["attributes", column]) }
     }
 
     fn row_column(&self, column: &str) -> Result<Declared, String> {
@@ -120,6 +125,11 @@ async fn fetch_schemas(client: &Client) -> anyhow::Result<Option<Vec<Value>>> {
         }
         listed => listed.map(Some),
     }
+}
+
+/// Returns a name without case and separators: `Customer ID` gives `customerid`.
+pub(super) fn plain(name: &str) -> String {
+    name.to_lowercase().replace([' ', '_', '-'], "")
 }
 
 fn fields(schema: &Value) -> &[Value] {
@@ -147,19 +157,31 @@ fn schema_claim(schema: &Value, column: &str) -> Option<(Type, String)> {
 
 /// Follows a column such as `schedule.endDate` through the shape of an entity.
 fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
-    let path: Vec<&str> = column.split('.').collect();
+    let mut path: Vec<&str> = column.split('.').collect();
     match column {
         "id" | "createdAt" | "updatedAt" => return Ok(Declared::fixed(&path, Type::Text)),
         "revision" => return Ok(Declared::fixed(&path, Type::Number)),
+        // Each rule compares with a value of its own type.
+        "config.value" => {
+            return Ok(Declared {
+                claims: vec![(Type::Json, "each rule has its own type".to_owned())],
+                ..Declared::open(&path)
+            });
+        }
         _ => {}
     }
     let mut shape = kind.shape();
-    for (depth, step) in path.iter().enumerate() {
+    for (depth, step) in column.split('.').enumerate() {
         shape = match without_null(shape) {
             Shape::Object(declaration) => {
                 let members = (declaration.members)();
                 let known = members.iter().map(|member| [&path[..depth], &[member.name]].concat().join("."));
-                members.iter().find(|member| member.name == *step).ok_or_else(|| unknown(&quoted(known)))?.shape.clone()
+                let member = members
+                    .iter()
+                    .find(|member| plain(member.name) == plain(step))
+                    .ok_or_else(|| unknown(&quoted(known)))?;
+                path[depth] = member.name;
+                member.shape.clone()
             }
             Shape::Map(values) => *values,
             Shape::Any | Shape::Either(_) | Shape::Nullable(_) => Shape::Any,

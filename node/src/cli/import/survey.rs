@@ -1,13 +1,18 @@
 //! The first pass over a table. It notes the types and notations that occur in each column.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 
-use super::cell::{NULL, Type};
+use super::cell::{NULL, Type, is_formula_error};
 use super::date::{DateOrder, WrittenDate};
+use super::declared::plain;
 use super::number::{self, Decimal};
 use super::records::Header;
 use super::source::Reader;
+
+/// Repeats are looked for among so many ids. That bounds the memory.
+const IDS_MAX: usize = 1_000_000;
 
 /// A cell that serves as an example.
 pub(super) struct Sample {
@@ -54,17 +59,40 @@ pub(super) struct Survey {
     pub types: BTreeMap<Type, (usize, Sample)>,
     pub decimal: Evidence<Decimal>,
     pub order: Evidence<DateOrder>,
+    /// The first customer id that an earlier row has too, if this is the column of ids.
+    pub repeated: Option<Sample>,
+    /// The first text with a `|`. It may be a list.
+    pub piped: Option<Sample>,
+    /// The first text that is a number beside a currency or percent sign.
+    pub amount: Option<Sample>,
 }
 
 impl Survey {
     /// Surveys all columns. Records that cannot be read are skipped: the next pass reports them.
     pub fn of_table(header: &Header, reader: Reader) -> anyhow::Result<Vec<Survey>> {
-        let new = |_| Survey { types: BTreeMap::new(), decimal: Evidence(Vec::new()), order: Evidence(Vec::new()) };
+        let new = |_| Survey {
+            types: BTreeMap::new(),
+            decimal: Evidence(Vec::new()),
+            order: Evidence(Vec::new()),
+            repeated: None,
+            piped: None,
+            amount: None,
+        };
         let mut surveys: Vec<Survey> = header.names.iter().map(new).collect();
         let mut records = header.records(reader)?;
+        let ids = header.names.iter().position(|name| plain(name) == "customerid");
+        let (hasher, mut seen) = (RandomState::new(), BTreeSet::new());
         while records.advance()? {
-            for (survey, cell) in surveys.iter_mut().zip(header.cells(&records).unwrap_or_default()) {
-                if !cell.is_empty() && cell != NULL {
+            let cells = header.cells(&records).unwrap_or_default();
+            if let Some(index) = ids
+                && let Some(id) = cells.get(index)
+                && seen.len() < IDS_MAX
+                && !seen.insert(hasher.hash_one(id))
+            {
+                surveys[index].repeated.get_or_insert_with(|| Sample { line: records.line, cell: (*id).to_owned() });
+            }
+            for (survey, cell) in surveys.iter_mut().zip(cells) {
+                if !cell.is_empty() && cell != NULL && !is_formula_error(cell) {
                     survey.add(cell, records.line, header.separator);
                 }
             }
@@ -76,6 +104,14 @@ impl Survey {
         let sample = || Sample { line, cell: cell.to_owned() };
         let found = Type::of(cell);
         self.types.entry(found).or_insert_with(|| (0, sample())).0 += 1;
+        if found == Type::Text {
+            let bare = cell.trim_matches(['€', '$', '£', '¥', '%']);
+            if cell.contains('|') {
+                self.piped.get_or_insert_with(sample);
+            } else if bare.len() < cell.len() && Type::of(bare.trim()) == Type::Number {
+                self.amount.get_or_insert_with(sample);
+            }
+        }
         if found == Type::Date {
             if let Some(date) = WrittenDate::parse(cell).filter(WrittenDate::needs_order) {
                 self.order.add(date.order(), sample);

@@ -141,8 +141,7 @@ fn a_column_has_the_type_that_all_its_cells_have() {
     assert_eq!(column(&["Yes", "no", "1", "0"], "--type x=boolean").unwrap(), json!([true, false, true, false]));
     assert_eq!(column(&["[\"a\"]", "\"[1,\n2]\""], "").unwrap(), json!([["a"], [1, 2]]));
     assert_eq!(column(&["10115", "01067"], "").unwrap(), json!(["10115", "01067"]));
-    for text in "NO sand 12E5 0123 4111111111111111 1. .5 +1 1e NaN 0x10 - 1_000 ٣ 1.2.10 1234-56-78 a|b [a]".split(' ')
-    {
+    for text in "NO sand 12E5 0123 4111111111111111 1. .5 +1 1e NaN 0x10 - 1_000 ٣ 1.2.10 1234-56-78 [a]".split(' ') {
         assert_eq!(column(&[text], "").unwrap(), json!([text]));
     }
 }
@@ -249,4 +248,20 @@ fn columns_of_an_entity_have_the_types_of_its_members() {
 #[test]
 fn a_segment_of_a_path_is_never_more_than_one() {
     assert_eq!(segment("a b/c?d#é"), "a%20b%2Fc%3Fd%23%C3%A9");
+}
+
+#[test]
+fn cells_that_an_exclusion_would_miss_are_asked_about() {
+    assert_refused(column(&["vip", "vip|excluded"], ""), &["line 3", "--type x=list"]);
+    assert_eq!(column(&["a|b"], "--type x=text").unwrap(), json!(["a|b"]));
+    assert_refused(read("customerId;segments\nben;minor, new", ""), &["needs |"]);
+    assert_refused(column(&["7", "#N/A"], ""), &["3: ", "formula"]);
+    let tenant = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "X", "types": {"boolean": 1}})] };
+    assert_refused(column_for(&tenant, &["FALSE"], ""), &["profiles have \"X\""]);
+}
+
+#[test]
+fn each_rule_of_a_sheet_has_its_own_type() {
+    let rules = read("Name;config.value\nA;18\nB;TRUE", "--kind qualification-rules").unwrap();
+    assert_eq!(rules, json!([{"name": "A", "config": {"value": 18}}, {"name": "B", "config": {"value": true}}]));
 }
