@@ -5,4 +5,5 @@ pub(crate) const FORMAT: u8 = 6;
 
 /// The remedy for data, a backup or a peer of another format.
 pub(crate) const MIGRATION: &str = "run `proffer catalog export` with the older build. Start the newer one empty, run \
-    `proffer catalog apply`, and `proffer import` your own files of profiles and opt-outs. Histories and counts do not move";
+    `proffer catalog apply --publish`, and `proffer import` your own files of profiles, rows and opt-outs. \
+    Tenants, keys, settings, opt-outs from /respond, histories and counts do not move";

@@ -12,6 +12,7 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use proffer_api::wire::value;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -82,6 +83,15 @@ pub struct Problem {
     pub status: StatusCode,
     /// RFC 9457 document, or null.
     pub problem: Value,
+}
+
+/// Reads an answer. Where `serde_json` refuses a document that the node wrote, the node's own parser reads it.
+fn read_json(bytes: &[u8]) -> anyhow::Result<Value> {
+    const DEPTH_MAX: usize = 128;
+    serde_json::from_slice(bytes).or_else(|error| {
+        let read = value::read_nested(bytes, DEPTH_MAX).map_err(|_| error)?;
+        Ok(serde_json::to_value(value::Json(&read))?)
+    })
 }
 
 impl Problem {
@@ -264,7 +274,10 @@ impl Client {
         if !status.is_success() {
             return Err(Problem::read(status, &bytes).into());
         }
-        Ok(serde_json::from_slice(&bytes).unwrap_or(Value::Null))
+        if !matches!(bytes.first(), Some(b'{' | b'[')) {
+            return Ok(Value::Null);
+        }
+        read_json(&bytes).with_context(|| format!("cannot read the answer of {url}"))
     }
 
     /// Waits until the node answers `/readyz` with 200.
@@ -284,5 +297,15 @@ impl Client {
             sleep(Duration::from_millis(20)).await;
         }
         bail!("{url} did not become ready within {patience:?}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_answer_is_an_error_and_no_empty_page() {
+        assert!(read_json(br#"{"items": [1"#).is_err());
     }
 }

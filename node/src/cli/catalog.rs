@@ -81,6 +81,11 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
                 let published = client.post("/decision-flows/publish?wait=all", &json!({"id": id})).await;
                 published.with_context(|| format!("the flow {id} is written and not published"))?;
             }
+            for Change { id, .. } in changes.iter().filter(|change| !publish && change.kind == EntityKind::Flow) {
+                eprintln!(
+                    "warning: the flow {id} is written and NOT LIVE: POST /api/v1/decision-flows/{id}/publish puts it in force"
+                );
+            }
             for Missing { path, name } in &gone {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
@@ -221,8 +226,11 @@ fn say(changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
             writeln!(out, "    {name}: {before} -> {after}")?;
         }
     }
-    for Missing { name, .. } in gone {
+    for Missing { name, path } in gone {
         writeln!(out, "- {name}")?;
+        if path.starts_with("/channels/") || path.starts_with("/categories/") {
+            eprintln!("warning: customers' opt-outs of {name} go with it; pause it to keep them");
+        }
     }
     if changes.is_empty() && gone.is_empty() {
         writeln!(out, "nothing differs")?;
