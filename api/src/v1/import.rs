@@ -7,10 +7,8 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Lane};
-use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
 use proffer_engine::keys::{CustomerId, Revision};
-use proffer_engine::model::Ref;
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::model::fault::{Fault, Faults};
 use proffer_engine::model::record::Field;
@@ -23,6 +21,7 @@ use crate::ids::entity_id;
 use crate::limits::{BULK_LINES_MAX, CATALOGUE_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
 use crate::routes::Answered;
+use crate::v1::matching::{Spellings, existing};
 use crate::v1::profiles::Replaces;
 use crate::v1::{at_revision, json, preferences, profiles, rows, warnings};
 use crate::wire::lines::{self, BadLines, Line};
@@ -483,6 +482,7 @@ impl<'a> Trial<'a> {
         let mut commands = Vec::with_capacity(lines.len());
         let mut tried = Tried::default();
         let mut seen = BTreeSet::new();
+        let [mut names, mut categories] = [kind, EntityKind::Category].map(|kind| Spellings::of(self.tenant(), kind));
         for line in std::mem::take(lines) {
             let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
             let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
@@ -499,6 +499,12 @@ impl<'a> Trial<'a> {
                     continue;
                 }
             };
+            let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
+            let twin = new_name.and_then(|name| names.check(self.tenant(), "name", name));
+            if let Some(fault) = twin.or_else(|| categories.check(self.tenant(), "category", text("category")?)) {
+                bad.add(line.number, vec![fault]);
+                continue;
+            }
             let op = match existing {
                 Some(id) => Op::Update { kind, patch: self.patch_of(kind, &id, &line), id, expected: None },
                 None => {
@@ -517,6 +523,9 @@ impl<'a> Trial<'a> {
                         tried.unchanged += 1;
                         continue;
                     }
+                    tried.warnings.extend(
+                        name.filter(|_| id.is_none()).and_then(|name| warnings::of_move(kind, name, &change.before)),
+                    );
                     if tried.changes.len() < self.told {
                         tried.changes.push(Change::of(line.number, change));
                     }
@@ -564,50 +573,4 @@ fn plan_opt_outs(
         .iter()
         .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(asked, catalog, &line.value, faults)))
         .collect()
-}
-
-/// The id of the entity that a line means: by id, else by name (flows: by key).
-fn existing(
-    catalog: &TenantCatalog,
-    kind: EntityKind,
-    id: Option<&str>,
-    name: Option<&str>,
-) -> Result<Option<String>, String> {
-    fn named<K: TableKey, T>(
-        table: &Table<K, T>,
-        id: Option<&str>,
-        name: Option<&str>,
-    ) -> Result<Option<String>, String> {
-        if let Some(found) = id.and_then(|id| table.by_id(id)) {
-            return Ok(Some(found.id.clone()));
-        }
-        let Some(name) = name else { return Ok(None) };
-        match table.resolve(&Ref(name.to_owned())) {
-            Resolved::Found(key) => Ok(table.get(key).map(|found| found.id.clone())),
-            // A new id makes a new entity even where the name is not unique.
-            Resolved::Ambiguous if id.is_none() => Err(format!("several things are named {name:?}: give the id")),
-            Resolved::Ambiguous | Resolved::Unknown => Ok(None),
-        }
-    }
-    match kind {
-        EntityKind::Category => named(catalog.categories(), id, name),
-        EntityKind::SubCategory => named(catalog.sub_categories(), id, name),
-        EntityKind::Offer => named(catalog.offers(), id, name),
-        EntityKind::Creative => named(catalog.creatives(), id, name),
-        EntityKind::Channel => named(catalog.channels(), id, name),
-        EntityKind::Placement => named(catalog.placements(), id, name),
-        EntityKind::Collection => named(catalog.collections(), id, name),
-        EntityKind::Activity => named(catalog.activities(), id, name),
-        EntityKind::Rule => named(catalog.rules(), id, name),
-        EntityKind::Policy => named(catalog.policies(), id, name),
-        EntityKind::Schema => named(catalog.schemas(), id, name),
-        EntityKind::Guardrail => named(catalog.guardrails(), id, name),
-        EntityKind::Metric => named(catalog.metrics(), id, name),
-        EntityKind::Model => named(catalog.models(), id, name),
-        EntityKind::Flow => {
-            let by_id = id.and_then(|id| catalog.flows().by_id(id));
-            let found = by_id.or_else(|| catalog.flow_by_key(name?));
-            Ok(found.map(|flow| flow.id.clone()))
-        }
-    }
 }

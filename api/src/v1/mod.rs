@@ -46,6 +46,7 @@ mod flows;
 pub(crate) mod import;
 mod learned;
 mod lines;
+mod matching;
 mod pages;
 mod preferences;
 pub mod probes;
@@ -356,6 +357,7 @@ pub fn routes() -> Routes {
         .on(
             customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Harmless)
                 .says("Changes the attributes and segments given, as a JSON Merge Patch")
+                .keyed()
                 .takes(Takes::Whole(PatchProfile::shape))
                 .tells::<profiles::Profile<'_>>(),
             profiles::patch,
@@ -364,12 +366,14 @@ pub fn routes() -> Routes {
         .on(
             preferences::route("PUT", Repeat::Harmless)
                 .says("Replaces a customer's opt-outs")
+                .keyed()
                 .takes(Takes::Whole(PutPreferences::shape)),
             preferences::put,
         )
         .on(
             preferences::route("PATCH", Repeat::Harmless)
                 .says("Adds some opt-outs and lifts others")
+                .keyed()
                 .takes(Takes::Whole(PatchPreferences::shape)),
             preferences::patch,
         )

@@ -2,7 +2,8 @@
 
 use axum::http::{Method, StatusCode, Uri};
 use futures_util::future::join_all;
-use proffer_cluster::calls::{ProfileView, ProfileWrite};
+use proffer_cluster::calls::{CallKey, ProfileView, ProfileWrite};
+use proffer_cluster::limits::RESPONSE_KEY_MS;
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
@@ -11,7 +12,7 @@ use proffer_engine::limits::ATTRIBUTE_BYTES;
 use proffer_engine::model::fault::Faults;
 use proffer_engine::model::record::Field;
 use proffer_engine::profile::apply::{are_segments_storable, are_values_storable};
-use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::command::{Idempotency, OptOut};
 use proffer_engine::profile::measuring::values;
 use proffer_engine::profile::metrics;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 use crate::asked::{Asked, typed};
 use crate::forwarding::{Unanswered, tell};
+use crate::idempotency;
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, FORGET_TIMEOUT, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
 use crate::problem::Problem;
 use crate::routes::Answered;
@@ -150,12 +152,17 @@ pub async fn patch(asked: Arc<Asked>) -> Answered {
     Ok(json(StatusCode::OK, &describe(&asked, &customer, &profile)))
 }
 
-/// Applies a patch and returns the profile.
+/// Applies a patch, once for each idempotency key, and returns the profile.
 pub(super) async fn patch_and_read(
     asked: &Asked,
     customer: &CustomerId,
-    patch: ProfilePatch,
+    mut patch: ProfilePatch,
 ) -> Result<ProfileView, Unanswered> {
+    if let Some(key) = idempotency::header(&asked.headers)? {
+        let call = idempotency::call_key("patch", key, &asked.json()?);
+        let CallKey { key, body } = asked.key_of(&CustomerId::new(asked.param("customerId")), call);
+        patch.idempotency = Some(Idempotency { key, body, until: asked.now().plus_ms(RESPONSE_KEY_MS) });
+    }
     asked.handle().patch_profile(asked.tenant(), customer, patch, asked.deadline).await?;
     let read = asked.handle().get_profile(asked.tenant(), customer, asked.deadline).await.map_err(|error| {
         Problem::Unavailable {
@@ -190,6 +197,7 @@ pub fn read_patch(
         |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
     let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
     let patch = ProfilePatch {
+        idempotency: None,
         clear_attributes: clears("attributes", replaces == Replaces::Both),
         attributes: body
             .attributes

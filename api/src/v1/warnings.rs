@@ -1,8 +1,9 @@
-//! Warnings about attribute names that no profile has, such as `agge`.
+//! Warnings about writes that are valid and likely mistakes, such as a rule on the attribute `agge`.
 
 use std::collections::BTreeSet;
 
 use proffer_cluster::calls::Decided;
+use proffer_engine::catalog::EntityKind;
 use proffer_engine::expr::Namespace;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
@@ -33,6 +34,17 @@ pub async fn of_decision(asked: &Asked, decided: &Decided) -> Vec<String> {
     let missing = inputs.filter(|(name, value)| name.namespace == Namespace::Customer && value.is_null());
     let names = missing.map(|(name, _)| name.path.clone()).collect();
     of_names(asked, names).await
+}
+
+/// Warns of an imported line that took an entity away from its offer or scope. `before` holds the members that changed.
+pub fn of_move(kind: EntityKind, name: &str, before: &Value) -> Option<String> {
+    let before = before.as_map()?;
+    let member =
+        ["scopeId", "scopes", "offerId", "channelId"].into_iter().find(|member| before.contains_key(*member))?;
+    Some(format!(
+        "the {} {name:?} exists and MOVES to another {member}; a second one needs a name of its own",
+        kind.noun()
+    ))
 }
 
 /// Returns `object` with the member `warnings`, if there are any.

@@ -217,13 +217,16 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
         RemovalReason::Guardrail(_) => format!("The guardrail {detail:?} stops it."),
         RemovalReason::Filter { .. } => format!("The flow's filter {detail:?} stops it."),
         RemovalReason::Policy(_) => format!("The contact policy {detail:?} stops it."),
-        RemovalReason::OptOut => {
-            "The customer opted out: of this offer, its category, a channel, or everything.".to_owned()
-        }
+        RemovalReason::OptOut => "The customer opted out: of this offer, its category, a channel, or everything. \
+             A request without a channel obeys the opt-outs of all channels."
+            .to_owned(),
         RemovalReason::ProfileCap(key) => {
             format!("The customer has reached its cap of {}. Offers that are reserved count too.", cap(key)?)
         }
-        RemovalReason::GlobalCap(key) => format!("Its budget of {} has nothing free for this customer.", cap(key)?),
+        RemovalReason::GlobalCap(key) => format!(
+            "Its budget of {} has nothing at hand. If it is nearly spent or very small, a real call may still get one.",
+            cap(key)?
+        ),
         RemovalReason::Outscored => {
             "The customer qualifies, but other offers score higher and fill all places.".to_owned()
         }

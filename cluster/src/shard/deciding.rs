@@ -150,7 +150,7 @@ impl ShardLeader {
             return;
         }
         if let Some(key) = ask.call.idempotency
-            && let Some(answer) = self.repeat(key, &ask.request, &id, &view, now)
+            && let Some(answer) = self.repeat(key, &ask, &id, &view, now)
         {
             let until = self.pending.touched_profile(&id);
             match answer {
@@ -301,7 +301,7 @@ impl ShardLeader {
     fn repeat(
         &mut self,
         key: CallKey,
-        request: &Request,
+        ask: &DecideAsk,
         id: &ProfileId,
         view: &Arc<TenantView>,
         now: Timestamp,
@@ -312,7 +312,7 @@ impl ShardLeader {
         let (body, answer) = (found.body, found.answer.clone());
         Some(match answer {
             KeyedAnswer::Took { decision, at, answer } if body == key.body => {
-                self.replay(request, view, (decision, at), &answer, seed_of(id, key))
+                self.replay(ask, view, (decision, at), &answer, seed_of(id, key))
             }
             KeyedAnswer::Took { .. } | KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => Err(Error::KeyReused),
         })
@@ -321,7 +321,7 @@ impl ShardLeader {
     pub(super) fn settle_decision(&mut self, ask: Box<DecideAsk>, mut raw: Box<Raw>, outcome: Outcome) {
         match outcome {
             Outcome::Took(Took { decision, at, first_answer: Some(first) }) => {
-                match self.replay(&ask.request, &raw.decided.view, (decision, at), &first, raw.decided.seed) {
+                match self.replay(&ask, &raw.decided.view, (decision, at), &first, raw.decided.seed) {
                     Ok(raw) => ask.answer(raw),
                     Err(error) => ask.reply.send(Err(error)),
                 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
 use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
-use proffer_engine::decide::request::Request;
 use proffer_engine::decide::view::Instant;
 use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{DecisionId, FirstAnswer};
@@ -15,6 +14,7 @@ use proffer_engine::time::Timestamp;
 use crate::calls::{Decided, Degraded};
 use crate::error::Error;
 use crate::metrics::Times;
+use crate::shard::ask::DecideAsk;
 use crate::shard::deciding::expiries;
 use crate::shard::leader::ShardLeader;
 use crate::shard::trial::Raw;
@@ -24,7 +24,7 @@ impl ShardLeader {
     /// Repeats `first`, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
     pub(super) fn replay(
         &mut self,
-        request: &Request,
+        ask: &DecideAsk,
         view: &Arc<TenantView>,
         (id, at): (DecisionId, Timestamp),
         first: &FirstAnswer,
@@ -33,12 +33,17 @@ impl ShardLeader {
         let now = self.now();
         let (binding, scratch, frame) = self.frames.workbench(view, now);
         let look = self.pending.view(&self.state);
+        let mut request = ask.request.clone();
+        let subject = look.subject(&ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() });
+        if let Some((profile, page)) = subject.profile.zip(ask.call.page) {
+            request.exclude_offers.extend(profile.offers_beside(id, page));
+        }
         let situation = Situation {
             snapshot: &view.snapshot,
-            subject: look.subject(&ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() }),
+            subject,
             escrow: &look.escrow(view.number),
             learned: &self.around.learning.of(&view.tenant),
-            request,
+            request: &request,
             at: &Instant { now, frame },
         };
         let Ok(withdrawn) = catch_unwind(AssertUnwindSafe(|| situation.withdrawn((id, at), first, binding, scratch)))

@@ -2,7 +2,7 @@
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::candidates::{Show, Spotting};
-use crate::decide::case::{Case, Scratch, Spot};
+use crate::decide::case::{Case, Scratch};
 use crate::decide::decision::{Decision, Proposition, PropositionKind, RemovalReason};
 use crate::decide::pools::Pools;
 use crate::decide::situation::Situation;
@@ -102,7 +102,7 @@ impl Situation<'_> {
     }
 }
 
-/// Returns the cap that is full, if the proposition's reservation lapsed or was released before it was shown.
+/// Returns a cap whose reservation lapsed or was released before the proposition was shown. Others may take that unit at any time.
 fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
     let dealings = case.profile?.dealings.as_ref()?;
     if dealings.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
@@ -114,10 +114,9 @@ fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16
         .iter()
         .filter(|held| (held.decision, held.rank) == which && held.expires_at <= case.at.now);
     let lost: Vec<CapKey> = lapsed.map(|lapsed| lapsed.cap).chain(expired.map(|held| held.cap)).collect();
-    let spot = Spot { channel: proposition.channel, placement: proposition.placement };
-    case.snapshot.caps(proposition.offer).iter().filter(|cap| lost.contains(&cap.cap)).find_map(|cap| match cap.scope {
-        CapScope::Profile => (suppress::used(case, cap) >= cap.limit).then_some(RemovalReason::ProfileCap(cap.cap)),
-        CapScope::Global => suppress::is_short(case, cap, Some(spot), 0).then_some(RemovalReason::GlobalCap(cap.cap)),
+    case.snapshot.caps(proposition.offer).iter().find(|cap| lost.contains(&cap.cap)).map(|cap| match cap.scope {
+        CapScope::Profile => RemovalReason::ProfileCap(cap.cap),
+        CapScope::Global => RemovalReason::GlobalCap(cap.cap),
     })
 }
 

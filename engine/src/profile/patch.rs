@@ -13,8 +13,9 @@ use crate::limits::{
 };
 use crate::profile::apply::{Names, Outcome, Refusal};
 use crate::profile::cells::{Look, ProfileId};
-use crate::profile::command::OptOut;
+use crate::profile::command::{Idempotency, OptOut};
 use crate::profile::draft::Draft;
+use crate::profile::keyed::{Keyed, KeyedAnswer};
 use crate::profile::state::{Named, Profile};
 use crate::value::Value;
 
@@ -29,6 +30,8 @@ pub struct ProfilePatch {
     pub segments: SetPatch<String>,
     /// Opt-outs.
     pub opt_outs: SetPatch<OptOut>,
+    /// With a key, a late retry does not undo what was written since.
+    pub idempotency: Option<Idempotency>,
 }
 
 /// A change to a set, in the order of its fields.
@@ -57,6 +60,17 @@ impl<L: Look> Draft<'_, L> {
     ) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let mut profile = self.open_home(&id)?;
+        if let Some(idempotency @ Idempotency { key, body, until }) = patch.idempotency {
+            if profile.answered(&idempotency)?.is_some() {
+                self.store_profile(id, profile);
+                return Ok(Outcome::Done);
+            }
+            let keyed = Keyed { key, body, until, answer: KeyedAnswer::Noted };
+            // A full table of keys must not keep anybody from opting out.
+            if self.can_remember(&profile, &keyed) {
+                profile.dealings.get_or_insert_default().keyed.push(keyed);
+            }
+        }
         let mut names = Names::of(self.look(), tenant);
         profile.attributes = patch.attributes_of(&profile, &mut names)?;
         profile.segments = patch.segments_of(&profile, &mut names)?;

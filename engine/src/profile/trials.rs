@@ -16,6 +16,7 @@ use crate::learn::ExperimentTally;
 use crate::limits::{
     DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, RETENTION_MS,
 };
+use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::profile::cells::Look;
 use crate::profile::shard::ShardState;
 use crate::profile::strata::{Place, Stratum, Trialled};
@@ -288,11 +289,23 @@ impl Trials {
     ) -> Vec<Trialled> {
         let mut converted = Vec::new();
         for part in &mut self.0 {
-            let Ok(place) = part.windows.binary_search_by_key(&offer, |window| window.offer) else { continue };
-            if !part.windows[place].is_open(now) {
+            let place = part
+                .windows
+                .binary_search_by_key(&offer, |window| window.offer)
+                .ok()
+                .filter(|place| part.windows[*place].is_open(now));
+            // A channel cannot know which offer was withheld, so the global holdout counts the outcomes of all.
+            let counts_any = || {
+                part.experiment == ExperimentId::of(GLOBAL_HOLDOUT)
+                    && part.windows.iter().any(|window| window.first && window.is_open(now))
+            };
+            if place.is_none() && !counts_any() {
                 continue;
             }
-            if part.windows[place].awaited && part.stratum.is_some_and(|stratum| stratum.outcome == outcome) {
+            if let Some(place) = place
+                && part.windows[place].awaited
+                && part.stratum.is_some_and(|stratum| stratum.outcome == outcome)
+            {
                 part.windows[place].awaited = false;
                 converted.extend(part.trialled(offer, true));
             }

@@ -14,6 +14,7 @@ use proffer_cluster::calls::ProfileView;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
+use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount, Window};
 use proffer_engine::profile::keyed::{Keyed, KeyedAnswer};
 use proffer_engine::profile::merging::Merges;
@@ -78,6 +79,7 @@ impl<'a> Names<'a> {
             names.caps = caps.collect();
         }
         if !dealings.trials.participations().is_empty() {
+            names.experiments.insert(ExperimentId::of(GLOBAL_HOLDOUT), GLOBAL_HOLDOUT);
             for flow in catalog.flows().iter() {
                 let run = catalog.flow_versions(flow.key).iter().filter_map(|version| {
                     let experiment = version.config.flow_config.experiment.as_ref()?;

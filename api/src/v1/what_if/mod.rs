@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Lane};
-use proffer_engine::catalog::{EntityKind, Op};
+use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::Comparison;
 use proffer_engine::model::fault::Faults;
@@ -61,7 +61,7 @@ record! {
 /// `POST /api/v1/what-if`.
 pub async fn what_if(asked: Arc<Asked>) -> Answered {
     let body: WhatIf = typed(&asked.json()?)?;
-    let ops = read_changes(&body.changes)?;
+    let ops = read_changes(&asked.view.catalog, &body.changes)?;
     let flow = body.decision_flow_key.map(|key| key.0);
     if let Some(profiles) = &body.profiles {
         if !body.traces.is_empty() {
@@ -113,7 +113,7 @@ fn read_traces(asked: &Asked, texts: &[String]) -> Result<Vec<Trace>, Problem> {
     if faults.is_empty() { Ok(read) } else { Err(Problem::Invalid(faults.into_vec())) }
 }
 
-fn read_changes(changes: &[Change]) -> Result<Vec<Op>, Problem> {
+fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, Problem> {
     let mut faults = Faults::new();
     let mut ops = Vec::new();
     if changes.len() > WHAT_IF_CHANGES_MAX {
@@ -121,19 +121,20 @@ fn read_changes(changes: &[Change]) -> Result<Vec<Op>, Problem> {
     }
     faults.within("changes", |faults| {
         for (index, change) in changes.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| read_change(index, change, &mut ops, faults));
+            faults.within(&index.to_string(), |faults| read_change(catalog, index, change, &mut ops, faults));
         }
     });
     if faults.is_empty() { Ok(ops) } else { Err(Problem::Invalid(faults.into_vec())) }
 }
 
-fn read_change(index: usize, change: &Change, ops: &mut Vec<Op>, faults: &mut Faults) {
+fn read_change(catalog: &TenantCatalog, index: usize, change: &Change, ops: &mut Vec<Op>, faults: &mut Faults) {
     let Some(kind) = EntityKind::parse(&change.kind) else {
         faults.add_at("kind", "is no kind of entity");
         return;
     };
     let is_set = !change.set.is_null();
-    match (&change.id, change.delete) {
+    let id = change.id.as_ref().map(|named| catalog.find(kind, named).unwrap_or_else(|| named.clone()));
+    match (&id, change.delete) {
         (None, _) if !is_set || change.delete => faults.add_at("id", "is required, or set for a new one"),
         (Some(_), false) if !is_set && !change.publish => faults.add_at("set", "is required, or delete, or publish"),
         (Some(_), true) if is_set || change.publish => faults.add_at("delete", "leaves nothing to change"),

@@ -231,3 +231,18 @@ async fn the_slots_of_a_page_withhold_different_offers() {
     let arms = &shop.get("experiments/test/results").await["arms"];
     assert_eq!([arms["control"]["rate"].as_f64(), arms["treatment"]["rate"].as_f64()], [Some(1.0); 2]);
 }
+
+#[tokio::test]
+async fn the_global_holdout_counts_the_purchase_of_any_offer() {
+    let shop = Shop::open().await;
+    shop.put("settings", json!({"globalHoldout": {"percent": 50}})).await;
+    shop.recommend("ann").await;
+    shop.post("offers", json!({"name": "B", "status": "active"})).await;
+    shop.report("respond", json!({"customerId": "ann", "offerId": "B", "outcome": "conversion"})).await;
+    let part = &shop.get("profiles/ann/export").await["experiments"][0];
+    assert_eq!(part["experimentKey"], "global-holdout");
+    assert_eq!(
+        shop.get("experiments/global-holdout/results").await["arms"][part["arm"].as_str().unwrap()]["converted"],
+        1
+    );
+}

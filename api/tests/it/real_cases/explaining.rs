@@ -70,6 +70,7 @@ async fn names_work_wherever_ids_do() {
     assert_eq!(shop.get("offers/Free%20delivery/budget").await, shop.get("offers/a/budget").await);
     assert_eq!(shop.post("decisions", json!({"customerId": "ann", "activities": ["Start"]})).await["count"], 1);
     assert_eq!(shop.post("recommend", json!({"customerId": "ann", "placement": "Top"})).await["count"], 1);
+    shop.post("what-if", json!({"changes": [{"kind": "offers", "id": "Free delivery", "set": {"priority": 9}}]})).await;
     shop.put("creatives/banner", json!({"name": "F"})).await;
     assert!(shop.refused("DELETE", "creatives/F", Value::Null).await.contains("several things"));
     let bought = json!({"customerId": "ann", "offerId": "a", "outcome": "purchase", "idempotencyKey": "k"});
@@ -84,4 +85,17 @@ async fn a_draft_is_said_not_to_be_live() {
     assert_eq!(shop.post("import/offers", json!({"name": "C"})).await["warnings"], draft["warnings"]);
     draft["status"] = json!("active");
     assert_eq!(shop.put("offers/B", draft).await["warnings"], Value::Null);
+}
+
+#[tokio::test]
+async fn an_import_makes_no_twin_and_moves_nothing_silently() {
+    let shop = Shop::open().await;
+    shop.post("import/offers", json!({"name": "Red", "category": "Wine"})).await;
+    for line in [json!({"name": "red", "status": "paused"}), json!({"name": "Red", "category": "wine"})] {
+        assert!(shop.refused("POST", "import/offers", line).await.contains("would make a second"));
+    }
+    for (offer, moves) in [("Red", false), ("A", true)] {
+        let rule = json!({"name": "Adults", "ruleType": "expression", "scope": "offer", "scopeId": offer, "config": {"expression": "true"}});
+        assert_eq!(shop.post("import/qualification-rules", rule).await.to_string().contains("MOVES"), moves);
+    }
 }

@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 use super::{NOTHING, Shop, names};
 use crate::node::{Reply, key_of};
 
-async fn keyed(shop: &Shop, path: &str, body: &Value) -> Reply {
-    let request = Request::post(format!("/api/v1/{path}"))
+async fn keyed(shop: &Shop, method: &str, path: &str, body: &Value) -> Reply {
+    let request = Request::builder()
+        .method(method)
+        .uri(format!("/api/v1/{path}"))
         .header("X-API-Key", key_of(Role::Admin))
         .header("Idempotency-Key", "m");
     let reply = shop.node.send(request.body(Body::from(body.to_string())).unwrap()).await;
@@ -18,7 +20,7 @@ async fn keyed(shop: &Shop, path: &str, body: &Value) -> Reply {
 }
 
 async fn mail(shop: &Shop) -> Value {
-    keyed(shop, "recommend", &json!({"customerId": "ben", "channel": "web", "limit": 1})).await.json()
+    keyed(shop, "POST", "recommend", &json!({"customerId": "ben", "channel": "web", "limit": 1})).await.json()
 }
 
 async fn opt_out(shop: &Shop) {
@@ -72,7 +74,7 @@ async fn batches_and_adobes_shape_check_their_retries_too() {
         let shop = Shop::open().await;
         shop.activity().await;
         shop.put("profiles/ben", json!({"segments": ["all"]})).await;
-        let answer = async || String::from_utf8(keyed(&shop, path, &body).await.bytes).unwrap();
+        let answer = async || String::from_utf8(keyed(&shop, "POST", path, &body).await.bytes).unwrap();
         assert!(answer().await.contains("rank"));
         opt_out(&shop).await;
         let again = answer().await;
@@ -100,6 +102,7 @@ async fn a_retry_does_not_show_a_unit_that_another_call_took_since() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "reservationSeconds": 30})).await;
     mail(&shop).await;
     shop.travel_to("2026-06-01T12:01Z");
+    assert_eq!(names(&mail(&shop).await), NOTHING, "its reservation has lapsed");
     assert_eq!(names(&shop.recommend("ben").await), ["A"]);
     assert_eq!(names(&mail(&shop).await), NOTHING);
 }
@@ -119,4 +122,24 @@ async fn a_released_answer_is_not_repeated_past_a_strict_policy() {
     assert_eq!(names(&mail(&shop).await), NOTHING, "the second call holds the unit");
     shop.show(&second).await;
     assert_eq!(names(&mail(&shop).await), NOTHING);
+}
+
+#[tokio::test]
+async fn a_retried_opt_in_does_not_undo_a_later_opt_out() {
+    let (shop, opt_in) = (Shop::open().await, json!({"optIn": [{"scope": "all"}]}));
+    keyed(&shop, "PATCH", "profiles/ben/preferences", &opt_in).await;
+    opt_out(&shop).await;
+    keyed(&shop, "PATCH", "profiles/ben/preferences", &opt_in).await;
+    assert_eq!(names(&mail(&shop).await), NOTHING);
+}
+
+#[tokio::test]
+async fn a_retry_does_not_put_an_offer_on_its_page_twice() {
+    let (shop, slot) = (Shop::open().await, json!({"customerId": "ben", "pageKey": "view"}));
+    shop.put("offers/a", json!({"caps": []})).await;
+    let first = keyed(&shop, "POST", "recommend", &slot).await.json();
+    assert_eq!(keyed(&shop, "POST", "recommend", &slot).await.json(), first);
+    shop.post("release", json!({"customerId": "ben", "recommendationId": first["recommendationId"]})).await;
+    assert_eq!(names(&shop.post("recommend", slot.clone()).await), ["A"]);
+    assert_eq!(names(&keyed(&shop, "POST", "recommend", &slot).await.json()), NOTHING);
 }
