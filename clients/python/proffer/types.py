@@ -19,6 +19,7 @@ class Activity(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class ActivityInput(TypedDict, closed=True):
@@ -69,6 +70,7 @@ class AlgorithmModel(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class AlgorithmModelInput(TypedDict, closed=True):
@@ -142,6 +144,16 @@ class At(TypedDict):
     creativeId: NotRequired[str | None]
     offerId: str | None
     placementId: NotRequired[str | None]
+
+
+class Attribute(TypedDict):
+    name: str
+    types: dict[str, int]
+
+
+class Attributes(TypedDict):
+    items: list[Attribute]
+    nextCursor: str | None
 
 
 class AuditEntry(TypedDict):
@@ -227,6 +239,7 @@ class Channel(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class ChannelInput(TypedDict, closed=True):
@@ -277,6 +290,7 @@ class Collection(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class CollectionInput(TypedDict, closed=True):
@@ -304,6 +318,12 @@ class CompactEntry(TypedDict):
     placementId: str | None
     rank: int
     score: float
+
+
+class ComparedInput(TypedDict):
+    name: str
+    type: str
+    value: NotRequired[Any]
 
 
 ContextData = TypedDict(
@@ -347,6 +367,7 @@ class Creative(TypedDict):
     split: float
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
     weight: int
 
 
@@ -429,6 +450,7 @@ class DecisionFlow(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class DecisionFlowInput(TypedDict, closed=True):
@@ -491,6 +513,7 @@ class Event(TypedDict, closed=True):
     customerId: str
     idempotencyKey: NotRequired[str | None]
     offerId: NotRequired[str | None]
+    orderId: NotRequired[str | None]
     properties: NotRequired[dict[str, Any] | None]
     timestamp: NotRequired[str | None]
     type: str
@@ -531,6 +554,12 @@ ExportedCap = TypedDict(
 )
 
 
+class ExportedMark(TypedDict):
+    hash: str
+    offerId: NotRequired[str | None]
+    until: str
+
+
 class Exposures(TypedDict):
     count: int
     lastAt: str | None
@@ -553,6 +582,7 @@ class FaultDocument(TypedDict):
 
 class FilterCondition(TypedDict):
     field: str
+    ignoreCase: bool
     operator: Literal[
         "eq",
         "neq",
@@ -567,12 +597,17 @@ class FilterCondition(TypedDict):
         "regex",
         "is_null",
         "is_not_null",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
     ]
     value: Any
 
 
 class FilterConditionInput(TypedDict, closed=True):
     field: str
+    ignoreCase: NotRequired[bool | None]
     operator: Literal[
         "eq",
         "neq",
@@ -587,6 +622,10 @@ class FilterConditionInput(TypedDict, closed=True):
         "regex",
         "is_null",
         "is_not_null",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
     ]
     value: NotRequired[Any]
 
@@ -624,6 +663,16 @@ class FunnelEntry(TypedDict):
     totalCandidates: int
 
 
+class GlobalHoldout(TypedDict):
+    percent: float
+    windowDays: int
+
+
+class GlobalHoldoutInput(TypedDict, closed=True):
+    percent: float
+    windowDays: NotRequired[int | None]
+
+
 class Guardrail(TypedDict):
     createdAt: str
     description: str
@@ -636,6 +685,7 @@ class Guardrail(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class GuardrailInput(TypedDict, closed=True):
@@ -836,6 +886,14 @@ class Outcome(TypedDict):
     timestamp: str | None
 
 
+class PatchProfile(TypedDict, closed=True):
+    addSegments: NotRequired[list[str] | None]
+    attributes: NotRequired[dict[str, Any] | None]
+    customerId: NotRequired[str | None]
+    removeSegments: NotRequired[list[str] | None]
+    segments: NotRequired[list[str] | None]
+
+
 class PerCustomer(TypedDict):
     daily: int | None
     monthly: int | None
@@ -859,6 +917,7 @@ class Placement(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class PlacementInput(TypedDict, closed=True):
@@ -893,6 +952,15 @@ class PolicyHeld(TypedDict):
     scope: str
 
 
+class Preference(TypedDict, closed=True):
+    id: NotRequired[str | None]
+    scope: Literal["all", "channel", "category", "offer"]
+
+
+class Preferences(TypedDict):
+    optOuts: list[OptOutEntry]
+
+
 class Profile(TypedDict):
     attributes: dict[str, Any]
     customerId: str
@@ -918,6 +986,10 @@ class Publish(TypedDict, closed=True):
     id: str
 
 
+class PutPreferences(TypedDict, closed=True):
+    optOuts: list[Preference]
+
+
 class PutProfile(TypedDict, closed=True):
     attributes: NotRequired[dict[str, Any] | None]
     customerId: NotRequired[str | None]
@@ -935,6 +1007,7 @@ class Recommend(TypedDict, closed=True):
     activities: NotRequired[list[str | ActivitySlot] | None]
     allowDuplicates: NotRequired[bool | None]
     arbitration: NotRequired[Literal["greedy", "optimal"] | None]
+    at: NotRequired[str | None]
     attributes: NotRequired[dict[str, Any] | None]
     channel: NotRequired[str | None]
     channelId: NotRequired[str | None]
@@ -948,6 +1021,7 @@ class Recommend(TypedDict, closed=True):
     explain: NotRequired[bool | None]
     limit: NotRequired[int | None]
     locale: NotRequired[str | None]
+    pageKey: NotRequired[str | None]
     placement: NotRequired[str | PlacementSlot | None]
     placements: NotRequired[list[str | PlacementSlot] | None]
     segments: NotRequired[list[str] | None]
@@ -980,17 +1054,6 @@ class Remove(TypedDict, closed=True):
     reduceRedundancy: NotRequired[bool | None]
 
 
-class RemovedEntry(TypedDict):
-    detail: str
-    offerId: str
-    ruleId: str | None
-    stage: str
-
-
-class RemovedList(TypedDict):
-    removed: list[RemovedEntry]
-
-
 class Replay(TypedDict, closed=True):
     trace: str
 
@@ -1013,6 +1076,7 @@ class Respond(TypedDict, closed=True):
     customerId: str
     idempotencyKey: NotRequired[str | None]
     offerId: NotRequired[str | None]
+    orderId: NotRequired[str | None]
     outcome: str
     outcomeDetails: NotRequired[Any]
     rank: NotRequired[int | None]
@@ -1158,10 +1222,12 @@ class Sequential(TypedDict):
 
 
 class Settings(TypedDict):
+    customerTimeZoneAttribute: str | None
     defaultFlowKey: str | None
     explainLimit: int
     fatigueHalfLifeHours: float
     fatigueStrength: float
+    globalHoldout: GlobalHoldout | None
     mandatoryPerDay: int
     maxSlots: int
     outcomeWindowDays: int
@@ -1172,16 +1238,19 @@ class Settings(TypedDict):
     timeZone: str
     tracePercent: float
     updatedAt: NotRequired[str]
+    warnings: NotRequired[list[str]]
     weekStart: Literal[
         "monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"
     ]
 
 
 class SettingsUpdate(TypedDict, closed=True):
+    customerTimeZoneAttribute: NotRequired[str | None]
     defaultFlowKey: NotRequired[str | None]
     explainLimit: NotRequired[int | None]
     fatigueHalfLifeHours: NotRequired[float | None]
     fatigueStrength: NotRequired[float | None]
+    globalHoldout: NotRequired[GlobalHoldoutInput | None]
     mandatoryPerDay: NotRequired[int | None]
     maxSlots: NotRequired[int | None]
     outcomeWindowDays: NotRequired[int | None]
@@ -1274,6 +1343,7 @@ class SubCategory(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class SubCategoryInput(TypedDict, closed=True):
@@ -1569,6 +1639,7 @@ class BehavioralMetric(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
     window: Literal["rolling", "calendar"] | None
 
 
@@ -1652,6 +1723,7 @@ class Category(TypedDict):
     status: Literal["draft", "active", "paused", "archived"]
     subCategories: list[SubCategory]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class CategoryInput(TypedDict, closed=True):
@@ -1673,6 +1745,13 @@ class CategoryUpdate(TypedDict, closed=True):
     name: NotRequired[str | None]
     ordinal: NotRequired[int | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class Compared(TypedDict):
+    condition: str
+    detail: str
+    inputs: list[ComparedInput]
+    result: bool | None
 
 
 class ContactPolicy(TypedDict):
@@ -1715,6 +1794,7 @@ class ContactPolicy(TypedDict):
     scopes: list[Scope]
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class ContactPolicyInput(TypedDict, closed=True):
@@ -1864,6 +1944,7 @@ class Imported(TypedDict):
     lines: int
     unchanged: int
     updated: int
+    warnings: NotRequired[list[str]]
 
 
 class ImportedCatalogue(TypedDict):
@@ -1892,21 +1973,6 @@ class LearnedOffer(TypedDict):
     weights: LearnedWeights
 
 
-class Meta(TypedDict):
-    afterContactPolicy: int
-    afterQualification: int
-    afterSuppression: int
-    budgetLimited: NotRequired[bool]
-    controlGroup: NotRequired[bool | None]
-    degraded: NotRequired[str | None]
-    degradedScoring: bool
-    empty: NotRequired[str | None]
-    excluded: NotRequired[bool]
-    experiment: NotRequired[Experiment | None]
-    totalCandidates: int
-    trace: NotRequired[Trace | None]
-
-
 class OfStratum(TypedDict):
     bins: list[int | None]
     bucket: str
@@ -1914,6 +1980,11 @@ class OfStratum(TypedDict):
     interval: UpliftEnds | None
     tau: float | None
     treatment: UpliftArm
+
+
+class PatchPreferences(TypedDict, closed=True):
+    optIn: NotRequired[list[Preference] | None]
+    optOut: NotRequired[list[Preference] | None]
 
 
 class Problem(TypedDict):
@@ -1965,6 +2036,7 @@ class QualificationRule(TypedDict):
     stage: Literal["eligibility", "fit", "match", "ranking"] | None
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class QualificationRuleInput(TypedDict, closed=True):
@@ -2054,6 +2126,19 @@ class RankingScores(TypedDict):
     weights: Weights
 
 
+class RemovedEntry(TypedDict):
+    compared: NotRequired[list[Compared]]
+    detail: str
+    offerId: str
+    ruleId: str | None
+    stage: str
+
+
+class RemovedList(TypedDict):
+    removed: list[RemovedEntry]
+    warnings: NotRequired[list[str]]
+
+
 class Replayed(TypedDict):
     customerId: str
     decidedAt: str
@@ -2116,6 +2201,7 @@ class Schema(TypedDict):
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class SeriesEntry(TypedDict):
@@ -2160,6 +2246,7 @@ AdobeAnswer = TypedDict(
     {
         "ode:createDate": int,
         "proffer:excluded": NotRequired[bool],
+        "proffer:withdrawn": NotRequired[list[RemovedEntry]],
         "xdm:propositionId": str | None,
         "xdm:propositions": list[AdobeProposition],
     },
@@ -2172,6 +2259,7 @@ class EntryExplanation(TypedDict):
 
 class Export(TypedDict):
     attributes: dict[str, Any]
+    bucketingIds: list[str]
     caps: list[ExportedCap]
     contactCounts: list[Count]
     customerId: str
@@ -2187,7 +2275,9 @@ class Export(TypedDict):
     metricSeries: list[SeriesEntry]
     metrics: dict[str, Any]
     optOuts: list[OptOutEntry]
+    orders: list[ExportedMark]
     outcomes: list[Outcome]
+    pageOffers: list[ExportedMark]
     policyHolds: list[PolicyHeld]
     reservations: list[Held]
     rows: dict[str, dict[str, Any]]
@@ -2203,6 +2293,22 @@ class Learned(TypedDict):
     positive: int
     roomLeft: int
     shown: int
+
+
+class Meta(TypedDict):
+    afterContactPolicy: int
+    afterQualification: int
+    afterSuppression: int
+    budgetLimited: NotRequired[bool]
+    controlGroup: NotRequired[bool | None]
+    degraded: NotRequired[str | None]
+    degradedScoring: bool
+    empty: NotRequired[str | None]
+    excluded: NotRequired[bool]
+    experiment: NotRequired[Experiment | None]
+    totalCandidates: int
+    trace: NotRequired[Trace | None]
+    withdrawn: NotRequired[list[RemovedEntry]]
 
 
 class Offer(TypedDict):
@@ -2240,6 +2346,7 @@ class Offer(TypedDict):
     subCategoryId: str | None
     tags: list[str]
     updatedAt: str
+    warnings: NotRequired[list[str]]
 
 
 class OfferInput(TypedDict, closed=True):
@@ -2354,6 +2461,7 @@ class RecommendAnswer(TypedDict):
 
 
 class WhyNot(TypedDict):
+    at: str
     customerId: str
     decisionFlowKey: str | None
     decisionFlowVersion: int
@@ -2362,3 +2470,5 @@ class WhyNot(TypedDict):
     offerId: str
     proposed: bool
     removed: RemovedEntry | None
+    summary: list[str]
+    warnings: NotRequired[list[str]]

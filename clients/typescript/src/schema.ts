@@ -186,6 +186,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/attributes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The attributes that profiles have, with their types */
+        get: operations["getAttributes"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/audit": {
         parameters: {
             query?: never;
@@ -767,7 +784,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Writes entities of a kind, or profiles, all or none */
+        /** Writes entities of a kind, profiles or opt-outs, all or none */
         post: operations["postImportKind"];
         delete?: never;
         options?: never;
@@ -920,7 +937,8 @@ export interface paths {
         delete: operations["deleteProfilesCustomerId"];
         options?: never;
         head?: never;
-        patch?: never;
+        /** Changes the attributes and segments given, as a JSON Merge Patch */
+        patch: operations["patchProfilesCustomerId"];
         trace?: never;
     };
     "/api/v1/profiles/{customerId}/export": {
@@ -972,6 +990,25 @@ export interface paths {
         options?: never;
         head?: never;
         patch?: never;
+        trace?: never;
+    };
+    "/api/v1/profiles/{customerId}/preferences": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** A customer's opt-outs */
+        get: operations["getProfilesCustomerIdPreferences"];
+        /** Replaces a customer's opt-outs */
+        put: operations["putProfilesCustomerIdPreferences"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        /** Adds some opt-outs and lifts others */
+        patch: operations["patchProfilesCustomerIdPreferences"];
         trace?: never;
     };
     "/api/v1/profiles/{customerId}/traces": {
@@ -1601,6 +1638,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         ActivityInput: {
             collectionId: string;
@@ -1635,6 +1673,7 @@ export interface components {
         AdobeAnswer: {
             "ode:createDate": number;
             "proffer:excluded"?: boolean;
+            "proffer:withdrawn"?: components["schemas"]["RemovedEntry"][];
             "xdm:propositionId": string | null;
             "xdm:propositions": components["schemas"]["AdobeProposition"][];
         };
@@ -1692,6 +1731,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         AlgorithmModelInput: {
             /** @default {} */
@@ -1757,6 +1797,16 @@ export interface components {
             offerId: string | null;
             placementId?: string | null;
         };
+        Attribute: {
+            name: string;
+            types: {
+                [key: string]: number;
+            };
+        };
+        Attributes: {
+            items: components["schemas"]["Attribute"][];
+            nextCursor: string | null;
+        };
         AuditEntry: {
             /** @enum {string} */
             action: "create" | "update" | "delete" | "publish" | "rollback" | "rotate";
@@ -1807,6 +1857,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
             window: ("rolling" | "calendar") | null;
         };
         BehavioralMetricInput: {
@@ -1933,6 +1984,7 @@ export interface components {
             status: "draft" | "active" | "paused" | "archived";
             subCategories: components["schemas"]["SubCategory"][];
             updatedAt: string;
+            warnings?: string[];
         };
         CategoryInput: {
             /** @default blue */
@@ -1985,6 +2037,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         ChannelInput: {
             /** @default email */
@@ -2036,6 +2089,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         CollectionInput: {
             /** @default [] */
@@ -2066,6 +2120,17 @@ export interface components {
             rank: number;
             score: number;
         };
+        Compared: {
+            condition: string;
+            detail: string;
+            inputs: components["schemas"]["ComparedInput"][];
+            result: boolean | null;
+        };
+        ComparedInput: {
+            name: string;
+            type: string;
+            value?: unknown;
+        };
         ContactPolicy: {
             bypassable: boolean | null;
             config: unknown;
@@ -2083,6 +2148,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         ContactPolicyInput: {
             /** @default null */
@@ -2155,6 +2221,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
             weight: number;
         };
         CreativeEntry: {
@@ -2251,6 +2318,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         DecisionFlowInput: {
             /** @default  */
@@ -2342,6 +2410,8 @@ export interface components {
             idempotencyKey?: string | null;
             /** @default null */
             offerId?: string | null;
+            /** @default null */
+            orderId?: string | null;
             /** @default {} */
             properties?: {
                 [key: string]: unknown;
@@ -2366,6 +2436,7 @@ export interface components {
         };
         Export: {
             attributes: Record<string, never>;
+            bucketingIds: string[];
             caps: components["schemas"]["ExportedCap"][];
             contactCounts: components["schemas"]["Count"][];
             customerId: string;
@@ -2381,7 +2452,9 @@ export interface components {
             metricSeries: components["schemas"]["SeriesEntry"][];
             metrics: Record<string, never>;
             optOuts: components["schemas"]["OptOutEntry"][];
+            orders: components["schemas"]["ExportedMark"][];
             outcomes: components["schemas"]["Outcome"][];
+            pageOffers: components["schemas"]["ExportedMark"][];
             policyHolds: components["schemas"]["PolicyHeld"][];
             reservations: components["schemas"]["Held"][];
             rows: {
@@ -2411,6 +2484,11 @@ export interface components {
             offers: components["schemas"]["Opened"][];
             outcomes: components["schemas"]["Reaction"][];
         };
+        ExportedMark: {
+            hash: string;
+            offerId?: string | null;
+            until: string;
+        };
         Exposures: {
             count: number;
             lastAt: string | null;
@@ -2431,14 +2509,17 @@ export interface components {
         };
         FilterCondition: {
             field: string;
+            ignoreCase: boolean;
             /** @enum {string} */
-            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "regex" | "is_null" | "is_not_null";
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "regex" | "is_null" | "is_not_null" | "not_contains" | "ends_with" | "any_of" | "all_of";
             value: unknown;
         };
         FilterConditionInput: {
             field: string;
+            /** @default false */
+            ignoreCase?: boolean | null;
             /** @enum {string} */
-            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "regex" | "is_null" | "is_not_null";
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "regex" | "is_null" | "is_not_null" | "not_contains" | "ends_with" | "any_of" | "all_of";
             /** @default null */
             value?: unknown;
         };
@@ -2485,6 +2566,15 @@ export interface components {
             afterSuppression: number;
             totalCandidates: number;
         };
+        GlobalHoldout: {
+            percent: number;
+            windowDays: number;
+        };
+        GlobalHoldoutInput: {
+            percent: number;
+            /** @default 30 */
+            windowDays?: number | null;
+        };
         Guardrail: {
             createdAt: string;
             description: string;
@@ -2499,6 +2589,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         GuardrailInput: {
             /** @default  */
@@ -2552,6 +2643,7 @@ export interface components {
             lines: number;
             unchanged: number;
             updated: number;
+            warnings?: string[];
         };
         ImportedCatalogue: {
             dryRun: boolean;
@@ -2646,6 +2738,7 @@ export interface components {
             experiment?: components["schemas"]["Experiment"] | null;
             totalCandidates: number;
             trace?: components["schemas"]["Trace"] | null;
+            withdrawn?: components["schemas"]["RemovedEntry"][];
         };
         Metadata: {
             /** @default [] */
@@ -2731,6 +2824,7 @@ export interface components {
             subCategoryId: string | null;
             tags: string[];
             updatedAt: string;
+            warnings?: string[];
         };
         OfferBudget: {
             costPerAction: number | null;
@@ -2901,6 +2995,26 @@ export interface components {
             times: number;
             timestamp: string | null;
         };
+        PatchPreferences: {
+            /** @default [] */
+            optIn?: components["schemas"]["Preference"][] | null;
+            /** @default [] */
+            optOut?: components["schemas"]["Preference"][] | null;
+        };
+        PatchProfile: {
+            /** @default [] */
+            addSegments?: string[] | null;
+            /** @default null */
+            attributes?: {
+                [key: string]: unknown;
+            } | null;
+            /** @default null */
+            customerId?: string | null;
+            /** @default [] */
+            removeSegments?: string[] | null;
+            /** @default null */
+            segments?: string[] | null;
+        };
         PerCustomer: {
             daily: number | null;
             monthly: number | null;
@@ -2926,6 +3040,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         PlacementInput: {
             channelId: string;
@@ -2959,6 +3074,15 @@ export interface components {
             id: string | null;
             rank: number;
             scope: string;
+        };
+        Preference: {
+            /** @default null */
+            id?: string | null;
+            /** @enum {string} */
+            scope: "all" | "channel" | "category" | "offer";
+        };
+        Preferences: {
+            optOuts: components["schemas"]["OptOutEntry"][];
         };
         Problem: {
             applied?: number | null;
@@ -2994,6 +3118,9 @@ export interface components {
         Publish: {
             id: string;
         };
+        PutPreferences: {
+            optOuts: components["schemas"]["Preference"][];
+        };
         PutProfile: {
             /** @default null */
             attributes?: {
@@ -3021,6 +3148,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         QualificationRuleInput: {
             config: unknown;
@@ -3084,6 +3212,8 @@ export interface components {
             allowDuplicates?: boolean | null;
             /** @default null */
             arbitration?: ("greedy" | "optimal") | null;
+            /** @default null */
+            at?: string | null;
             /** @default {} */
             attributes?: {
                 [key: string]: unknown;
@@ -3113,6 +3243,8 @@ export interface components {
             limit?: number | null;
             /** @default null */
             locale?: string | null;
+            /** @default null */
+            pageKey?: string | null;
             /** @default null */
             placement?: string | components["schemas"]["PlacementSlot"] | null;
             /** @default [] */
@@ -3162,6 +3294,7 @@ export interface components {
             reduceRedundancy?: boolean | null;
         };
         RemovedEntry: {
+            compared?: components["schemas"]["Compared"][];
             detail: string;
             offerId: string;
             ruleId: string | null;
@@ -3169,6 +3302,7 @@ export interface components {
         };
         RemovedList: {
             removed: components["schemas"]["RemovedEntry"][];
+            warnings?: string[];
         };
         Replay: {
             trace: string;
@@ -3212,6 +3346,8 @@ export interface components {
             idempotencyKey?: string | null;
             /** @default null */
             offerId?: string | null;
+            /** @default null */
+            orderId?: string | null;
             outcome: string;
             /** @default null */
             outcomeDetails?: unknown;
@@ -3312,6 +3448,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         SchemaField: {
             /** @enum {string} */
@@ -3380,10 +3517,12 @@ export interface components {
             tallies: components["schemas"]["TallyEntry"][];
         };
         Settings: {
+            customerTimeZoneAttribute: string | null;
             defaultFlowKey: string | null;
             explainLimit: number;
             fatigueHalfLifeHours: number;
             fatigueStrength: number;
+            globalHoldout: components["schemas"]["GlobalHoldout"] | null;
             mandatoryPerDay: number;
             maxSlots: number;
             outcomeWindowDays: number;
@@ -3394,14 +3533,17 @@ export interface components {
             timeZone: string;
             tracePercent: number;
             updatedAt?: string;
+            warnings?: string[];
             /** @enum {string} */
             weekStart: "monday" | "tuesday" | "wednesday" | "thursday" | "friday" | "saturday" | "sunday";
         };
         SettingsUpdate: {
+            customerTimeZoneAttribute?: string | null;
             defaultFlowKey?: string | null;
             explainLimit?: number | null;
             fatigueHalfLifeHours?: number | null;
             fatigueStrength?: number | null;
+            globalHoldout?: components["schemas"]["GlobalHoldoutInput"] | null;
             mandatoryPerDay?: number | null;
             maxSlots?: number | null;
             outcomeWindowDays?: number | null;
@@ -3511,6 +3653,7 @@ export interface components {
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             updatedAt: string;
+            warnings?: string[];
         };
         SubCategoryInput: {
             categoryId?: string | null;
@@ -3673,6 +3816,7 @@ export interface components {
             traces?: string[] | null;
         };
         WhyNot: {
+            at: string;
             customerId: string;
             decisionFlowKey: string | null;
             decisionFlowVersion: number;
@@ -3681,6 +3825,8 @@ export interface components {
             offerId: string;
             proposed: boolean;
             removed: components["schemas"]["RemovedEntry"] | null;
+            summary: string[];
+            warnings?: string[];
         };
         Word: {
             batchId: string;
@@ -4271,6 +4417,28 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Told"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getAttributes: {
+        parameters: {
+            query?: {
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Attributes"];
                 };
             };
             default: components["responses"]["problem"];
@@ -6211,6 +6379,7 @@ export interface operations {
         parameters: {
             query?: {
                 dryRun?: boolean;
+                replace?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6240,6 +6409,7 @@ export interface operations {
         parameters: {
             query?: {
                 dryRun?: boolean;
+                replace?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6775,6 +6945,34 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    patchProfilesCustomerId: {
+        parameters: {
+            query?: never;
+            header?: {
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                customerId: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PatchProfile"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Profile"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getProfilesCustomerIdExport: {
         parameters: {
             query?: never;
@@ -6839,6 +7037,84 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getProfilesCustomerIdPreferences: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                customerId: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Preferences"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putProfilesCustomerIdPreferences: {
+        parameters: {
+            query?: never;
+            header?: {
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                customerId: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PutPreferences"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Preferences"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    patchProfilesCustomerIdPreferences: {
+        parameters: {
+            query?: never;
+            header?: {
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                customerId: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PatchPreferences"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Preferences"];
+                };
             };
             default: components["responses"]["problem"];
         };
@@ -7331,6 +7607,7 @@ export interface operations {
         parameters: {
             query?: {
                 dryRun?: boolean;
+                replace?: boolean;
             };
             header?: never;
             path: {
@@ -7600,6 +7877,7 @@ export interface operations {
     getWhyNot: {
         parameters: {
             query: {
+                at?: string;
                 channel?: string;
                 channelId?: string;
                 placement?: string;
