@@ -18,7 +18,6 @@ use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{
     AccountId, CapTake, CountEvent, DecisionId, Idempotency, Leader, Release, ShardOp, Take,
 };
-use proffer_engine::profile::keyed::{Keyed, KeyedAnswer};
 use proffer_engine::profile::measuring::{self, measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
 use proffer_engine::profile::trials::Enrolment;
@@ -297,27 +296,6 @@ impl ShardLeader {
         self.frames = Frames::default();
     }
 
-    /// The answer to a call whose key was answered before; `None`: it was not.
-    fn repeat(
-        &mut self,
-        key: CallKey,
-        ask: &DecideAsk,
-        id: &ProfileId,
-        view: &Arc<TenantView>,
-        now: Timestamp,
-    ) -> Option<Result<Box<Raw>, Error>> {
-        let look = self.pending.view(&self.state);
-        let known = |keyed: &&Keyed| keyed.key == key.key && now < keyed.until;
-        let found = look.profile(id)?.dealings.as_ref()?.keyed.iter().find(known)?;
-        let (body, answer) = (found.body, found.answer.clone());
-        Some(match answer {
-            KeyedAnswer::Took { decision, at, answer } if body == key.body => {
-                self.replay(ask, view, (decision, at), &answer, seed_of(id, key))
-            }
-            KeyedAnswer::Took { .. } | KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => Err(Error::KeyReused),
-        })
-    }
-
     pub(super) fn settle_decision(&mut self, ask: Box<DecideAsk>, mut raw: Box<Raw>, outcome: Outcome) {
         match outcome {
             Outcome::Took(Took { decision, at, first_answer: Some(first) }) => {
@@ -563,7 +541,7 @@ fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
 
 /// The seed of a call with a key: made again it draws the same, and another customer's call under the same key does not. XXH3-64 of
 /// `tenant NUL customer NUL key`.
-fn seed_of(id: &ProfileId, key: CallKey) -> u64 {
+pub(super) fn seed_of(id: &ProfileId, key: CallKey) -> u64 {
     let (tenant, customer) = (id.tenant.0.as_bytes(), id.customer.0.as_bytes());
     xxh3_64(&[tenant, &[0], customer, &[0], &key.key.to_le_bytes()].concat())
 }

@@ -9,18 +9,40 @@ use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::decide::view::Instant;
 use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{DecisionId, FirstAnswer};
+use proffer_engine::profile::keyed::{Keyed, KeyedAnswer};
 use proffer_engine::time::Timestamp;
 
-use crate::calls::{Decided, Degraded};
+use crate::calls::{CallKey, Decided, Degraded};
 use crate::error::Error;
 use crate::metrics::Times;
 use crate::shard::ask::DecideAsk;
-use crate::shard::deciding::expiries;
+use crate::shard::deciding::{expiries, seed_of};
 use crate::shard::leader::ShardLeader;
 use crate::shard::trial::Raw;
 use crate::view::TenantView;
 
 impl ShardLeader {
+    /// The answer to a call whose key was answered before; `None`: it was not.
+    pub(super) fn repeat(
+        &mut self,
+        key: CallKey,
+        ask: &DecideAsk,
+        id: &ProfileId,
+        view: &Arc<TenantView>,
+        now: Timestamp,
+    ) -> Option<Result<Box<Raw>, Error>> {
+        let look = self.pending.view(&self.state);
+        let known = |keyed: &&Keyed| keyed.key == key.key && now < keyed.until;
+        let found = look.profile(id)?.dealings.as_ref()?.keyed.iter().find(known)?;
+        let (body, answer) = (found.body, found.answer.clone());
+        Some(match answer {
+            KeyedAnswer::Took { decision, at, answer } if body == key.body => {
+                self.replay(ask, view, (decision, at), &answer, seed_of(id, key))
+            }
+            KeyedAnswer::Took { .. } | KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => Err(Error::KeyReused),
+        })
+    }
+
     /// Repeats `first`, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
     pub(super) fn replay(
         &mut self,
