@@ -167,3 +167,22 @@ fn repeated_customers_and_amounts_with_a_sign_are_pointed_out() {
     let said = Shop::start().import("profiles.csv", "customerId;spent\nann;12,50 €\nann;3 €").expect("they are valid");
     assert!(said.contains("line 3 has an earlier row") && said.contains("without the sign"), "{said}");
 }
+
+#[tokio::test]
+async fn a_line_that_only_its_shard_can_refuse_is_rejected_alone() {
+    let shop = Shop::start();
+    shop.import("profiles.csv", "customerId,age\nann,1\nvisitor,1").expect("they are valid");
+    shop.node.client().post("/profiles/ann/merge", &json!({"from": "visitor"})).await.expect("merged");
+    let text = "customerId,age\nvisitor,2\nben,3\n";
+    assert!(shop.import("profiles.csv", text).expect_err("one id is merged").contains("all other lines were written"));
+    shop.import("profiles.csv --rejected bad.csv", text).expect("the rest is written");
+    assert_eq!(shop.read("bad.csv"), "customerId,age\nvisitor,2\n");
+}
+
+#[tokio::test]
+async fn the_later_row_of_a_customer_wins_across_calls() {
+    let shop = Shop::start();
+    let rows: String = (0..=2_500).map(|number| format!("ann,{number}\n")).collect();
+    shop.import("profiles.csv", &format!("customerId,n\n{rows}")).expect("they are valid");
+    assert_eq!(shop.profile("ann").await["attributes"]["n"], 2_500);
+}

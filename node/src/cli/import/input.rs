@@ -38,6 +38,8 @@ pub(super) struct Part<'a> {
     pub content: Content<'a>,
     /// True if a line's validity may depend on other lines of the file.
     pub is_linked: bool,
+    /// True if each line is known to be another profile's. Then the order of writes does not matter.
+    pub has_distinct_customers: bool,
 }
 
 pub(super) enum Content<'a> {
@@ -64,7 +66,7 @@ impl<'a> Input<'a> {
         } else {
             Tenant::default()
         };
-        let mut content = Content::Ndjson;
+        let (mut content, mut has_distinct_customers) = (Content::Ndjson, false);
         if let Some(header) = source.header() {
             if is_rows && tenant.schemas.is_empty() {
                 eprintln!(
@@ -73,6 +75,8 @@ impl<'a> Input<'a> {
             }
             let surveys = Survey::of_table(header, source.open("reading")?)?;
             let columns = columns::plan(header, &surveys, &kind, &tenant, options)?;
+            has_distinct_customers = kind == Kind::Profiles
+                && columns.iter().any(|column| column.declared.is_key && surveys[column.index].is_distinct);
             if prints_columns {
                 writeln!(
                     std::io::stdout(),
@@ -91,7 +95,7 @@ impl<'a> Input<'a> {
         // Reference rows share a limit on their number.
         let is_linked =
             matches!(kind, Kind::Entity(_)) || tenant.schemas.iter().any(|schema| schema["entityType"] == "reference");
-        Ok(Input { source, parts: vec![Part { kind, content, is_linked }] })
+        Ok(Input { source, parts: vec![Part { kind, content, is_linked, has_distinct_customers }] })
     }
 }
 
@@ -144,7 +148,8 @@ fn read_json(source: &Source, options: &Options) -> anyhow::Result<Vec<Part<'sta
     source.open("reading")?.read_to_end(&mut text)?;
     // The node's parser refuses a member that appears twice; `serde_json` would drop one.
     value::read_nested(&text, CATALOGUE_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
-    let part = |kind, items| Part { kind, content: Content::Items(items), is_linked: true };
+    let part =
+        |kind, items| Part { kind, content: Content::Items(items), is_linked: true, has_distinct_customers: false };
     match serde_json::from_slice(&text)? {
         Value::Array(items) => Ok(vec![part(source.kind(options)?, items)]),
         Value::Object(kinds) => {

@@ -22,7 +22,7 @@ mod survey;
 mod tests;
 mod upload;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
@@ -76,18 +76,28 @@ async fn import(client: &Client, source: &Source, args: &ImportArgs) -> anyhow::
     let mut upload = Upload::new(client, &input, args.options.replace, rejected.is_some());
     upload.validate().await?;
     if let Some(path) = rejected {
-        rejected::write(path, &input, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
-        eprintln!("{source}: {} lines rejected and kept in {}", upload.faults.lines(), path.display());
+        keep_rejected(path, &input, &upload)?;
     } else {
         let faults = &upload.faults;
         ensure!(faults.lines() == 0, "{faults}; nothing of it was written (--rejected FILE writes the good lines)");
     }
     upload.print_valid();
     if !args.dry_run {
+        let known = upload.faults.lines();
         source.check_unchanged()?;
         upload.write().await.context("a part may have been written, and it is safe to import the file again")?;
+        if upload.faults.lines() > known {
+            let path = rejected.with_context(|| format!("{}; all other lines were written", upload.faults))?;
+            keep_rejected(path, &input, &upload)?;
+        }
     }
     upload.print_warnings();
+    Ok(())
+}
+
+fn keep_rejected(path: &Path, input: &Input, upload: &Upload) -> anyhow::Result<()> {
+    rejected::write(path, input, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
+    eprintln!("{}: {} lines rejected and kept in {}", input.source, upload.faults.lines(), path.display());
     Ok(())
 }
 

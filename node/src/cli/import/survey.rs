@@ -61,6 +61,8 @@ pub(super) struct Survey {
     pub order: Evidence<DateOrder>,
     /// The first customer id that an earlier row has too, if this is the column of ids.
     pub repeated: Option<Sample>,
+    /// True if this is the column of ids, and all are known to differ.
+    pub is_distinct: bool,
     /// The first text with a `|`. It may be a list.
     pub piped: Option<Sample>,
     /// The first text that is a number beside a currency or percent sign.
@@ -75,6 +77,7 @@ impl Survey {
             decimal: Evidence(Vec::new()),
             order: Evidence(Vec::new()),
             repeated: None,
+            is_distinct: false,
             piped: None,
             amount: None,
         };
@@ -86,7 +89,7 @@ impl Survey {
             let cells = header.cells(&records).unwrap_or_default();
             if let Some(index) = ids
                 && let Some(id) = cells.get(index)
-                && seen.len() < IDS_MAX
+                && seen.len() <= IDS_MAX
                 && !seen.insert(hasher.hash_one(id))
             {
                 surveys[index].repeated.get_or_insert_with(|| Sample { line: records.line, cell: (*id).to_owned() });
@@ -96,6 +99,9 @@ impl Survey {
                     survey.add(cell, records.line, header.separator);
                 }
             }
+        }
+        if let Some(index) = ids {
+            surveys[index].is_distinct = seen.len() <= IDS_MAX && surveys[index].repeated.is_none();
         }
         Ok(surveys)
     }

@@ -1,6 +1,6 @@
 //! Sends a file to the node twice: as a dry run, then to be written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
@@ -16,7 +16,9 @@ use crate::client::{Client, LineFault, Problem};
 
 /// A call takes lines until it has so many bytes or lines. Small calls keep the node's memory low.
 const CHUNK_BYTES: usize = 1024 * 1024;
-const CHUNK_LINES: usize = 10_000;
+const CHUNK_LINES: usize = 2_500;
+/// Calls in flight where their order does not matter. The node parses one while it writes another, and keeps places for other clients.
+const CALLS_MAX: usize = 2;
 /// Most bytes of linked lines that are checked in one call; below the node's limit for bulk bodies.
 const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
 
@@ -113,18 +115,25 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Sends a part in chunks and counts its good lines. One call is in flight while the next chunk is read.
+    /// Sends a part in chunks and counts its good lines. The next chunk is read while calls are in flight.
     async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
         let activity = if pass == Pass::Check { "checking" } else { "writing" };
         let mut lines = self.input.parts[part].content.lines(self.input.source, activity)?;
-        let mut chunk = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?;
-        let mut good = 0;
-        while !chunk.is_empty() {
+        let calls_max =
+            if pass == Pass::Check || self.input.parts[part].has_distinct_customers { CALLS_MAX } else { 1 };
+        let (mut next, mut calls, mut good) = (take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?, VecDeque::new(), 0);
+        loop {
+            while calls.len() < calls_max && !next.is_empty() {
+                let (call, sent) = self.prepare(part, &next, pass);
+                calls.push_back((tokio::spawn(call), sent, next));
+                next = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?;
+            }
+            let Some((call, sent, chunk)) = calls.pop_front() else { return Ok(good) };
             self.add_unreadable(part, &chunk);
-            let (call, sent) = self.prepare(part, &chunk, pass);
-            let call = tokio::spawn(call);
-            let next = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES);
-            let refused = self.record(call.await?, &[sent])?;
+            let (answer, count) = (call.await?, sent.1.len());
+            let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
+            let applied = problem.and_then(|problem| problem.problem["applied"].as_u64());
+            let refused = self.record(answer, &[sent])?;
             if pass == Pass::Check && self.faults.is_exhaustive && refused >= BAD_LINES_MAX {
                 // The node lists every bad line of a call this small.
                 for piece in chunk.chunks(BAD_LINES_MAX) {
@@ -133,11 +142,11 @@ impl<'a> Upload<'a> {
                 }
             }
             self.faults.print(self.input);
-            ensure!(pass == Pass::Check || refused == 0, "the node refused lines that had passed the check");
+            // Only a shard knows of some faults, such as a merged id. They must not keep the rest of the file out.
+            let is_rest_written = refused == 0 || applied == Some((count - refused) as u64);
+            ensure!(pass == Pass::Check || is_rest_written, "the node refused lines that had passed the check");
             good += chunk.iter().filter(|line| !self.faults.is_bad(part, line.number)).count();
-            chunk = next?;
         }
-        Ok(good)
     }
 
     /// Returns the call that sends the good lines as NDJSON.
