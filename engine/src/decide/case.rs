@@ -289,16 +289,19 @@ impl Case<'_> {
         self.snapshot.locate(global)
     }
 
+    #[inline]
     pub(crate) fn offer(&self, global: u32) -> OfferKey {
         let (part, position) = self.locate(global);
         part.segment.keys[position as usize]
     }
 
+    #[inline]
     pub(crate) fn category(&self, global: u32) -> Option<CategoryKey> {
         let (part, position) = self.locate(global);
         part.segment.categories[position as usize]
     }
 
+    #[inline]
     pub(crate) fn sub_category(&self, global: u32) -> Option<SubCategoryKey> {
         let (part, position) = self.locate(global);
         part.segment.sub_categories[position as usize]

@@ -12,9 +12,10 @@ use crate::value::Value;
 /// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, the
 /// properties that the flow sets, and the placeholders of `creative`.
 pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32, creative: CreativeKey) -> Vec<(u16, Value)> {
-    let numbers = case.category(global).and_then(|category| case.shared.computed_of.get(&category));
     let properties = &track.flow.properties;
     let (part, position) = case.locate(global);
+    let numbers =
+        part.segment.categories[position as usize].and_then(|category| case.shared.computed_of.get(&category));
     let placeholders = part.segment.placeholders.get(&creative);
     if numbers.is_none() && placeholders.is_none() && properties.is_empty() {
         return Vec::new();
