@@ -138,3 +138,19 @@ groups:
         annotations:
           summary: "one in a hundred recommendations takes {{ $value | humanizeDuration }}"
           runbook: docs/runbooks.md#profferdecisionsslow
+
+      - alert: ProfferTableFilling
+        expr: max by (tenant, table) (proffer_table_used / proffer_table_limit) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its {{ $labels.table }}"
+          runbook: docs/runbooks.md#proffertablefilling
+
+      - alert: ProfferMemoryFilling
+        expr: proffer_memory_bytes / proffer_memory_limit_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
+          runbook: docs/runbooks.md#proffermemoryfilling

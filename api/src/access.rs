@@ -198,6 +198,8 @@ pub(crate) const TRACES: Access = CHANNEL;
 pub(crate) const ADMIN: Access = Access::Roles(&[Role::Admin]);
 /// The cluster, which is of no tenant.
 pub(crate) const OPERATE: Access = Access::Roles(&[Role::Operator]);
+/// Metrics and status. They hold nothing of a customer.
+pub(crate) const MONITOR: Access = Access::Roles(&[Role::Monitor, Role::Operator]);
 
 /// A route that any node answers.
 pub(crate) const fn route(method: &'static str, path: &'static str, access: Access) -> Route {

@@ -162,10 +162,15 @@ impl Asked {
         }
     }
 
-    /// The key of a call about the customer `named`, as their shard knows it: keys are told apart by the id that they were given under.
+    /// The key of a decision for the customer `named`, as their shard knows it: keys are told apart by the id that they were given under.
     pub fn key_of(&self, named: &CustomerId, key: CallKey) -> CallKey {
         let scope = if self.moved.is_some() { key_scope(named) } else { 0 };
         CallKey { key: key.key ^ scope, ..key }
+    }
+
+    /// Returns the key of an outcome, event or patch. Its hash is keyed, so nobody can aim at another call's entry in the shard's table.
+    pub fn table_key_of(&self, named: &CustomerId, key: CallKey) -> CallKey {
+        CallKey { key: self.app.pepper.digest(self.tenant(), named, key.key), ..key }
     }
 
     /// Says that the body has an idempotency key: twice is as good as once.

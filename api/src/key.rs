@@ -1,8 +1,12 @@
 //! API keys as their holders have them (docs/adr/0027): `pfr_<id>_<secret><checksum>`. Of the secret the cluster keeps a MAC.
 
+use siphasher::sip128::{Hasher128, SipHasher13};
+use std::hash::Hasher;
+
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use hmac::{Hmac, KeyInit, Mac};
 use proffer_cluster::ports::entropy::Entropy;
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::time::Timestamp;
 use sha2::Sha256;
 
@@ -18,6 +22,7 @@ const SECRET_DIGITS: usize = 32;
 const CHECKSUM_DIGITS: usize = 7;
 /// Keeps what is derived from the cluster's secret apart from all else that is.
 const PEPPER_CONTEXT: &[u8] = b"proffer api keys v1";
+const DIGEST_CONTEXT: &[u8] = b"proffer idempotency keys v1";
 
 /// A whole key: whoever has it is let in.
 #[derive(Clone, PartialEq, Eq)]
@@ -91,17 +96,34 @@ pub fn take_bearer(headers: &mut HeaderMap) {
 
 /// What MACs of secrets are made with: the same on every node of a cluster, another in each cluster.
 #[derive(Clone)]
-pub struct Pepper(Hmac<Sha256>);
+pub struct Pepper {
+    mac: Hmac<Sha256>,
+    hasher: SipHasher13,
+}
 
 impl Pepper {
     /// Of the cluster that has this secret.
     pub fn of_cluster(secret: &[u8; 16]) -> Self {
-        Pepper(keyed(&keyed(secret).chain_update(PEPPER_CONTEXT).finalize().into_bytes()))
+        let derive = |context| keyed(secret).chain_update(context).finalize().into_bytes();
+        let key = derive(DIGEST_CONTEXT);
+        Pepper {
+            mac: keyed(&derive(PEPPER_CONTEXT)),
+            hasher: SipHasher13::new_with_key(&std::array::from_fn(|index| key[index])),
+        }
+    }
+
+    /// Returns the SipHash-1-3 of an idempotency key of one customer.
+    pub(crate) fn digest(&self, tenant: &TenantId, customer: &CustomerId, key: u128) -> u128 {
+        let mut hasher = self.hasher;
+        [&key.to_le_bytes(), tenant.0.as_bytes(), &[0], customer.0.as_bytes()]
+            .iter()
+            .for_each(|part| hasher.write(part));
+        hasher.finish128().as_u128()
     }
 
     /// What is stored of a secret.
     pub fn mac(&self, secret: &[u8]) -> [u8; 32] {
-        self.0.clone().chain_update(secret).finalize().into_bytes().into()
+        self.mac.clone().chain_update(secret).finalize().into_bytes().into()
     }
 }
 

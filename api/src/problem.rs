@@ -46,6 +46,8 @@ pub enum Problem {
         /// Every clash, where members are to blame.
         faults: Vec<Fault>,
     },
+    /// A table of the tenant is full, and waiting makes no room.
+    QuotaExceeded(String),
     /// The idempotency key was used for another body.
     KeyReused,
     /// The `recommendationId` has expired; nothing was recorded.
@@ -154,7 +156,7 @@ impl Problem {
             Problem::Forbidden(_) => StatusCode::FORBIDDEN,
             Problem::NotFound(_) => StatusCode::NOT_FOUND,
             Problem::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
-            Problem::Conflict { .. } | Problem::KeyReused => StatusCode::CONFLICT,
+            Problem::Conflict { .. } | Problem::KeyReused | Problem::QuotaExceeded(_) => StatusCode::CONFLICT,
             Problem::Expired => StatusCode::GONE,
             Problem::RevisionMismatch(_) => StatusCode::PRECONDITION_FAILED,
             Problem::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
@@ -177,6 +179,7 @@ impl Problem {
             Problem::NotFound(_) => "/problems/not-found",
             Problem::MethodNotAllowed => "/problems/method-not-allowed",
             Problem::Conflict { .. } => "/problems/conflict",
+            Problem::QuotaExceeded(_) => "/problems/quota-exceeded",
             Problem::KeyReused => "/problems/idempotency-key-reused",
             Problem::Expired => "/problems/expired",
             Problem::RevisionMismatch(_) => "/problems/revision-mismatch",
@@ -202,6 +205,7 @@ impl Problem {
             Problem::NotFound(_) => "There is no such thing.",
             Problem::MethodNotAllowed => "The route does not take this method.",
             Problem::Conflict { .. } => "The request clashes with what is stored.",
+            Problem::QuotaExceeded(_) => "A quota of the tenant is used up.",
             Problem::KeyReused => "The idempotency key was used for another request.",
             Problem::Expired => "The recommendation has expired; nothing was recorded.",
             Problem::RevisionMismatch(_) => "The entity has another revision.",
@@ -228,7 +232,7 @@ impl Problem {
                 format!("{count} invalid lines, {} of them listed", lines.len())
             }
             Problem::Unauthenticated(why) => (*why).to_owned(),
-            Problem::Forbidden(message) | Problem::NotFound(message) | Problem::RevisionMismatch(message) => {
+            Problem::QuotaExceeded(message) | Problem::Forbidden(message) | Problem::NotFound(message) | Problem::RevisionMismatch(message) => {
                 message.clone()
             }
             Problem::MethodNotAllowed => "see the header Allow".to_owned(),
@@ -268,6 +272,7 @@ impl Problem {
             | Problem::MethodNotAllowed
             | Problem::Conflict { .. }
             | Problem::KeyReused
+            | Problem::QuotaExceeded(_)
             | Problem::Expired
             | Problem::RevisionMismatch(_)
             | Problem::TooLarge { .. }
@@ -291,6 +296,7 @@ impl Problem {
             | Problem::MethodNotAllowed
             | Problem::Conflict { .. }
             | Problem::KeyReused
+            | Problem::QuotaExceeded(_)
             | Problem::Expired
             | Problem::RevisionMismatch(_)
             | Problem::TooLarge { .. }
@@ -341,6 +347,7 @@ impl Problem {
             | Problem::NotFound(_)
             | Problem::MethodNotAllowed
             | Problem::KeyReused
+            | Problem::QuotaExceeded(_)
             | Problem::Expired
             | Problem::RevisionMismatch(_)
             | Problem::TooLarge { .. }
@@ -421,7 +428,8 @@ impl From<Error> for Problem {
             Error::NotFound(_) => Problem::NotFound(message),
             Error::Invalid(message) => Problem::invalid("", message),
             Error::KeyReused => Problem::KeyReused,
-            Error::KeysFull => Problem::Busy { message, retry_after_ms: retry },
+            Error::QuotaExceeded(table) if !table.expires() => Problem::QuotaExceeded(message),
+            Error::KeysFull | Error::QuotaExceeded(_) => Problem::Busy { message, retry_after_ms: retry },
             Error::Overloaded { retry_after_ms } => Problem::Busy { message, retry_after_ms },
             Error::Unavailable { .. } | Error::NotLed { .. } | Error::Expired | Error::Unknown => {
                 Problem::Unavailable { message, retry_after_ms: retry, outcome }

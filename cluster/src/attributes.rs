@@ -37,7 +37,7 @@ impl Handle {
         Ok((all.into_iter().take(ATTRIBUTES_PAGE).collect(), has_more))
     }
 
-    /// Returns those of the first few hundred `names` that no profile ever had. O(shards · names).
+    /// Returns those of the first few hundred `names` that no profile has. O(shards · names).
     ///
     /// # Errors
     /// A shard does not answer in time.
@@ -57,7 +57,7 @@ impl Handle {
         Ok(names)
     }
 
-    async fn ask_all(&self, ask: ToShard, deadline: Instant) -> Result<Vec<Answer>, Error> {
+    pub(crate) async fn ask_all(&self, ask: ToShard, deadline: Instant) -> Result<Vec<Answer>, Error> {
         try_join_all(self.inner.router.all().map(|shard| self.inner.post.shard(shard, ask.clone(), deadline))).await
     }
 }

@@ -28,7 +28,7 @@ use crate::meta::roster::NodeStanding;
 use crate::ports::propose::Pending;
 use crate::view::TenantView;
 
-/// What makes a retried call recognisable: XXH3-128 of the caller's key, XXH3-64 of the canonical body.
+/// What makes a retried call recognisable: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallKey {
     /// Hash of the key.
@@ -308,9 +308,9 @@ pub struct ProfileWrite {
 /// A profile as it is read.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProfileView {
-    /// `customer.*`, by name in the order they were first seen.
+    /// `customer.*`, in no order.
     pub attributes: Vec<(Arc<str>, Value)>,
-    /// Segments.
+    /// Segments, by name.
     pub segments: Vec<Arc<str>>,
     /// Rows by schema.
     pub rows: Vec<(SchemaKey, Vec<(Arc<str>, Value)>)>,
@@ -318,17 +318,6 @@ pub struct ProfileView {
     pub exposures: Vec<Exposure>,
     /// Outcomes, opt-outs, reservations, keys.
     pub dealings: Option<Box<Dealings>>,
-}
-
-impl ProfileView {
-    /// Whether nothing is known of this customer but keys of outcomes, which outlive a deleted profile.
-    pub fn is_deleted(&self) -> bool {
-        self.attributes.is_empty()
-            && self.segments.is_empty()
-            && self.rows.is_empty()
-            && self.exposures.is_empty()
-            && self.dealings.as_deref().is_none_or(Dealings::has_only_keys)
-    }
 }
 
 /// One customer's row of a schema.

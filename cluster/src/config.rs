@@ -1,9 +1,11 @@
 //! What a node is told at its start.
 
+use std::time::Duration;
+
 use proffer_engine::level::Level;
 
 use crate::error::StartError;
-use crate::limits::SHARDS_MAX;
+use crate::limits::{ERASE_WITHIN_S, SHARDS_MAX};
 use crate::log::{Durability, LogSizes};
 use crate::timing::Timing;
 
@@ -16,6 +18,8 @@ pub struct Config {
     pub durability: Durability,
     /// How much of its log the node keeps. Nobody has to change that: the simulator does, so that snapshots take the place of logs in runs of a minute.
     pub log: LogSizes,
+    /// The time after which erased data has left this node's log and snapshots.
+    pub erase_within: Duration,
     /// What a read at a leader rests on.
     pub reads: Reads,
     /// How fast the cluster notices that a node is gone: the same on all nodes.
@@ -64,6 +68,7 @@ impl Default for Config {
             begin: Begin::Bootstrap { shards: 16 },
             durability: Durability::Fsync,
             log: LogSizes::default(),
+            erase_within: Duration::from_secs(ERASE_WITHIN_S),
             reads: Reads::Lease,
             timing: Timing::Fast,
             is_open: None,

@@ -137,20 +137,6 @@ impl Handle {
         customer: &CustomerId,
         deadline: Instant,
     ) -> Result<Option<ProfileView>, Error> {
-        let whole = self.get_whole_profile(tenant, customer, deadline).await?;
-        Ok(whole.filter(|profile| !profile.is_deleted()))
-    }
-
-    /// All that is stored of a customer, also what outlives a deleted profile; `None`: nothing.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn get_whole_profile(
-        &self,
-        tenant: &TenantId,
-        customer: &CustomerId,
-        deadline: Instant,
-    ) -> Result<Option<ProfileView>, Error> {
         self.known(tenant)?;
         let shard = self.shard_of(tenant, customer);
         self.ask(shard, deadline, Lane::Request(tenant.clone()), |reply| {
@@ -171,6 +157,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<Vec<CustomerId>, Error> {
         let others = self.forget_merged(tenant, customer, deadline).await?;
+        self.list_erasures(tenant, customer, [customer], deadline).await?;
         let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone() };
         self.write_one(tenant.clone(), customer.clone(), op, deadline).await?;
         Ok(others)

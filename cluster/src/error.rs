@@ -2,6 +2,7 @@
 
 use proffer_engine::catalog::Refusal;
 use proffer_engine::keys::CustomerId;
+use proffer_engine::model::quotas::ShardTable;
 
 use crate::limits::RETRY_AFTER_START_MS;
 
@@ -34,9 +35,12 @@ pub enum Error {
     /// The idempotency key was used with another body.
     #[error("the idempotency key was used for another request")]
     KeyReused,
-    /// The shard remembers as many idempotency keys as it may: none is forgotten early.
-    #[error("too many idempotency keys are remembered")]
+    /// The profile keeps as many answers for retries as it may. None is forgotten early.
+    #[error("too many idempotency keys of decisions are remembered for this customer")]
     KeysFull,
+    /// The tenant's share of a table is full.
+    #[error("the quota {} is used up: see GET /api/v1/usage, and ask an operator to raise it", .0.as_str())]
+    QuotaExceeded(ShardTable),
     /// Too much is waiting.
     #[error("too many calls are waiting; try again in {retry_after_ms} ms")]
     Overloaded {
@@ -103,6 +107,7 @@ impl Error {
             | Error::Invalid(_)
             | Error::KeyReused
             | Error::KeysFull
+            | Error::QuotaExceeded(_)
             | Error::Overloaded { .. }
             | Error::Unavailable { .. }
             | Error::NotLed { .. }
@@ -126,6 +131,7 @@ impl Error {
             | Error::Invalid(_)
             | Error::KeyReused
             | Error::KeysFull
+            | Error::QuotaExceeded(_)
             | Error::Overloaded { .. }
             | Error::Unavailable { .. }
             | Error::NotLed { .. }
@@ -146,6 +152,7 @@ impl Error {
             | Error::Expired
             | Error::Unknown => true,
             Error::Partial { cause, .. } => cause.retryable(),
+            Error::QuotaExceeded(table) => table.expires(),
             Error::Refused(_)
             | Error::UnknownTenant(_)
             | Error::NotFound(_)
@@ -163,6 +170,7 @@ impl Error {
             Error::Overloaded { retry_after_ms } | Error::Unavailable { retry_after_ms, .. } => Some(*retry_after_ms),
             Error::Partial { cause, .. } => cause.retry_after_ms(),
             Error::KeysFull => Some(60_000),
+            Error::QuotaExceeded(table) => table.expires().then_some(60_000),
             Error::NotLed { .. } => Some(RETRY_AFTER_START_MS),
             Error::Expired | Error::Unknown => Some(100),
             Error::Refused(_)

@@ -16,7 +16,7 @@ use crate::error::StartError;
 pub(crate) use crate::group::Group;
 use crate::home::Home;
 use crate::identity::{FIRST_REPLICAS, Reach};
-use crate::log::{Durability, GroupId};
+use crate::log::{Durability, GroupId, LogError};
 use crate::meta::command::MetaOutcome;
 use crate::meta::leader::Command as MetaEntry;
 use crate::meta::state::MetaState;
@@ -272,6 +272,11 @@ impl RaftGroups {
     ) -> Result<(), String> {
         let pieces = Box::new(move || state.encode_chunks().collect());
         legacy.hand_on(heir, Seat { node: self.node }, term_floor, pieces, &self.ports).await
+    }
+
+    /// See [`Log::roll`](crate::log::Log::roll).
+    pub(crate) async fn roll_log(&self) -> Result<(), LogError> {
+        self.ports.log.roll().await
     }
 
     /// Answers a message to one of the replicas here.

@@ -32,6 +32,7 @@ use crate::post::{Answer, Post, ToMeta, ToShard};
 use crate::routing::Router;
 use crate::shard::door::ShardDoor;
 use crate::surrender::Surrender;
+use crate::usage::Memory;
 use crate::view::{CatalogueAt, TenantView, Views};
 
 /// A way into a running node. Clones share it; the node runs until [`Handle::shutdown`].
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
     pub(crate) router: Router,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) tenure: Arc<Tenure>,
     pub(crate) shards: Vec<Arc<ShardDoor>>,
     pub(crate) meta: Arc<MetaDoor>,

@@ -21,6 +21,7 @@ pub mod config;
 mod customers;
 mod directory;
 pub mod doctor;
+mod erasure;
 pub mod error;
 mod experiments;
 mod format;
@@ -62,6 +63,7 @@ mod surrender;
 mod task;
 mod timing;
 mod transfer;
+pub mod usage;
 pub mod view;
 mod witness;
 

@@ -88,10 +88,16 @@ pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 pub const ESCROW_WAIT_MS: u64 = 20;
 /// Caps of one decision that are remembered as missing units.
 pub const MISSES_MAX: usize = 4_096;
-/// A retried decision is recognised for so long (domain.md §5).
-pub const DECISION_KEY_MS: i64 = 15 * 60 * 1_000;
-/// A retried outcome is recognised for so long (domain.md §5).
-pub const RESPONSE_KEY_MS: i64 = 24 * 60 * 60 * 1_000;
+/// A customer is listed before they are erased. A restore takes erasures from this long before its backup.
+pub const ERASURE_SLACK_MS: i64 = 5_000;
+/// Erasures in one message between nodes.
+pub const ERASURES_PAGE: usize = 4_096;
+/// Default time after which erased data has left logs and snapshots, in seconds.
+pub const ERASE_WITHIN_S: u64 = 86_400;
+/// Longest time from a start to the first round that scrubs the disk, in seconds.
+pub const FIRST_SCRUB_S: u64 = 600;
+/// Share of its memory limit from which a node takes no more data.
+pub const MEMORY_LOW_PERCENT: u64 = 90;
 /// Calls to the catalogue that are admitted and not answered yet.
 pub const META_OPEN_MAX: usize = 4_096;
 /// Bytes of those calls.

@@ -55,12 +55,7 @@ impl Merging {
     /// The source is sealed, and the target takes in what it holds. What cannot be is given up.
     async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let moved = self.try_to_bring(of, deadline).await;
-        let is_over = match &moved {
-            Ok(()) => false,
-            Err(Error::KeysFull) => true,
-            Err(error) => !error.retryable(),
-        };
-        if is_over {
+        if moved.as_ref().is_err_and(|error| !error.retryable()) {
             self.step(of, of.target, MergeStep::Abandon, deadline).await?;
             if !matches!(moved, Err(Error::Moved { .. })) {
                 // It may be sealed. If this fails, its shard's leader opens it a little later.
@@ -197,7 +192,7 @@ impl Handle {
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
             self.write_one(tenant.clone(), customer.clone(), ShardOp::Merge(Box::new(merge)), deadline).await?;
             // An earlier call may have begun the same.
-            let known = self.get_whole_profile(tenant, customer, deadline).await?;
+            let known = self.get_profile(tenant, customer, deadline).await?;
             let merges = known.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
             let mut arrivals = merges.map_or(&[][..], Merges::arrivals).iter();
             let is_open = |arrival: &&Arrival| arrival.from == *from && arrival.arriving != Arriving::Settled;
@@ -227,7 +222,7 @@ impl Handle {
         customer: &CustomerId,
         deadline: Instant,
     ) -> Result<Vec<CustomerId>, Error> {
-        let known = match self.get_whole_profile(tenant, customer, deadline).await {
+        let known = match self.get_profile(tenant, customer, deadline).await {
             // Only the way to another profile is left of it.
             Err(Error::Moved { .. }) => return Ok(Vec::new()),
             known => known?,
@@ -238,6 +233,8 @@ impl Handle {
             // It cannot be deleted now: until it can, the ids that lead to it have to.
             return Err(Error::NotLed { reason: Refusal::Moving.to_string() });
         }
+        // First, because a retry would no longer find these ids.
+        self.list_erasures(tenant, customer, arrivals.iter().map(|arrival| &arrival.from), deadline).await?;
         let merging = &self.inner.merging();
         let forgotten = arrivals.iter().map(|arrival| {
             let of = Pair { tenant, source: &arrival.from, target: customer, merge: arrival.merge };

@@ -36,11 +36,16 @@ impl Router {
 
     /// The shard of a profile: SipHash-1-3 of tenant, NUL, customer, modulo the number of shards.
     pub fn shard(&self, tenant: &TenantId, customer: &CustomerId) -> ShardId {
+        ShardId((self.digest(tenant, customer) % u64::from(self.shards)) as u16)
+    }
+
+    /// Returns the keyed hash of a customer. It also stands for them in the list of erasures.
+    pub(crate) fn digest(&self, tenant: &TenantId, customer: &CustomerId) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(self.key.0, self.key.1);
         hasher.write(tenant.0.as_bytes());
         hasher.write(&[0]);
         hasher.write(customer.0.as_bytes());
-        ShardId((hasher.finish() % u64::from(self.shards)) as u16)
+        hasher.finish()
     }
 
     /// All shards.

@@ -15,6 +15,7 @@ use crate::actors::root::{self, RootStart, Supervisor};
 use crate::backup::Cuts;
 use crate::config::{Begin, Config};
 use crate::directory::Directory;
+use crate::erasure;
 use crate::error::StartError;
 use crate::groups::{Group, Groups, RaftGroups};
 use crate::handle::{Handle, Inner};
@@ -50,6 +51,7 @@ use crate::snapshots::Snapshots;
 use crate::surrender::Surrender;
 use crate::task;
 use crate::timing::Timing;
+use crate::usage::Memory;
 use crate::view::Views;
 use crate::witness::{Witness, testify};
 
@@ -168,6 +170,10 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     let hearing = Arc::clone(&whereabouts.hearing);
     let place = Place { founding: belonging.founding, node: belonging.node, whereabouts, ways };
     let mut node = build(&config, &ports, Arc::clone(&groups) as _, place).await?;
+    task::spawn_in(
+        &mut node.inner.tasks.lock().expect("no holder panics"),
+        erasure::scrub(Arc::clone(&groups), config.erase_within),
+    );
     meet(
         &mut node,
         &ports,
@@ -246,9 +252,12 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let (views, meta) = (Arc::new(Views::new()), Arc::new(MetaDoor::default()));
     let tenure = Arc::new(Tenure::new(Arc::clone(&ports.clock), Arc::clone(&views)));
     let learning = Arc::new(Learning::new(founding.shards));
+    let memory = Arc::<Memory>::default();
     let doors: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardDoor::new())).collect();
     let around = doors.iter().zip((0..).map(ShardId)).map(|(door, shard)| ShardSurroundings {
         shard,
+        shards: founding.shards,
+        memory: Arc::clone(&memory),
         door: Arc::clone(door),
         views: Arc::clone(&views),
         learning: Arc::clone(&learning),
@@ -332,6 +341,7 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
     let inner = Inner {
+        memory,
         router,
         views,
         learning,

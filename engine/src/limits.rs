@@ -19,7 +19,7 @@ pub const OLDER_PER_PROFILE: usize = 16_384;
 pub const MANDATORY_PER_PROFILE: u32 = 1_000;
 /// Times kept for all rolling caps of one profile.
 pub const ROLLING_TIMES_PER_PROFILE: usize = 65_536;
-/// Bytes of one profile's answered keys. When they are full, keyed calls for it are refused (429), but an opt-out.
+/// Bytes of one profile's answers for retries. When they are full, its keyed decisions are refused (429).
 pub const KEYED_BYTES_PER_PROFILE: u64 = 2 * 1_024 * 1_024;
 /// Bytes of a profile's attributes, segments and rows together, in memory.
 pub const VALUE_BYTES_PER_PROFILE: usize = 4 * 1_024 * 1_024;
@@ -33,14 +33,12 @@ pub const SEGMENTS_PER_PROFILE: usize = 1_000;
 pub const ROWS_PER_PROFILE: usize = 100;
 /// Bytes of a profile's attributes, or of one row, as encoded.
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
-/// Attribute, column and segment names of a tenant in one shard.
+/// Attribute, column and segment names of a tenant in one shard, whatever its quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
-/// Bytes of answered idempotency keys in one shard. When it is full, keyed calls are refused (429).
-pub const KEYED_BYTES_PER_SHARD: u64 = 256 * 1_024 * 1_024;
-/// … of which events may fill so much that outcomes and decisions always find room.
-pub const EVENT_KEYED_BYTES_PER_SHARD: u64 = KEYED_BYTES_PER_SHARD / 2;
-/// Answered keys of events in one profile: beyond, its events are refused (429) until the oldest are forgotten.
-pub const EVENT_KEYS_PER_PROFILE: usize = DEALINGS_PER_PROFILE / 4;
+/// Time for which an erasure is listed for whoever restores a backup.
+pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
+/// The largest work budget of a decision that an operator can set, in steps.
+pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 /// Bytes of an answer kept for retries: above, it is kept without its computed fields, which are of any size.
 pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
 /// Series of behavioural metrics in one profile: one for each metric that does not count apart, and as many groups as there

@@ -5,6 +5,7 @@ use std::io::{self, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::Context;
 use axum::extract::Request;
@@ -20,8 +21,9 @@ use proffer_api::starting::Starting;
 use proffer_cluster as cluster;
 use proffer_cluster::Handle;
 use proffer_cluster::Timing;
-use proffer_cluster::backup::Contents;
+use proffer_cluster::backup::{Contents, ErasureList};
 use proffer_cluster::config::{Begin, Reads};
+use proffer_cluster::limits::ERASE_WITHIN_S;
 use proffer_cluster::log::Durability;
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
@@ -31,6 +33,7 @@ use proffer_engine::level::Level;
 use rustls::pki_types::ServerName;
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::adapters::clock::SystemClock;
@@ -40,13 +43,13 @@ use crate::adapters::fatal::AbortProcess;
 use crate::adapters::network::TcpNetwork;
 use crate::adapters::offload::Threads;
 use crate::adapters::tls_network::{TlsNetwork, host_of};
-use crate::bind;
 use crate::descriptors::room_for_clients;
 use crate::first_key::{FirstKey, Settling};
 use crate::jwks::Jwks;
 use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX};
 use crate::listen::{Answer, Server, serve};
 use crate::tls::{Pair, PeerFiles, PeerTls, follow};
+use crate::{bind, memory};
 
 /// Shards of a new cluster, unless asked for otherwise.
 pub const DEFAULT_SHARDS: u16 = 16;
@@ -86,6 +89,10 @@ pub struct Composition {
     pub jwks: Option<Jwks>,
     /// How often one client may call.
     pub rates: Rates,
+    /// The time after which erased data has left the disk.
+    pub erase_within: Duration,
+    /// Bytes of memory that the process may use; by default all that the system gives it.
+    pub memory_limit: Option<u64>,
     /// The highest feature level that it can.
     pub level: Level,
     /// Has calls followed, if somebody wants that.
@@ -112,6 +119,8 @@ impl Composition {
             first_key: FirstKey::Dev,
             jwks: None,
             rates: Rates::default(),
+            erase_within: Duration::from_secs(ERASE_WITHIN_S),
+            memory_limit: None,
             level: Level::NEWEST,
             spans: None,
         }
@@ -156,8 +165,8 @@ pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Resul
 ///
 /// # Errors
 /// The backup is not sound, or the directory is not empty or cannot be written.
-pub async fn restore(backup: File, directory: &Path) -> anyhow::Result<Contents> {
-    Ok(cluster::backup::restore(ports_alone(directory)?, BufReader::new(backup)).await?)
+pub async fn restore(backup: File, directory: &Path, erased: Option<ErasureList>) -> anyhow::Result<(Contents, usize)> {
+    Ok(cluster::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased).await?)
 }
 
 /// The ports of a directory on which no node runs.
@@ -247,6 +256,8 @@ pub struct Node {
     handle: Handle,
     servers: Vec<Server>,
     settling: Settling,
+    /// Tasks that end with the node.
+    _tasks: JoinSet<()>,
 }
 
 /// Secrets of tokens and of routing come from the cluster's founding entry; this separates the one from the other.
@@ -285,10 +296,13 @@ impl Node {
         let serve =
             |(_, listener, face, connections)| serve(listener, certificate.clone(), connections, front.behind(face));
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
+        let memory_limit = composition.memory_limit;
         match recover(composition, addresses[0], connections, &front, clock, entropy).await {
             Ok((handle, interface, settling)) => {
                 front.open(interface);
-                Ok(Node { addresses, scheme, handle, servers, settling })
+                let mut tasks = JoinSet::new();
+                tasks.spawn(memory::watch(handle.clone(), memory_limit));
+                Ok(Node { addresses, scheme, handle, servers, settling, _tasks: tasks })
             }
             Err(error) => {
                 servers.iter().for_each(|server| server.ended.abort());
@@ -359,6 +373,7 @@ async fn recover(
         first_key,
         jwks,
         rates,
+        erase_within,
         level,
         spans,
         ..
@@ -399,6 +414,7 @@ async fn recover(
     };
     let config = cluster::Config {
         begin,
+        erase_within,
         durability,
         reads,
         timing,

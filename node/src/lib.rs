@@ -12,6 +12,7 @@ pub mod jwks;
 pub mod limits;
 mod listen;
 pub mod log;
+mod memory;
 pub mod processes;
 #[cfg(feature = "otel")]
 pub mod spans;

@@ -75,3 +75,5 @@ pub const SPANS_FLUSH_MAX: Duration = Duration::from_secs(3);
 pub const SPANS_LOST_REMIND: Duration = Duration::from_secs(60);
 /// Largest answer of a collector that is read.
 pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
+/// Time between two measurements of memory.
+pub const MEMORY_LOOK: Duration = Duration::from_millis(250);

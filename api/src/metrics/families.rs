@@ -1,4 +1,4 @@
-//! Every metric by name, with its labels. Values of labels are known beforehand: no customer, no offer, no tenant is among them.
+//! Every metric by name, with its labels. No label names a customer, and each has a bounded number of values.
 
 use std::fmt::Error;
 
@@ -7,6 +7,7 @@ use proffer_cluster::metrics::{
     Counter, EMPTY_REASONS, Figures, ReplicaFigures, ShardFigures, ShardMeter, Spread, Stage,
 };
 use proffer_engine::budget::holdings::Holdings;
+use proffer_engine::model::quotas::TableUse;
 
 use super::{Meters, Pen};
 use crate::App;
@@ -20,6 +21,7 @@ pub fn write(pen: &mut Pen<'_>, app: &App, figures: &Figures) -> Result<(), Erro
     requests(pen, &app.meters)?;
     decisions(pen, &app.handle.meters().collect::<Vec<_>>())?;
     queues(pen, app, figures)?;
+    tables(pen, app, figures)?;
     replicas(pen, &figures.replicas)?;
     log(pen, figures)?;
     escrow(pen, figures.holdings.as_ref())
@@ -145,6 +147,19 @@ fn queues(pen: &mut Pen<'_>, app: &App, figures: &Figures) -> Result<(), Error> 
     pen.counter("proffer_http_connections_refused", "Connections for which there was no place.", refused)?;
     let rows = app.throttle.refused().map(|(by, count)| ([("by", by)], count));
     pen.counters("proffer_http_throttled", "Calls refused because one client made too many.", rows)
+}
+
+fn tables(pen: &mut Pen<'_>, app: &App, figures: &Figures) -> Result<(), Error> {
+    let rows = |of: fn(&TableUse) -> u64| {
+        figures.usage.iter().flat_map(move |(tenant, tables)| {
+            tables.iter().map(move |table| ([("tenant", &*tenant.0), ("table", table.table)], of(table)))
+        })
+    };
+    pen.gauges("proffer_table_used", "Entries or bytes that a tenant has in a table.", rows(|table| table.used))?;
+    pen.gauges("proffer_table_limit", "The most that a tenant may have there.", rows(|table| table.limit))?;
+    let (used, limit) = app.handle.memory().get();
+    pen.gauge("proffer_memory_bytes", "Resident memory of the process.", used)?;
+    pen.gauge("proffer_memory_limit_bytes", "Its limit. From 90 % on the node takes no more data.", limit)
 }
 
 fn replicas(pen: &mut Pen<'_>, replicas: &[ReplicaFigures]) -> Result<(), Error> {

@@ -12,6 +12,7 @@ use proffer_engine::record;
 use proffer_engine::time::{Calendar, SECOND_MS, Timestamp};
 use proffer_engine::value::Value;
 
+use crate::access::{MONITOR, allows};
 use crate::asked::{Asked, typed};
 use crate::key::KeyText;
 use crate::limits::OVERLAP_SECONDS_MAX;
@@ -174,8 +175,10 @@ fn changeable(asked: &Asked) -> Result<String, Problem> {
 
 /// Operators have power over all tenants: who is one is not for the administrators of a tenant to say.
 fn check_rights(asked: &Asked, roles: &[Role]) -> Result<(), Problem> {
-    if roles.contains(&Role::Operator) && !asked.identity.roles.contains(&Role::Operator) {
-        return Err(Problem::Forbidden("keys with the role operator are made and ended by such keys only".to_owned()));
+    if allows(MONITOR, roles) && !asked.identity.roles.contains(&Role::Operator) {
+        return Err(Problem::Forbidden(
+            "only an operator makes and ends keys with the role operator or monitor".to_owned(),
+        ));
     }
     Ok(())
 }

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use proffer_cluster::backup::Backup;
+use axum::http::StatusCode;
+use proffer_cluster::backup::{Backup, ErasureList};
 
 use crate::asked::Asked;
 use crate::routes::Answered;
 use crate::v1::cluster::caller;
-use crate::v1::crowd;
 use crate::v1::lines::{Lines, stream_as};
+use crate::v1::{crowd, json};
+use crate::wire::erasures::Erasures;
 
 /// `GET /cluster/backup`. It is whole if it ends as it says: `proffer backup verify` tells.
 pub async fn take(asked: Arc<Asked>) -> Answered {
@@ -31,4 +33,14 @@ impl Lines for File {
             }
         }
     }
+}
+
+/// `GET /cluster/erasures`.
+pub async fn erasures(asked: Arc<Asked>) -> Answered {
+    let listed_at = asked.handle().time()?;
+    let erasures = asked.handle().erasures(asked.deadline).await?;
+    Ok(json(
+        StatusCode::OK,
+        &Erasures::new(&ErasureList { cluster: asked.handle().report().cluster, erasures }, listed_at),
+    ))
 }

@@ -31,7 +31,7 @@ pub async fn event(asked: Arc<Asked>) -> Answered {
     let customer = asked.at_home(&named)?;
     let key = idempotency::required(&asked.headers, body.idempotency_key.as_ref())?;
     let request = EventRequest { customer, ..read(&asked, body)? };
-    let key = asked.key_of(&named, idempotency::call_key("events", &key, &value));
+    let key = asked.table_key_of(&named, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(asked.deadline) };
     let duplicate = asked.handle().event(request, call).await?;
     Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate }))

@@ -11,8 +11,8 @@ use proffer_engine::value::Value;
 use serde::Serialize;
 
 use crate::access::{
-    ADMIN, Access, BATCH, CHANNEL, Content, LOAD, OPERATE, READ, Repeat, Route, TENANT, TRACES, Takes, WRITE, bulk,
-    customer, route, update, write,
+    ADMIN, Access, BATCH, CHANNEL, Content, LOAD, MONITOR, OPERATE, READ, Repeat, Route, TENANT, TRACES, Takes, WRITE,
+    bulk, customer, route, update, write,
 };
 use crate::layers::CATALOG_REVISION;
 use crate::openapi::looks;
@@ -21,6 +21,7 @@ use crate::v1::entities::{created, deleted, found, listed, updated};
 use crate::wire::adobe::{AdobeAnswer, AdobeRequest};
 use crate::wire::audit::{AuditPage, SignedHead};
 use crate::wire::batch::BatchDecisions;
+use crate::wire::erasures::Erasures;
 use crate::wire::event::Event;
 use crate::wire::field::NamedValues;
 use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPreferences, PutProfile};
@@ -52,6 +53,7 @@ mod preferences;
 pub mod probes;
 mod profiles;
 mod propensity;
+mod quotas;
 mod recommend;
 mod respond;
 mod rows;
@@ -426,7 +428,7 @@ pub fn routes() -> Routes {
                 .tells::<import::Imported>(),
             import::import,
         );
-    operating(routes)
+    quotas::serve(operating(routes))
 }
 
 /// Those for who operates the cluster.
@@ -434,19 +436,19 @@ fn operating(routes: Routes) -> Routes {
     let done = |path, summary| route("POST", path, OPERATE).says(summary).tells::<cluster::Done>();
     routes
         .on(
-            Route { in_trouble: true, ..route("GET", "/metrics", OPERATE) }
+            Route { in_trouble: true, ..route("GET", "/metrics", MONITOR) }
                 .says("What this node counts, in Prometheus' format")
                 .answers(&[200], Content::Text),
             metrics::scrape,
         )
         .on(
-            route("GET", "/cluster/status", OPERATE)
+            route("GET", "/cluster/status", MONITOR)
                 .says("The nodes, and how many may be lost")
                 .tells::<cluster::Status>(),
             cluster::status,
         )
         .on(
-            route("GET", "/cluster/shards", OPERATE)
+            route("GET", "/cluster/shards", MONITOR)
                 .says("Where shards lie, and who leads them")
                 .tells::<cluster::Shards>(),
             cluster::shards,
@@ -464,7 +466,7 @@ fn operating(routes: Routes) -> Routes {
                 .says("Everything that the cluster holds, as one file")
                 .answers(&[200], Content::File),
             backup::take,
-        )
+        ).on(bulk("GET", "/cluster/erasures", OPERATE).says("Erased customers, as hashes: a restore leaves them out").tells::<Erasures>(), backup::erasures)
         .on(
             bulk("GET", "/cluster/doctor", OPERATE)
                 .says("Whether the cluster is well: compares replicas, looks at clocks, disks and units that nobody can take")

@@ -3,7 +3,7 @@
 use axum::http::{Method, StatusCode, Uri};
 use futures_util::future::join_all;
 use proffer_cluster::calls::{CallKey, ProfileView, ProfileWrite};
-use proffer_cluster::limits::RESPONSE_KEY_MS;
+
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
@@ -160,8 +160,9 @@ pub(super) async fn patch_and_read(
 ) -> Result<ProfileView, Unanswered> {
     if let Some(key) = idempotency::header(&asked.headers)? {
         let call = idempotency::call_key("patch", key, &asked.json()?);
-        let CallKey { key, body } = asked.key_of(&CustomerId::new(asked.param("customerId")), call);
-        patch.idempotency = Some(Idempotency { key, body, until: asked.now().plus_ms(RESPONSE_KEY_MS) });
+        let CallKey { key, body } = asked.table_key_of(&CustomerId::new(asked.param("customerId")), call);
+        patch.idempotency =
+            Some(Idempotency { key, body, until: asked.now().plus_ms(asked.view.catalog.quotas().outcome_key_ms()) });
     }
     asked.handle().patch_profile(asked.tenant(), customer, patch, asked.deadline).await?;
     let read = asked.handle().get_profile(asked.tenant(), customer, asked.deadline).await.map_err(|error| {

@@ -13,7 +13,6 @@ use proffer_engine::model::record::Field;
 use proffer_engine::model::rest::Rest;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::pages::PageKey;
-use proffer_engine::time::DAY_MS;
 use proffer_engine::value::{Members, Value};
 
 use crate::access::{CHANNEL, READ, Repeat, Route, Takes, customer};
@@ -173,7 +172,7 @@ async fn slot_funnels(asked: &Asked, request: &Request, whole: &Call) -> Result<
 /// The `recommendationId` of a decision for `customer`.
 pub(super) fn seal(asked: &Asked, decided: &Decided, customer: &CustomerId) -> String {
     let decision = &decided.decision;
-    let window = i64::from(decided.view.catalog.settings().outcome_window_days) * DAY_MS;
+    let window = decided.view.catalog.outcome_window_ms();
     let arm = match &decision.arm {
         None => TokenArm::None,
         Some(arm) if arm.control => TokenArm::Control,

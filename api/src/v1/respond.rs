@@ -49,7 +49,7 @@ pub async fn respond(asked: Arc<Asked>) -> Answered {
         None => None,
     };
     let request = outcome(&asked, &body, token.as_ref(), customer)?;
-    let key = asked.key_of(&named, idempotency::call_key("respond", &key, &value));
+    let key = asked.table_key_of(&named, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(asked.deadline) };
     let responded = asked.handle().respond(request, call).await?;
     let answer = RespondAnswer {

@@ -65,5 +65,5 @@ pub async fn create_key(asked: Arc<Asked>) -> Answered {
     let tenant = TenantId::new(asked.param("tenant"));
     let now = asked.handle().time()?;
     let is_administered = authored(&asked, &tenant)?.api_keys().any(|key| key.lets_an_admin_in(now));
-    create_for(&asked, &tenant, if is_administered { &[Role::Operator] } else { Role::ALL }).await
+    create_for(&asked, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
 }

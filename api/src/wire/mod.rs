@@ -5,6 +5,7 @@ pub mod answer;
 pub mod audit;
 pub mod batch;
 pub mod comparison;
+pub mod erasures;
 pub mod event;
 pub mod field;
 pub mod lines;

@@ -77,8 +77,7 @@ async fn an_export_has_everything_that_calls_left_behind_in_the_names_of_the_api
     assert_eq!(whole["lastPositiveOutcomes"], json!([{"at": at, "offerId": offer}]));
     let outcomes = json!([{"rank": 1, "outcome": "impression"}, {"rank": 1, "outcome": "click"}]);
     assert_eq!(whole["decisions"][0]["outcomes"], outcomes);
-    let calls: Vec<_> = whole["idempotencyKeys"].as_array().unwrap().iter().map(|key| key["call"].clone()).collect();
-    assert_eq!(calls, ["respond", "event", "respond"]);
+    assert_eq!(whole["idempotencyKeys"], json!([]), "keys of outcomes are no part of a profile");
     assert_eq!(whole["metrics"], json!({"views": [{"offerId": offer, "value": 1}]}));
     assert_eq!(whole["metricSeries"][0]["tallies"][0]["count"], 1);
     let experiment = &whole["experiments"][0];
@@ -104,15 +103,7 @@ async fn a_deletion_leaves_hashes_of_answered_outcomes_and_gives_back_what_was_h
 
     node.ok("DELETE", "/api/v1/profiles/ann", "").await;
     assert_eq!(node.call("GET", "/api/v1/profiles/ann", "").await.status, StatusCode::NOT_FOUND);
-    let left = export(&node, "ann").await;
-    for (member, value) in left.as_object().unwrap() {
-        match member.as_str() {
-            "customerId" | "exportedAt" => {}
-            "metrics" => assert_eq!(*value, json!({"views": []})),
-            "contactCounts" => assert_eq!(*value, json!([{"scope": "global", "id": null, "times": 0}])),
-            "idempotencyKeys" => assert_eq!(value.as_array().unwrap().len(), 1),
-            _ => assert!(value.is_null() || *value == json!([]) || *value == json!({}), "{member}: {value}"),
-        }
-    }
+    assert_eq!(node.call("GET", "/api/v1/profiles/ann/export", "").await.status, StatusCode::NOT_FOUND);
+    assert_eq!(node.ok("POST", "/api/v1/events", &event.to_string()).await["duplicate"], true);
     assert_eq!(recommend(&node, "ann").await["count"], 1, "it went back");
 }

@@ -37,6 +37,7 @@ mod real_cases;
 mod references;
 mod retries;
 mod scrape;
+mod security;
 mod tenants;
 mod traces;
 mod tutorial;

@@ -62,15 +62,15 @@ async fn a_row_beyond_its_size_is_refused_before_anything_is_written() {
 #[tokio::test]
 async fn a_bulk_write_that_a_shard_refuses_in_part_says_which_lines_and_that_repeating_does_not_help() {
     let node = Node::start().await;
-    // A shard knows at most 100,000 names of a tenant: lines with fresh names come to an end, known names go on.
+    // A shard knows at most 10,000 names of a tenant: lines with fresh names come to an end, known names go on.
     let line = |customer: usize, first: usize| {
-        let names: serde_json::Map<_, _> = (first..first + 900).map(|name| (format!("n{name}"), json!(1))).collect();
+        let names: serde_json::Map<_, _> = (first..first + 90).map(|name| (format!("n{name}"), json!(1))).collect();
         format!("{}\n", json!({"customerId": format!("c{customer}"), "attributes": names}))
     };
-    let lines: String = (0..250).map(|number| line(number, number * 900)).chain([line(999, 0)]).collect();
+    let lines: String = (0..250).map(|number| line(number, number * 90)).chain([line(999, 0)]).collect();
     let reply = node.call("POST", "/api/v1/import/profiles", &lines).await;
     let problem = reply.json();
-    assert_eq!((reply.status, &problem["type"]), (StatusCode::BAD_REQUEST, &json!("/problems/partially-applied")));
+    assert_eq!((reply.status, &problem["type"]), (StatusCode::CONFLICT, &json!("/problems/partially-applied")));
     assert_eq!((&problem["retryable"], &problem["outcome"]), (&json!(false), &json!("unknown")));
     assert!(!reply.headers.contains_key("retry-after"));
     let mut stored = 0;

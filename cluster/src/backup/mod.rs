@@ -12,5 +12,5 @@ mod taking;
 pub use archive::ArchiveError;
 pub use checking::{Contents, check};
 pub(crate) use cuts::{Cuts, ToBackup};
-pub use restoring::restore;
+pub use restoring::{ErasureList, restore};
 pub use taking::Backup;

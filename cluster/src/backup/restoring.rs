@@ -1,8 +1,10 @@
 //! Makes a data directory out of a backup: that of the first node of another cluster, whose groups begin with the states that were cut.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::sync::Arc;
 
+use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::time::Span;
 
 use super::archive::{ArchiveError, Manifest, Reader};
@@ -10,20 +12,35 @@ use super::checking::{Checker, Contents, State};
 use crate::error::StartError;
 use crate::group::Group;
 use crate::identity::{self, Belonging, FOUNDER, Identity, Notes, first_replicas};
-use crate::limits::REVISIONS_LOST_MAX;
+use crate::limits::{ERASURE_SLACK_MS, REVISIONS_LOST_MAX};
 use crate::meta::command::{Founding, Restored};
 use crate::offline::{replicas_of, unread};
 use crate::ports::offload::{self, Lane};
 use crate::ports::propose::Pieces;
 use crate::raft::{Seat, transplant};
+use crate::routing::Router;
 use crate::start::Ports;
 
+/// The erasures of a cluster, as `GET /cluster/erasures` listed them.
+#[derive(Clone, Debug)]
+pub struct ErasureList {
+    /// The id of the cluster.
+    pub cluster: u128,
+    /// All of them. A restore uses those since its backup.
+    pub erasures: Vec<Erasure>,
+}
+
 /// Writes a backup into an empty directory, and says what it holds. Until the last write, of who the directory is, no node begins with it.
+/// It leaves out the customers in `erased`, and returns their number too.
 ///
 /// # Errors
 /// [`StartError::Config`] with words if there is something in the directory, or the backup is not sound; [`StartError::Recovery`] if the
 /// disk failed.
-pub async fn restore(ports: Ports, from: impl Read + Send + 'static) -> Result<Contents, StartError> {
+pub async fn restore(
+    ports: Ports,
+    from: impl Read + Send + 'static,
+    erased: Option<ErasureList>,
+) -> Result<(Contents, usize), StartError> {
     let disk = Arc::clone(&ports.disk);
     let there = offload::call(&*ports.offload, Lane::Bulk, move || disk.list()).await.map_err(unread)?;
     if let Some(name) = there.map_err(unread)?.first() {
@@ -35,6 +52,15 @@ pub async fn restore(ports: Ports, from: impl Read + Send + 'static) -> Result<C
     let opened = offload::call(&*ports.offload, Lane::Bulk, move || Reader::open(from)).await;
     let mut reader = opened.map_err(unread)?.map_err(unsound)?;
     let Manifest::V1 { founding, taken_at } = reader.manifest;
+    if erased.as_ref().is_some_and(|list| list.cluster != founding.cluster_id()) {
+        return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
+    }
+    let since = erased
+        .into_iter()
+        .flat_map(|list| list.erasures)
+        .filter(|erasure| erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at);
+    let digests: BTreeSet<u64> = since.map(|erasure| erasure.digest).collect();
+    let (router, mut left_out) = (Router::new(founding.secret, founding.shards), 0);
     let lost = Span { from: taken_at, until: ports.clock.wall().max(taken_at) };
     let founding = Founding { restored: Some(Restored { number: ports.entropy.u64(), lost }), ..founding };
     let mut checker = Checker::new(reader.manifest);
@@ -50,7 +76,7 @@ pub async fn restore(ports: Ports, from: impl Read + Send + 'static) -> Result<C
         (reader, checker) = (read, checked);
         let Some((position, state)) = taken.map_err(unsound)? else {
             // Groups are missing: the checker says so.
-            return checker.finish().map_err(unsound);
+            return checker.finish().map(|contents| (contents, left_out)).map_err(unsound);
         };
         let (index, pieces): (u64, Pieces) = match state {
             State::Catalogue(state) => {
@@ -59,6 +85,7 @@ pub async fn restore(ports: Ports, from: impl Read + Send + 'static) -> Result<C
             }
             State::Shard(mut state) => {
                 state.forget_generations();
+                left_out += state.erase_where(|id| digests.get(&router.digest(&id.tenant, &id.customer)).copied());
                 (position.index, Box::new(move || state.encode_chunks().collect()))
             }
         };
@@ -80,5 +107,5 @@ pub async fn restore(ports: Ports, from: impl Read + Send + 'static) -> Result<C
     let disk = Arc::clone(&ports.disk);
     let written = offload::call(&*ports.offload, Lane::Bulk, move || identity::remember(&*disk, &identity)).await;
     written.map_err(unread)?.map_err(unread)?;
-    Ok(contents)
+    Ok((contents, left_out))
 }

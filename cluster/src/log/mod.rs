@@ -346,6 +346,14 @@ impl Log {
         self.enqueue(Op::Barrier).await?.await
     }
 
+    /// Begins a new segment, so that the current one can be removed once its entries are purged.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub async fn roll(&self) -> Result<(), LogError> {
+        self.enqueue(Op::Roll).await?.await
+    }
+
     /// Which log this is: drawn when it was begun.
     pub fn id(&self) -> u64 {
         self.log_id

@@ -46,6 +46,8 @@ pub(super) enum Op {
     },
     /// Nothing: answered when everything before it is.
     Barrier,
+    /// Its batch begins a new segment.
+    Roll,
     Close,
 }
 
@@ -56,7 +58,7 @@ impl Op {
             Op::Append { payloads, .. } => payloads.iter().map(|payload| RECORD_HEADER_BYTES + payload.len()).sum(),
             Op::State { state, .. } => RECORD_HEADER_BYTES + state.len(),
             Op::Truncate { .. } | Op::Purge { .. } | Op::Destroy { .. } => RECORD_HEADER_BYTES,
-            Op::Barrier | Op::Close => 0,
+            Op::Barrier | Op::Roll | Op::Close => 0,
         }
     }
 
@@ -65,7 +67,7 @@ impl Op {
         match self {
             Op::Append { is_synced, .. } => *is_synced,
             Op::State { .. } => true,
-            Op::Truncate { .. } | Op::Purge { .. } | Op::Destroy { .. } | Op::Barrier | Op::Close => false,
+            Op::Truncate { .. } | Op::Purge { .. } | Op::Destroy { .. } | Op::Barrier | Op::Roll | Op::Close => false,
         }
     }
 }
@@ -207,7 +209,8 @@ impl Writer {
     async fn commit(&mut self, requests: Vec<Request>, bytes: usize) -> Result<(), Stopped> {
         // A segment with nothing but its head is used whatever its size, or an oversized head would roll for ever.
         let grown = self.active.len + (MARK_BYTES + bytes) as u64;
-        if grown > self.options.sizes.segment && self.active.len > self.active.head {
+        let must_roll = requests.iter().any(|request| matches!(request.op, Op::Roll));
+        if (must_roll || grown > self.options.sizes.segment) && self.active.len > self.active.head {
             match self.roll().await {
                 Ok(()) => {}
                 Err(failure) if is_full(&failure.error) => {
@@ -225,7 +228,7 @@ impl Writer {
             Durability::Memory => requests.iter().any(|request| request.op.is_synced()),
         };
         let mut batch = self.encode(requests);
-        if batch.changes.is_empty() {
+        if batch.changes.is_empty() && !must_roll {
             for (done, _room) in batch.done {
                 answer(done, Ok(()));
             }
@@ -299,7 +302,7 @@ impl Writer {
                 Op::Truncate { group, from } => write(group, from, Kind::Truncate, &[], Vec::new()),
                 Op::Purge { group, first } => write(group, first, Kind::Purge, &[], Vec::new()),
                 Op::Destroy { group } => write(group, 0, Kind::Destroy, &[], Vec::new()),
-                Op::Barrier | Op::Close => {}
+                Op::Barrier | Op::Roll | Op::Close => {}
             }
             batch.done.push((done, room));
         }

@@ -35,7 +35,7 @@ impl Space {
         let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;
         let written = match op {
             Op::Update { kind, id, .. } => format!("{kind:?} {id}"),
-            Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => "settings".to_owned(),
+            Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } => "settings".to_owned(),
             Op::CreateTenant
             | Op::Create { .. }
             | Op::Delete { .. }
@@ -147,6 +147,7 @@ pub(super) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::PutRows { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
+        | Op::UpdateQuotas { .. }
         | Op::UpdateSettingsOf { .. } => false,
     }
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use proffer_engine::budget::holdings::Holdings;
-use proffer_engine::keys::ShardId;
+use proffer_engine::keys::{ShardId, TenantId};
+use proffer_engine::model::quotas::TableUse;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -38,6 +39,8 @@ pub struct Figures {
     pub log: Option<LogFigures>,
     /// The global accounts, if it leads the catalogue.
     pub holdings: Option<Holdings>,
+    /// Each tenant's use of its tables.
+    pub usage: Vec<(TenantId, Vec<TableUse>)>,
 }
 
 /// A shard that is led here.
@@ -92,6 +95,7 @@ impl Handle {
     /// How the node stands. O(shards), and where the catalogue is led O(accounts × shards) once in a while.
     pub async fn figures(&self) -> Figures {
         let (inner, holdings) = (&self.inner, self.holdings().await);
+        let usage = self.local_usage().await;
         let shards = inner.router.all().zip(&inner.shards).filter(|(_, door)| door.is_up());
         Figures {
             status: self.status(),
@@ -103,6 +107,7 @@ impl Handle {
             catalogue_shed: inner.meta.shed.get(),
             replicas: inner.groups.replicas(),
             log: inner.groups.log(),
+            usage,
             holdings,
         }
     }

@@ -3,6 +3,7 @@
 use bincode::{Decode, Encode};
 use proffer_engine::catalog::Refusal;
 use proffer_engine::keys::CustomerId;
+use proffer_engine::model::quotas::ShardTable;
 
 use crate::error::Error;
 
@@ -32,6 +33,7 @@ pub(crate) enum Plain {
     Poisonous,
     Moved(CustomerId),
     Unmergeable(String),
+    QuotaExceeded(ShardTable),
 }
 
 impl From<&Error> for Plain {
@@ -43,6 +45,7 @@ impl From<&Error> for Plain {
             Error::Invalid(reason) => Plain::Invalid(reason.clone()),
             Error::KeyReused => Plain::KeyReused,
             Error::KeysFull => Plain::KeysFull,
+            Error::QuotaExceeded(table) => Plain::QuotaExceeded(*table),
             Error::Overloaded { retry_after_ms } => Plain::Overloaded { retry_after_ms: *retry_after_ms },
             Error::Unavailable { reason, retry_after_ms } => {
                 Plain::Unavailable { reason: reason.clone(), retry_after_ms: *retry_after_ms }
@@ -75,6 +78,7 @@ impl From<Plain> for Error {
             Plain::Invalid(reason) => Error::Invalid(reason),
             Plain::KeyReused => Error::KeyReused,
             Plain::KeysFull => Error::KeysFull,
+            Plain::QuotaExceeded(table) => Error::QuotaExceeded(table),
             Plain::Overloaded { retry_after_ms } => Error::Overloaded { retry_after_ms },
             Plain::Unavailable { reason, retry_after_ms } => Error::Unavailable { reason, retry_after_ms },
             Plain::NotLed { reason } => Error::NotLed { reason },

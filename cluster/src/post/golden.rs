@@ -11,8 +11,10 @@ use proffer_engine::keys::{
 };
 use proffer_engine::learn::{ArmTally, ExperimentTally, Tallies};
 use proffer_engine::level::Level;
+use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::profile::attributes::AttributeType;
 use proffer_engine::profile::command::{AccountId, EscrowMessage, Leader, Position, Recall, ShardOp};
+use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::receptions::{Groups, Reception};
@@ -108,6 +110,8 @@ fn name(message: &Message) -> &'static str {
             ToShard::Experiment { .. } => "experiment",
             ToShard::Attributes { .. } => "attributes",
             ToShard::KnownNames { .. } => "known names",
+            ToShard::Usage { .. } => "usage",
+            ToShard::Erasures { .. } => "erasures",
             ToShard::Seal { .. } => "seal",
             ToShard::Arrival { .. } => "arrival",
         },
@@ -188,6 +192,8 @@ fn messages() -> Vec<Message> {
         shard(ToShard::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, versus }),
         shard(ToShard::Attributes { tenant: tenant(), after: "age".to_owned() }),
         shard(ToShard::KnownNames { tenant: tenant(), names: vec!["age".to_owned()] }),
+        shard(ToShard::Usage { tenant: tenant() }),
+        shard(ToShard::Erasures { part: 2 }),
         shard(ToShard::Seal { tenant: tenant(), customer: customer("c"), into: customer("d"), merge: MergeId(9) }),
         shard(ToShard::Arrival { tenant: tenant(), customer: customer("c"), merge: MergeId(9) }),
         Message::Meta(ToMeta::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
@@ -244,6 +250,8 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Experiment(_) => "experiment",
             Answer::Attributes(_) => "attributes",
             Answer::Names(_) => "names",
+            Answer::Usage(_) => "usage",
+            Answer::Erasures(..) => "erasures",
             Answer::Luggage(_) => "luggage",
             Answer::Arriving(_) => "arriving",
             Answer::Cut(_) => "cut",
@@ -269,6 +277,7 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Plain::Poisonous => "poisonous",
             Plain::Moved(_) => "moved",
             Plain::Unmergeable(_) => "unmergeable",
+            Plain::QuotaExceeded(_) => "quota exceeded",
         },
     }
 }
@@ -316,6 +325,8 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Experiment(ExperimentTally { treatment: arm(9), control: arm(1) })),
         Ok(Answer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
         Ok(Answer::Names(vec!["age".to_owned()])),
+        Ok(Answer::Usage(Default::default())),
+        Ok(Answer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
         Ok(Answer::Luggage(Box::default())),
         Ok(Answer::Arriving(Some(Arriving::Received))),
         Ok(Answer::Cut(AT)),
@@ -342,6 +353,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         plain(Plain::Poisonous),
         plain(Plain::Moved(customer("d"))),
         plain(Plain::Unmergeable(why())),
+        plain(Plain::QuotaExceeded(ShardTable::Names)),
     ]
 }
 
@@ -377,6 +389,8 @@ customers 010505017401017307
 experiment 0105060174090106010201016d0000000000004940
 attributes 010509017403616765
 known names 01050a01740103616765
+usage 01050b0174
+erasures 01050c02
 seal 01050701740163016409
 arrival 0105080174016309
 report 02000501010102030a01020304000506010710
@@ -426,6 +440,8 @@ learned 000d0105010901017407020106070201080301010104060306020100010906fb01030501
 experiment 000e09010303080101030308
 attributes 00170103616765010202
 names 00180103616765
+usage 001900000000000000
+erasures 001a01090200
 luggage 000f0000000000000000
 arriving 00100101
 cut 0011020304
@@ -449,4 +465,5 @@ unknown 01000a
 poisonous 01000b
 moved 01000c0164
 unmergeable 01000d026e6f
+quota exceeded 01000e02
 ";

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::groups::Groups;
 use crate::handle::{answered, of_generation};
 use crate::lease::{Grantor, LocalGrantor, Tenure};
-use crate::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE};
+use crate::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
 use crate::meta::ask::{Enrolled, MetaAsk, Verdict};
 use crate::meta::door::MetaDoor;
 use crate::meta::roster::Roster;
@@ -129,6 +129,15 @@ impl Local {
                 names.retain(|name| state.symbols(&tenant).is_some_and(|symbols| symbols.find(name).is_some()));
                 Ok(Answer::Names(names))
             }
+            ToShard::Usage { tenant } => {
+                let read = |reply| Ask::Read(ReadAsk::State { reply });
+                let (state, _) = self.put(door, Lane::Request(tenant.clone()), read, deadline).await?;
+                Ok(Answer::Usage(state.usage(&tenant)))
+            }
+            ToShard::Erasures { part } => {
+                let (some, next) = self.state(shard, deadline).await?.erasures(part, ERASURES_PAGE);
+                Ok(Answer::Erasures(some, next))
+            }
         }
     }
 
@@ -156,9 +165,17 @@ impl Local {
 
     /// Merges of profiles that are not over in a shard that is led here.
     pub(crate) async fn open_merges(&self, shard: ShardId, deadline: Instant) -> Result<Vec<OpenMerge>, Error> {
-        let read = |reply| Ask::Read(ReadAsk::State { reply });
-        let (state, _) = self.put(self.door(shard)?, Lane::Own, read, deadline).await?;
-        Ok(state.open_merges())
+        Ok(self.state(shard, deadline).await?.open_merges())
+    }
+
+    /// Returns the committed state of a shard that is led here, shared.
+    pub(crate) async fn state(&self, shard: ShardId, deadline: Instant) -> Result<ShardState, Error> {
+        let door = self.door(shard)?;
+        if !door.is_up() {
+            return Err(super::not_led("the shard"));
+        }
+        let (state, _) = self.put(door, Lane::Own, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
+        Ok(state)
     }
 
     async fn put<T>(

@@ -13,8 +13,10 @@ use proffer_engine::learn::ExperimentTally;
 use proffer_engine::level::Level;
 use proffer_engine::profile::attributes::AttributeCounts;
 use proffer_engine::profile::command::{AccountId, EscrowMessage, Position, ShardOp};
+use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::merging::{Arriving, Luggage, MergeId};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
+use proffer_engine::profile::usage::Usage;
 
 use super::failure::Failure;
 use crate::backup::ToBackup;
@@ -91,8 +93,12 @@ pub(crate) enum ToShard {
     Arrival { tenant: TenantId, customer: CustomerId, merge: MergeId },
     /// Count the types of a page of attributes.
     Attributes { tenant: TenantId, after: String },
-    /// Return those of these names that a profile has, or had.
+    /// Return those of these names that a profile has.
     KnownNames { tenant: TenantId, names: Vec<String> },
+    /// Return a tenant's use of the tables.
+    Usage { tenant: TenantId },
+    /// List erasures, part by part.
+    Erasures { part: u8 },
 }
 
 /// What the meta group is asked on behalf of another node.
@@ -177,6 +183,10 @@ pub(crate) enum Answer {
     Attributes(AttributeCounts),
     /// The names that are known.
     Names(Vec<String>),
+    /// A tenant's use of the tables.
+    Usage(Usage),
+    /// Some erasures, and the part to go on with.
+    Erasures(Vec<Erasure>, Option<u8>),
 }
 
 /// An answer's bytes.

@@ -26,17 +26,18 @@ use super::pace::Pace;
 use super::receiving::Receiving;
 use super::store::{Applied, Store};
 use super::types::{
-    Commands, Kind, LogId, Proposal, Results, Seat, SnapshotMeta, StoredMembership, Types, leader_id, leader_of,
-    position_of,
+    Commands, Kind, Proposal, Results, Seat, SnapshotMeta, StoredMembership, Types, leader_id, leader_of, position_of,
 };
 use crate::identity::Reach;
-use crate::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS, SNAPSHOT_WORTH_BYTES};
+use crate::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
 use crate::log::{Durability, GroupId, Log};
 use crate::planted::{Bug, is};
 use crate::ports::entropy::Entropy;
-use crate::ports::offload::{self, Lane, Offload};
+use crate::ports::offload::Offload;
 use crate::ports::propose::{Committed, Pieces, Proposed, Reason};
 use crate::snapshots::Snapshots;
+
+mod compaction;
 use crate::task;
 use crate::timing::Timing;
 
@@ -459,80 +460,6 @@ impl Replica {
         let metrics = self.raft.get()?.metrics();
         let snapshot = metrics.borrow_watched().snapshot;
         snapshot.map(|snapshot| snapshot.index)
-    }
-
-    /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.
-    ///
-    /// # Errors
-    /// If it could not be written.
-    pub(crate) async fn keep_snapshot(&self) -> Result<(), String> {
-        let Some(raft) = self.raft.get() else { return Ok(()) };
-        let (log, group) = (&self.ports.log, self.shelf.group);
-        let snapshots = self.shelf.snapshots.clone();
-        let mut metrics = raft.metrics();
-        let (applied, newest) = {
-            let metrics = metrics.borrow_watched();
-            (metrics.last_applied, metrics.snapshot)
-        };
-        let Some(applied) = applied else { return Ok(()) };
-        if let Some(newest) = newest.filter(|newest| log.bytes_after(group, Some(newest.index)) < SNAPSHOT_WORTH_BYTES)
-        {
-            if log.pins(group) {
-                // Nothing happens in this group, and yet it keeps the log's oldest segment. Its newest snapshot holds all there
-                // is: once that is known to be sound, the older one need not be reached any more.
-                let verify = move || snapshots.verify(group, newest.index).map_err(|error| error.to_string());
-                offload::call(&*self.ports.offload, Lane::Bulk, verify).await.map_err(|lost| lost.to_string())??;
-                return self.purge(raft, newest.index).await;
-            }
-            return Ok(());
-        }
-        if let Some(reason) = self.stuck() {
-            return Err(reason);
-        }
-        self.shelf.forget_failure();
-        let reached = |snapshot: &Option<LogId>| snapshot.is_some_and(|snapshot| snapshot.index >= applied.index);
-        while !reached(&metrics.borrow_watched().snapshot) {
-            if let Some(failure) = self.shelf.failure() {
-                return Err(failure);
-            }
-            // Asked for again after a while: openraft ignores who asks while another is being built. Not at each news: there is news whenever somebody
-            // asks.
-            raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
-            let patience = Duration::from_millis(self.ports.timing.heartbeat_ms());
-            let built = async {
-                while !reached(&metrics.borrow_watched().snapshot) {
-                    if metrics.changed().await.is_err() {
-                        return false;
-                    }
-                }
-                true
-            };
-            if let Ok(false) = tokio::time::timeout(patience, built).await {
-                return Err("the replica has ended".to_owned());
-            }
-        }
-        let kept = offload::call(&*self.ports.offload, Lane::Bulk, move || snapshots.kept(group)).await;
-        let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
-        match kept[..] {
-            [_, older, ..] => self.purge(raft, older).await,
-            [] | [_] => Ok(()),
-        }
-    }
-
-    /// Purges through an entry. Openraft puts that off while a member is being sent entries before it.
-    async fn purge(&self, raft: &Running, through: u64) -> Result<(), String> {
-        raft.trigger().purge_log(through).await.map_err(|error| error.to_string())?;
-        let mut metrics = raft.metrics();
-        let patience = Duration::from_millis(self.ports.timing.heartbeat_ms());
-        let purged = async {
-            while metrics.borrow_watched().purged.is_none_or(|purged| purged.index < through) {
-                if metrics.changed().await.is_err() {
-                    break;
-                }
-            }
-        };
-        let _later = tokio::time::timeout(patience, purged).await;
-        Ok(())
     }
 }
 

@@ -78,6 +78,8 @@ impl Bench {
         door.open(1, Arc::new(|| {}));
         let entropy = Arc::new(FailingEntropy(SeededEntropy::new(3), AtomicBool::new(false)));
         let around = Surroundings {
+            shards: 1,
+            memory: Arc::default(),
             shard: ShardId(0),
             door: Arc::clone(&door),
             views: Arc::clone(&views),

@@ -28,7 +28,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calls::{Call, CallKey, Decided, Degraded, ProfileView, Responded};
 use crate::error::Error;
-use crate::limits::{CONTENTION_TRIES, DECISION_KEY_MS, ESCROW_WAIT_MS, MISSES_MAX, RESPONSE_KEY_MS};
+use crate::limits::{CONTENTION_TRIES, ESCROW_WAIT_MS, MISSES_MAX, RETRY_AFTER_START_MS};
 use crate::metrics::{Stage, Times};
 use crate::planted::{Bug, is};
 use crate::shard::ask::{Ask, DecideAsk, Held, ReadAsk, RespondAsk, Told};
@@ -203,6 +203,7 @@ impl ShardLeader {
             }
             Err(error) => self.fail(Origin::Decide(ask, raw), &error),
         }
+        self.trim_history(id, &view, leader);
     }
 
     /// Decides on what is pending, and says what that takes.
@@ -255,7 +256,10 @@ impl ShardLeader {
         let enrolments = enrolments_of(&view.snapshot, look.profile(id), &request, &decision, &at);
         let taking = Taking {
             decision: decision_id,
-            idempotency: ask.call.idempotency.map(|key| idempotency(key, now.plus_ms(DECISION_KEY_MS))),
+            idempotency: ask
+                .call
+                .idempotency
+                .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
             supersedes: ask.call.supersedes,
             contended: barren,
             enrols: !enrolments.is_empty(),
@@ -335,6 +339,11 @@ impl ShardLeader {
             ask.reply.send(Err(Error::Invalid("what happened needs an idempotency key".to_owned())));
             return;
         };
+        self.trim_history(
+            ProfileId { tenant: view.tenant.clone(), customer: ask.told.customer().clone() },
+            &view,
+            leader,
+        );
         // What makes this program panic costs its own answer, and not the shard.
         let op = match catch_unwind(AssertUnwindSafe(|| self.plan_told(&ask.told, key, &view))) {
             Ok(Ok(op)) => op,
@@ -365,7 +374,7 @@ impl ShardLeader {
         let id = ProfileId { tenant: told.tenant().clone(), customer: told.customer().clone() };
         let subject = look.subject(&id);
         let at = view.snapshot.customer_instant(subject, now).unwrap_or(at);
-        let idempotency = idempotency(key, now.plus_ms(RESPONSE_KEY_MS));
+        let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
         let request = match told {
             Told::Event(request) => {
                 return Ok(measure_event(&view.catalog, subject.profile, request, idempotency, &at));
@@ -376,7 +385,7 @@ impl ShardLeader {
         let Some(outcome) = word.and_then(|word| view.catalog.outcomes().get(word)) else {
             return Err(Error::NotFound(format!("outcome {}", request.outcome)));
         };
-        let window_ms = i64::from(view.catalog.settings().outcome_window_days) * proffer_engine::time::DAY_MS;
+        let window_ms = view.catalog.outcome_window_ms();
         let proposition = request.proposition.zip(request.decided_at).map(|((decision, rank), decided_at)| {
             let answerable_until = decided_at.plus_ms(window_ms);
             planning::Proposed { decision, rank, decided_at, answerable_until, evidence: request.evidence }
@@ -504,9 +513,11 @@ impl ShardLeader {
         let named = |named: &[(proffer_engine::keys::Symbol, proffer_engine::value::Value)]| {
             named.iter().map(|(symbol, value)| (Arc::clone(symbols.name(*symbol)), value.clone())).collect::<Vec<_>>()
         };
+        let mut segments: Vec<_> = profile.segments.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect();
+        segments.sort_unstable();
         Some(ProfileView {
             attributes: named(&profile.attributes),
-            segments: profile.segments.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect(),
+            segments,
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.to_vec(),
             dealings: profile.dealings.clone(),
@@ -522,7 +533,9 @@ pub(super) fn refused(refusal: &Refusal) -> Error {
         Refusal::WrongLeader | Refusal::Fenced { .. } | Refusal::CapRefused { .. } | Refusal::DecisionRepeated => {
             Error::Unavailable { reason: refusal.to_string(), retry_after_ms: crate::limits::RETRY_AFTER_BUSY_MS }
         }
-        Refusal::NamesFull | Refusal::ProfileTooLarge | Refusal::Malformed(_) => Error::Invalid(refusal.to_string()),
+        Refusal::QuotaExceeded(table) => Error::QuotaExceeded(*table),
+        Refusal::MemoryLow => Error::Unavailable { reason: refusal.to_string(), retry_after_ms: RETRY_AFTER_START_MS },
+        Refusal::ProfileTooLarge | Refusal::Malformed(_) => Error::Invalid(refusal.to_string()),
         // It is over in a moment: whoever waits for a leader waits for this.
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
         Refusal::Moved { into } => Error::Moved { into: into.clone() },

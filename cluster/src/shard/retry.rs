@@ -9,7 +9,7 @@ use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::decide::view::Instant;
 use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{DecisionId, FirstAnswer};
-use proffer_engine::profile::keyed::{Keyed, KeyedAnswer};
+use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
 
 use crate::calls::{CallKey, Decided, Degraded};
@@ -34,12 +34,11 @@ impl ShardLeader {
         let look = self.pending.view(&self.state);
         let known = |keyed: &&Keyed| keyed.key == key.key && now < keyed.until;
         let found = look.profile(id)?.dealings.as_ref()?.keyed.iter().find(known)?;
-        let (body, answer) = (found.body, found.answer.clone());
-        Some(match answer {
-            KeyedAnswer::Took { decision, at, answer } if body == key.body => {
-                self.replay(ask, view, (decision, at), &answer, seed_of(id, key))
-            }
-            KeyedAnswer::Took { .. } | KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => Err(Error::KeyReused),
+        let Keyed { body, decision, at, answer, .. } = found.clone();
+        Some(if body == key.body {
+            self.replay(ask, view, (decision, at), &answer, seed_of(id, key))
+        } else {
+            Err(Error::KeyReused)
         })
     }
 

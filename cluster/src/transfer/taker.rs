@@ -82,7 +82,9 @@ impl Taker {
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::PutRow(put) => self.note_held(state, &put.tenant, &put.customer),
-            ShardOp::DeleteProfile { tenant, customer } | ShardOp::PatchProfile { tenant, customer, .. } => {
+            ShardOp::DeleteProfile { tenant, customer }
+            | ShardOp::TrimHistory { tenant, customer, .. }
+            | ShardOp::PatchProfile { tenant, customer, .. } => {
                 self.note_held(state, tenant, customer);
             }
             ShardOp::Tick => self.note_due(state, (*now).max(state.log_time())),
@@ -108,7 +110,7 @@ impl Taker {
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
             }
-            ShardOp::Fence(_) | ShardOp::Level(_) => {}
+            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } => {}
         }
     }
 

@@ -13,6 +13,7 @@ use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
 use crate::catalog::{delete, publish, reference, tenancy, trail};
+use crate::codec::claims;
 use crate::keys::Revision;
 use crate::model::Entity;
 use crate::model::category::Category;
@@ -46,6 +47,9 @@ impl Catalog {
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.revision() != revision);
         let before = known.map(Before::of);
         let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| trail::look(tenant, op));
+        if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
+            self.tenant_mut(tenant_id)?.check_room()?;
+        }
         let changed = match op {
             Op::CreateTenant => {
                 let changed = self.create_tenant(tenant_id, &stamp)?;
@@ -77,6 +81,7 @@ impl Catalog {
             Op::UpdateSettingsOf { expected, patch } => {
                 tenancy::update_settings(self.tenant_mut(tenant_id)?, patch, Some(*expected), &stamp)?
             }
+            Op::UpdateQuotas { patch } => self.tenant_mut(tenant_id)?.update_quotas(patch)?,
             Op::PutRows { schema, columns, rows } => {
                 reference::put_rows(self.tenant_mut(tenant_id)?, schema, columns, rows)?
             }
@@ -115,6 +120,7 @@ fn create<T: Authored>(
     let members = writable::<T>(body)?;
     let table = T::table(tenant);
     let (body, new_category) = check::<T>(tenant, None, members, stamp.actor)?;
+    tenant.check_room()?;
     if table.len() >= T::ROWS_MAX {
         return Err(Refusal::conflict(format!("a tenant has at most {} of this kind", T::ROWS_MAX)));
     }
@@ -153,6 +159,9 @@ fn update<T: Authored>(
     let patch = writable::<T>(patch)?;
     let members = T::merge(&before.body, &patch);
     let (body, new_category) = check::<T>(tenant, Some(&before), members, stamp.actor)?;
+    if claims(&body) > claims(&before.body) {
+        tenant.check_room()?;
+    }
     let row = Entity {
         key: before.key,
         id: before.id.clone(),
@@ -262,6 +271,7 @@ pub(crate) fn put<T: Authored>(
     let name = row.body.name().to_owned();
     let body = row.body.clone();
     T::table_mut(tenant).put(row, &name, before.map(T::name));
+    tenant.index.bytes = tenant.index.bytes + claims(&body) - before.map_or(0, claims);
     let new_references = body.references(tenant);
     tenant.index.repoint(Thing::new(T::KIND, key), &old_references, &new_references);
     T::reindex(tenant, key, before, Some(&body));

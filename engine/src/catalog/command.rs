@@ -140,6 +140,11 @@ pub enum Op {
         /// The members to replace.
         patch: Value,
     },
+    /// Changes the quotas.
+    UpdateQuotas {
+        /// A JSON Merge Patch.
+        patch: Value,
+    },
 }
 
 /// An API key to be made.
@@ -277,5 +282,7 @@ choice! {
         Admin => "admin",
         /// Operate the cluster.
         Operator => "operator",
+/// Read metrics and the status of the cluster.
+Monitor => "monitor",
     }
 }

@@ -11,6 +11,7 @@ use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{algorithm, fallback, metric, scope};
+use crate::codec::claims;
 use crate::keys::FlowKey;
 use crate::model::category::{Category, SubCategory};
 use crate::model::collection::Collection;
@@ -221,9 +222,11 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: Thing, done: &mut Done
         // Put back in the opposite order.
         let flow: FlowKey = thing.key();
         let versions: Vec<_> = tenant.flow_versions(flow).iter().rev().cloned().collect();
+        tenant.index.bytes -= versions.iter().map(claims).sum::<usize>();
         versions.into_iter().for_each(|version| tenant.history.replace(Record::Version(flow, version)));
     }
     tenant.remember(Arc::clone(&row));
+    tenant.index.bytes -= claims(&row.body);
     // While everything is still in place: references resolve.
     T::touched(tenant, key, Some(&row.body), None, &mut done.effect);
     let references = row.body.references(tenant);

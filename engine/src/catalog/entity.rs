@@ -13,7 +13,7 @@ use crate::model::{Entity, Ref, Status};
 use crate::value::{Members, Value};
 
 /// An authored body: how it is stored, checked, referenced, and what a change of it makes stale.
-pub(crate) trait Authored: Record + Clone + PartialEq {
+pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// Its key.
     type Key: TableKey;
     /// Its kind.

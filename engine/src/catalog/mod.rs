@@ -24,6 +24,7 @@ mod index;
 pub mod list;
 pub mod outcomes;
 mod publish;
+mod quotas;
 pub mod reference;
 pub mod refusal;
 pub mod rows;

@@ -12,6 +12,7 @@ use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, Knot};
 use crate::catalog::validate::{filter, flow, formula, node, text};
+use crate::codec::claims;
 use crate::keys::FlowKey;
 use crate::limits;
 use crate::model::fault::Faults;
@@ -273,6 +274,7 @@ fn append(
         body.draft_config = source.clone();
     }
     let version = FlowVersion { number, published_at: stamp.at, config, source };
+    tenant.index.bytes = tenant.index.bytes + claims(&version) + claims(&body) - claims(&row.body);
     tenant.flow_versions.entry(row.key).or_default().push(Arc::new(version));
     tenant.index.repoint(Thing::new(EntityKind::Flow, row.key), &before, &after);
     body.status = Status::Active;

@@ -433,6 +433,7 @@ pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
 /// Derives everything that is looked up.
 pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     tenant.index = Index::default();
+    tenant.index.bytes = tenant.flow_versions.values().flatten().map(codec::claims).sum();
     reindex::<Category>(tenant);
     reindex::<SubCategory>(tenant);
     reindex::<Channel>(tenant);
@@ -446,12 +447,14 @@ pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     reindex::<DecisionFlow>(tenant);
     reindex::<Activity>(tenant);
     reindex::<Guardrail>(tenant);
+    reindex::<BehavioralMetric>(tenant);
     reindex::<AlgorithmModel>(tenant);
 }
 
 fn reindex<T: Authored>(tenant: &mut TenantCatalog) {
     let rows: Vec<_> = T::table(tenant).iter().cloned().collect();
     for row in &rows {
+        tenant.index.bytes += codec::claims(&row.body);
         T::reindex(tenant, row.key, None, Some(&row.body));
     }
     // Flows may refer to each other: all are known before any reference is looked up.

@@ -33,6 +33,7 @@ use crate::model::metric::BehavioralMetric;
 use crate::model::offer::Offer;
 use crate::model::placement::Placement;
 use crate::model::policy::{ContactPolicy, PolicyConfig};
+use crate::model::quotas::Quotas;
 use crate::model::rule::{QualificationRule, RuleConfig};
 use crate::model::schema::Schema;
 use crate::model::settings::Settings;
@@ -84,6 +85,7 @@ pub(crate) struct TenantState {
     pub(crate) revision: Revision,
     pub(crate) next_cap: u32,
     pub(crate) settings: Settings,
+    pub(crate) quotas: Quotas,
     pub(crate) settings_revision: Revision,
     pub(crate) settings_updated_at: Timestamp,
     pub(crate) outcomes: Outcomes,

@@ -16,7 +16,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::codec;
 use crate::keys::Revision;
 use crate::limits::{TRAIL_ALSO_MAX, TRAIL_BYTES_MAX, TRAIL_ENTRIES_MAX};
-use crate::model::record::choice;
+use crate::model::record::{Field, choice};
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
@@ -137,7 +137,7 @@ pub(crate) fn look(tenant: &TenantCatalog, op: &Op) -> Value {
         Op::PublishFlow { id } | Op::RollbackFlow { id, .. } => {
             tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| shown(tenant, op, &id))
         }
-        Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => shown(tenant, op, ""),
+        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } => shown(tenant, op, ""),
         Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => shown(tenant, op, schema),
     }
 }
@@ -153,6 +153,7 @@ fn shown(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
             let rows = schema.map_or(0, |schema| tenant.reference.get(&schema.key).map_or(0, ReferenceTable::len));
             Some(Value::map([("rows", Value::Number(rows as f64))]))
         }
+        Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
         Op::CreateTenant => None,
     };
     found.unwrap_or_default()
@@ -187,6 +188,7 @@ impl TenantCatalog {
             Op::PublishFlow { .. } => (Action::Publish, EntityKind::Flow.as_str()),
             Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
             Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => (Action::Update, "settings"),
+            Op::UpdateQuotas { .. } => (Action::Update, "quotas"),
             Op::PutRows { .. } => (Action::Update, "rows"),
             Op::DeleteRows { .. } => (Action::Delete, "rows"),
             Op::CreateApiKey(_) => (Action::Create, "api-keys"),

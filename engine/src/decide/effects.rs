@@ -26,7 +26,7 @@ use crate::profile::trials::{Enrolment, ExperimentId, Trials};
 use crate::snapshot::flows::Flow;
 use crate::snapshot::policies::{Policy, Restraint, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
-use crate::time::{DAY_MS, SECOND_MS, Timestamp};
+use crate::time::{SECOND_MS, Timestamp};
 
 /// What a proposition of the offer at `global` takes: a unit of each strict cap that counts there.
 pub(crate) fn takes(case: &Case<'_>, global: u32, spot: Spot) -> Vec<CapTake> {
@@ -215,7 +215,7 @@ pub fn take_of(
             .then_some((case.at.frame.day, snapshot.shared.mandatory_per_day)),
         policies,
         counts,
-        answerable_until: at.now.plus_ms(i64::from(snapshot.shared.outcome_window_days) * DAY_MS),
+        answerable_until: at.now.plus_ms(snapshot.shared.outcome_window_ms),
         audiences: decision.audiences.clone(),
         answer: idempotency
             .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&case, decision)))),

@@ -29,6 +29,7 @@ pub mod offer;
 pub mod placement;
 pub mod policy;
 pub mod property;
+pub mod quotas;
 pub mod record;
 pub mod rest;
 pub mod rule;

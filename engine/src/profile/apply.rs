@@ -1,6 +1,6 @@
 //! One command, one outcome: the same on every replica and on the leader's pending view. A refused command changes nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -13,6 +13,7 @@ use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, NAMES_PER_TENANT, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
     VALUE_BYTES_PER_PROFILE,
 };
+use crate::model::quotas::ShardTable;
 use crate::profile::cells::{Cells, Look, ProfileId};
 use crate::profile::combining::fill;
 use crate::profile::command::{
@@ -20,8 +21,9 @@ use crate::profile::command::{
 };
 use crate::profile::draft::Draft;
 use crate::profile::merging::Unmergeable;
-use crate::profile::state::{Dealings, Named, Profile};
+use crate::profile::state::{Named, Profile};
 use crate::profile::symbols::Symbols;
+use crate::profile::usage::Allowance;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -93,12 +95,12 @@ pub enum Refusal {
     /// The decision is in the log already.
     #[error("decision is already applied")]
     DecisionRepeated,
-    /// The profile or its shard holds as many answered keys as it may.
+    /// The profile holds as many answered keys as it may.
     #[error("as many idempotency keys are held as may be")]
     KeyTableFull,
-    /// The tenant has as many names of attributes and segments as it may.
-    #[error("the tenant has as many attribute and segment names as it may")]
-    NamesFull,
+    /// The tenant's share of a table is full.
+    #[error("the quota {} is used up", .0.as_str())]
+    QuotaExceeded(ShardTable),
     /// Too many or too large attributes, segments, columns or rows.
     #[error("the profile is larger than it may be")]
     ProfileTooLarge,
@@ -117,17 +119,33 @@ pub enum Refusal {
     /// Two profiles stay two.
     #[error(transparent)]
     Unmergeable(Unmergeable),
+    /// The leader is close to its memory limit.
+    #[error("the node is low on memory: it takes no new customers and no more data")]
+    MemoryLow,
 }
 
 /// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own
 /// history and what the command touches; a tick costs what has fallen due.
 pub fn apply<C: Cells>(cells: &mut C, position: Position, command: &ShardCommand) -> Outcome {
+    apply_within(cells, position, command, None)
+}
+
+/// As [`apply`]. Only the leader gives an `allowance`, before it proposes.
+pub(super) fn apply_within<C: Cells>(
+    cells: &mut C,
+    position: Position,
+    command: &ShardCommand,
+    allowance: Option<Allowance<'_>>,
+) -> Outcome {
     let ShardCommand::V1(command) = command;
     let now = command.now.max(cells.log_time());
     let mut draft = Draft::new(&*cells, now);
     match run(&mut draft, position, command) {
         Ok(outcome) => {
             let writes = draft.finish();
+            if let Some(Err(refusal)) = allowance.map(|allowance| allowance.check(cells, &writes)) {
+                return Outcome::Refused(refusal);
+            }
             writes.commit(cells, now);
             outcome
         }
@@ -148,19 +166,21 @@ fn run<L: Look>(draft: &mut Draft<'_, L>, position: Position, command: &ShardCom
         ShardOp::PutRow(put) => put_row(draft, put),
         ShardOp::DeleteProfile { tenant, customer } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-            let mut profile = draft.open_profile(&id);
-            if profile.is_merging() {
+            if draft.look().profile(&id).is_some_and(Profile::is_merging) {
                 return Err(Refusal::Moving);
             }
-            let mut left = Profile::default();
-            if let Some(mut dealings) = profile.dealings.take() {
-                dealings.give_back(draft, |_| true);
-                // A retry of an outcome must not count again: that needs hashes and flags, and nothing of the person. What
-                // decisions took was given back, so their answers go.
-                let keyed = std::mem::take(&mut dealings.keyed).of_outcomes();
-                left.dealings = (!keyed.is_empty()).then(|| Box::new(Dealings { keyed, ..Dealings::default() }));
-            }
-            draft.store_profile(id, left);
+            draft.erase(id);
+            Ok(Outcome::Done)
+        }
+        ShardOp::ListErasures { tenant, digests } => {
+            draft.list_erasures(tenant, digests);
+            Ok(Outcome::Done)
+        }
+        ShardOp::TrimHistory { tenant, customer, age_ms } => {
+            let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+            let mut profile = draft.open_profile(&id);
+            profile.trim_history(draft.now(), *age_ms);
+            draft.store_profile(id, profile);
             Ok(Outcome::Done)
         }
         ShardOp::Take(take) => draft.take(take),
@@ -203,6 +223,8 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Escrow(_)
         | ShardOp::EscrowOf { .. }
         | ShardOp::Level(_)
+        | ShardOp::ListErasures { .. }
+        | ShardOp::TrimHistory { .. }
         | ShardOp::Merge(_) => false,
         ShardOp::PutProfile(_)
         | ShardOp::PutRow(_)
@@ -319,12 +341,18 @@ fn put_row<L: Look>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, R
 pub(crate) struct Names<'a> {
     tenant: TenantId,
     known: Option<&'a Symbols>,
-    fresh: Vec<Arc<str>>,
+    fresh: BTreeMap<Arc<str>, Symbol>,
+    last_fresh: Option<Symbol>,
 }
 
 impl<'a> Names<'a> {
     pub(crate) fn of<L: Look>(look: &'a L, tenant: &TenantId) -> Self {
-        Names { tenant: tenant.clone(), known: look.symbols(tenant).map(Arc::as_ref), fresh: Vec::new() }
+        Names {
+            tenant: tenant.clone(),
+            known: look.symbols(tenant).map(Arc::as_ref),
+            fresh: BTreeMap::new(),
+            last_fresh: None,
+        }
     }
 
     /// Returns the symbol of a name that is stored already.
@@ -352,26 +380,24 @@ impl<'a> Names<'a> {
     }
 
     pub(crate) fn symbol(&mut self, name: &str) -> Result<Symbol, Refusal> {
-        if let Some(symbol) = self.find(name) {
+        if let Some(symbol) = self.find(name).or_else(|| self.fresh.get(name).copied()) {
             return Ok(symbol);
         }
-        let known = self.known.map_or(0, Symbols::len);
-        let index = match self.fresh.iter().position(|fresh| &**fresh == name) {
-            Some(index) => index,
-            None => {
-                self.fresh.push(Arc::from(name));
-                self.fresh.len() - 1
-            }
-        };
-        if known + index >= NAMES_PER_TENANT {
-            return Err(Refusal::NamesFull);
+        if name.is_empty() {
+            return Err(Refusal::Malformed("a name is empty".to_owned()));
         }
-        Ok(Symbol((known + index) as u32))
+        let symbol = self.known.map_or(Symbol(self.fresh.len() as u32), |known| known.next_after(self.last_fresh));
+        if symbol.0 as usize >= NAMES_PER_TENANT {
+            return Err(Refusal::QuotaExceeded(ShardTable::Names));
+        }
+        self.fresh.insert(name.into(), symbol);
+        self.last_fresh = Some(symbol);
+        Ok(symbol)
     }
 
     /// Named values in symbol order; of a name given twice the last value holds.
     pub(crate) fn sort(&mut self, named: &[(String, Value)]) -> Result<Named, Refusal> {
-        let mut sorted = std::collections::BTreeMap::new();
+        let mut sorted = BTreeMap::new();
         for (name, value) in named {
             sorted.insert(self.symbol(name)?, value.clone());
         }
@@ -379,6 +405,7 @@ impl<'a> Names<'a> {
     }
 
     pub(crate) fn fresh(self) -> Option<(TenantId, Vec<Arc<str>>)> {
-        (!self.fresh.is_empty()).then_some((self.tenant, self.fresh))
+        let by_symbol: BTreeMap<_, _> = self.fresh.into_iter().map(|(name, symbol)| (symbol, name)).collect();
+        (!by_symbol.is_empty()).then(|| (self.tenant, by_symbol.into_values().collect()))
     }
 }

@@ -10,9 +10,11 @@ use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
 use crate::profile::command::AccountId;
 use crate::profile::evidence::Observation;
+use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::state::Profile;
 use crate::profile::strata::Trialled;
 use crate::profile::symbols::Symbols;
+use crate::profile::usage::Usage;
 use crate::time::Timestamp;
 
 /// Names one profile.
@@ -53,8 +55,10 @@ pub trait Look {
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32;
     /// The names of a tenant's profiles.
     fn symbols(&self, tenant: &TenantId) -> Option<&Arc<Symbols>>;
-    /// Bytes of idempotency keys held.
-    fn keyed_bytes(&self) -> u64;
+    /// Returns a tenant's use of each table. O(1).
+    fn usage(&self, tenant: &TenantId) -> Usage;
+    /// Returns the tag of a key that has not expired.
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16>;
     /// What has fallen due at `now`. O(due).
     fn due(&self, now: Timestamp) -> Due;
 
@@ -80,6 +84,8 @@ pub trait Cells: Look {
     fn raise_level(&mut self, to: Level);
     /// Stores a profile; an empty one is removed.
     fn put_profile(&mut self, id: &ProfileId, profile: Profile);
+    /// Stores a key.
+    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry);
     /// Stores an account.
     fn put_account(&mut self, id: AccountId, account: EscrowAccount);
     /// Removes the accounts of a cap up to and including `id`'s, for good.

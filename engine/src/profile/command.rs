@@ -115,6 +115,22 @@ pub enum ShardOp {
     Enrolled(Box<Enrolled>),
     /// A step of a merge of two profiles.
     Merge(Box<Merge>),
+    /// List customers as erased.
+    ListErasures {
+        /// Their tenant.
+        tenant: TenantId,
+        /// Keyed hashes of their ids.
+        digests: Vec<u64>,
+    },
+    /// Drop old impressions and outcomes of a profile, for a tenant with a short `historySeconds`.
+    TrimHistory {
+        /// The tenant.
+        tenant: TenantId,
+        /// The customer.
+        customer: CustomerId,
+        /// The age from which they go.
+        age_ms: i64,
+    },
 }
 
 impl ShardOp {
@@ -140,6 +156,8 @@ impl ShardOp {
             | ShardOp::Lapse(_)
             | ShardOp::EscrowOf { .. }
             | ShardOp::Level(_)
+            | ShardOp::ListErasures { .. }
+            | ShardOp::TrimHistory { .. }
             | ShardOp::Merge(_)) => return other,
         };
         ShardOp::Enrolled(Box::new(Enrolled { measured, enrolments: vec![enrolment] }))
@@ -183,7 +201,7 @@ pub struct PutRow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct DecisionId(pub u64);
 
-/// Two hashes that make a keyed call recognisable: XXH3-128 of the idempotency key, XXH3-64 of the canonical body.
+/// Two hashes that make a keyed call recognisable: 128 bits of the idempotency key, XXH3-64 of the canonical body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Idempotency {
     /// Hash of the key.

@@ -6,15 +6,12 @@ use std::sync::Arc;
 use crate::budget::escrow::EscrowAccount;
 use crate::keys::{MetricKey, Revision, TenantId};
 use crate::level::Level;
-use crate::limits::{
-    DEALINGS_PER_PROFILE, EVENT_KEYED_BYTES_PER_SHARD, EVENT_KEYS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    KEYED_BYTES_PER_SHARD,
-};
+
 use crate::profile::apply::Refusal;
 use crate::profile::cells::{Cells, Look, ProfileId};
 use crate::profile::command::{AccountId, TakeAccount};
 use crate::profile::evidence::Observation;
-use crate::profile::keyed::{Keyed, KeyedAnswer};
+use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;
 use crate::profile::state::Profile;
 use crate::profile::strata::Trialled;
@@ -41,6 +38,7 @@ pub(crate) struct Writes {
     pub(crate) profiles: Vec<(ProfileId, Profile)>,
     accounts: BTreeMap<AccountId, EscrowAccount>,
     pub(crate) forgotten: Vec<AccountId>,
+    pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) observed: Vec<(TenantId, Observation)>,
     pub(crate) trialled: Vec<(TenantId, Trialled)>,
@@ -89,25 +87,8 @@ impl<'a, L: Look> Draft<'a, L> {
 
     pub(crate) fn store_profile(&mut self, id: ProfileId, mut profile: Profile) {
         profile.make_room(self.now);
+        profile.tidy();
         self.writes.profiles.push((id, profile));
-    }
-
-    /// Whether profile and shard have room for one more answered key. Events leave room for what is more than counted.
-    pub(crate) fn can_remember(&self, profile: &Profile, keyed: &Keyed) -> bool {
-        let calls = profile.dealings.as_ref().map_or(0, |dealings| dealings.keyed.len());
-        calls < DEALINGS_PER_PROFILE
-            && profile.keyed_bytes() + keyed.bytes() <= KEYED_BYTES_PER_PROFILE
-            && match keyed.answer {
-                KeyedAnswer::Noted => {
-                    let notes = profile.dealings.iter().flat_map(|dealings| dealings.keyed.iter());
-                    let notes = notes.filter(|keyed| keyed.answer == KeyedAnswer::Noted).count();
-                    notes < EVENT_KEYS_PER_PROFILE
-                        && self.look.keyed_bytes() + keyed.bytes() <= EVENT_KEYED_BYTES_PER_SHARD
-                }
-                KeyedAnswer::Responded { .. } | KeyedAnswer::Took { .. } => {
-                    self.look.keyed_bytes() + keyed.bytes() <= KEYED_BYTES_PER_SHARD
-                }
-            }
     }
 
     /// The account, settled up to now; `None` if this shard never heard of it.
@@ -153,8 +134,10 @@ impl Writes {
         if let Some((tenant, names)) = &self.names {
             cells.intern(tenant, names);
         }
-        for (id, mut profile) in self.profiles {
-            profile.tidy();
+        for (tenant, kind, entry) in self.keys {
+            cells.put_key(&tenant, kind, entry);
+        }
+        for (id, profile) in self.profiles {
             cells.put_profile(&id, profile);
         }
         for (id, account) in self.accounts {

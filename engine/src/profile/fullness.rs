@@ -9,12 +9,13 @@ use crate::codec::{MAX_ENCODED_BYTES, claims};
 use crate::decide::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::keys::*;
 use crate::limits::*;
+use crate::model::quotas::ShardTable;
 use crate::model::settings::Sentiment;
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::cells::{Cells, Look, ProfileId};
 use crate::profile::command::*;
 use crate::profile::evidence::Observation;
-use crate::profile::keyed::{Keyed, KeyedAnswer};
+use crate::profile::keyed::Keyed;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::shard::ShardState;
 use crate::profile::state::*;
@@ -40,7 +41,7 @@ fn check_stored(state: &ShardState) {
     let restored = ShardState::decode_chunks(&pieces).unwrap();
     assert!(restored.encode_chunks().eq(pieces));
     assert_eq!(restored.next_due(), state.next_due());
-    assert_eq!(restored.keyed_bytes(), state.keyed_bytes());
+    assert_eq!(restored.usage(&ann().tenant), state.usage(&ann().tenant));
 }
 
 fn proposition(offer: u32, takes: Vec<CapTake>) -> TakenProposition {
@@ -194,19 +195,17 @@ fn events_leave_room_for_what_is_more_than_counted() {
         let event = Event { tenant, customer, idempotency: idempotency(key), order: None };
         ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds: Vec::new(), gone: Vec::new() }))
     };
-    for key in 0..EVENT_KEYS_PER_PROFILE {
+    for key in 0..DEALINGS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));
     }
-    assert_eq!(run(&mut state, NOW, event(EVENT_KEYS_PER_PROFILE)), Outcome::Refused(Refusal::KeyTableFull));
+    assert_eq!(state.usage(&ann().tenant)[ShardTable::EventKeys], DEALINGS_PER_PROFILE as u64);
+    check_stored(&state);
     let answer = Some(Arc::new(FirstAnswer { decision: decided(1), contended: false, metrics: Vec::new() }));
     let keyed =
         Take { idempotency: Some(idempotency(9_999)), answer, ..take(1, NOW, vec![proposition(1, Vec::new())]) };
     assert!(matches!(run(&mut state, NOW, ShardOp::Take(Box::new(keyed))), Outcome::Took(_)));
-    let later = NOW.plus_ms(HOLD_MS);
-    assert!(
-        matches!(run(&mut state, later, event(EVENT_KEYS_PER_PROFILE)), Outcome::Responded(_)),
-        "old keys are forgotten"
-    );
+    run(&mut state, NOW.plus_ms(HOLD_MS + HOLD_MS / 16), ShardOp::Tick);
+    assert_eq!(state.usage(&ann().tenant)[ShardTable::EventKeys], 0, "old keys are forgotten");
 }
 
 #[test]
@@ -222,14 +221,11 @@ fn answered_keys_of_one_customer_are_limited_and_shared_not_copied() {
     assert!((100..1_000).contains(&taken.count()));
     assert_eq!(run(&mut state, NOW, keyed(2_000)), Outcome::Refused(Refusal::KeyTableFull));
     let answer_of =
-        |state: &ShardState| match &state.profile(&ann()).unwrap().dealings.as_ref().unwrap().keyed[0].answer {
-            KeyedAnswer::Took { answer, .. } => Arc::clone(answer),
-            KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => panic!("a decision was asked for"),
-        };
+        |state: &ShardState| Arc::clone(&state.profile(&ann()).unwrap().dealings.as_ref().unwrap().keyed[0].answer);
     let before = answer_of(&state);
     assert!(matches!(run(&mut state, NOW, ShardOp::Take(Box::new(take(3_000, NOW, Vec::new())))), Outcome::Took(_)));
     assert!(Arc::ptr_eq(&before, &answer_of(&state)));
-    assert!(state.keyed_bytes() <= KEYED_BYTES_PER_PROFILE);
+    assert!(state.usage(&ann().tenant)[ShardTable::DecisionKeyBytes] <= KEYED_BYTES_PER_PROFILE);
     check_stored(&state);
     let later = NOW.plus_ms(HOLD_MS);
     assert!(matches!(run(&mut state, later, keyed(4_000)), Outcome::Took(_)), "expired ones make room");
@@ -339,8 +335,15 @@ impl Full {
             dealings.answered.extend((0..many).map(|offer| (OfferKey(offer), NOW)));
         }
         for key in 0..if_full(self.keys) {
-            let answer = KeyedAnswer::Responded { late: false, repeat: false, over_cap: false };
-            dealings.keyed.push(Keyed { key: key.into(), body: 1, until: NOW.plus_ms(DAY_MS), answer });
+            let answer = Arc::new(FirstAnswer { decision: decided(0), contended: false, metrics: Vec::new() });
+            dealings.keyed.push(Keyed {
+                key: key.into(),
+                body: 1,
+                until: NOW.plus_ms(DAY_MS),
+                decision: DecisionId(0),
+                at: NOW,
+                answer,
+            });
         }
         let mut profile = Profile { exposures, dealings: Some(Box::new(dealings)), ..Profile::default() };
         profile.tidy();
@@ -496,7 +499,7 @@ proptest! {
                 }
                 Step::Alone(offer) => {
                     let outcome = run(&mut state, now, ShardOp::Respond(Box::new(respond(key, now, offer, IMPRESSION))));
-                    let fine = matches!(outcome, Outcome::Responded(_) | Outcome::Refused(Refusal::KeyTableFull));
+                    let fine = matches!(outcome, Outcome::Responded(_));
                     prop_assert!(fine, "{outcome:?}");
                 }
                 Step::OptOut(offer) => {

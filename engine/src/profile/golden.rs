@@ -344,7 +344,7 @@ fn what_metrics_count_keeps_its_bytes() {
     let outcome = apply(&mut state, Position { leader: LEADER, index: 2 }, &command(event()));
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
-    assert_eq!(pieces.len(), without + 1, "a piece before the profile's own");
+    assert_eq!(pieces.len(), without + 2, "one for the key, and a piece before the profile's own");
     let (piece, profile) = (&pieces[pieces.len() - 3], &pieces[pieces.len() - 2]);
     writeln!(lines, "Piece {}\nProfile {}", hex(piece), hex(profile)).unwrap();
     insta::assert_snapshot!(lines);

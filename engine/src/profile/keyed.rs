@@ -1,4 +1,4 @@
-//! Keyed calls that have been answered: each counts once, and is answered again the same.
+//! Keyed decisions that have been answered: each counts once, and is answered again the same.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 use crate::profile::command::{DecisionId, FirstAnswer};
 use crate::time::Timestamp;
 
-/// A keyed call that has been answered.
+/// A keyed decision that has been answered.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Keyed {
     /// Hash of the key.
@@ -19,43 +19,18 @@ pub struct Keyed {
     pub body: u64,
     /// When it is forgotten.
     pub until: Timestamp,
-    /// The first answer.
-    pub answer: KeyedAnswer,
-}
-
-/// What is answered again.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum KeyedAnswer {
-    /// Of a `respond`.
-    Responded {
-        /// See domain.md §5.
-        late: bool,
-        /// See domain.md §5.
-        repeat: bool,
-        /// See domain.md §5.
-        over_cap: bool,
-    },
-    /// Of a decision that took something.
-    Took {
-        /// Which decision.
-        decision: DecisionId,
-        /// When.
-        at: Timestamp,
-        /// What it said: shared, because every change of a profile begins with a copy of it.
-        answer: Arc<FirstAnswer>,
-    },
-    /// Of an event: there is nothing to say of it.
-    Noted,
+    /// The decision.
+    pub decision: DecisionId,
+    /// Its time.
+    pub at: Timestamp,
+    /// The first answer. It is shared, because every change of a profile begins with a copy.
+    pub answer: Arc<FirstAnswer>,
 }
 
 impl Keyed {
     /// Bytes it counts for: no fewer than it takes in memory, or than reading it claims.
     pub(crate) fn bytes(&self) -> u64 {
-        let bytes = match &self.answer {
-            KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => size_of::<Keyed>(),
-            KeyedAnswer::Took { answer, .. } => size_of::<Keyed>() + answer.bytes(),
-        };
-        bytes as u64
+        (size_of::<Keyed>() + self.answer.bytes()) as u64
     }
 }
 
@@ -83,17 +58,6 @@ impl KeyedCalls {
             }
             stays
         });
-    }
-
-    /// Those of outcomes and events.
-    pub(crate) fn of_outcomes(self) -> Self {
-        let is_outcome = |keyed: &Keyed| match keyed.answer {
-            KeyedAnswer::Responded { .. } | KeyedAnswer::Noted => true,
-            KeyedAnswer::Took { .. } => false,
-        };
-        let calls: Vec<Keyed> = self.calls.into_iter().filter(is_outcome).collect();
-        let bytes = calls.iter().map(Keyed::bytes).sum();
-        KeyedCalls { calls, bytes }
     }
 
     /// Bytes they count for. O(1).

@@ -16,7 +16,7 @@ impl Profile {
     /// Takes out what is past at the draft's time. Units of lapsed reservations go back to their accounts.
     pub(crate) fn lapse<L: Look>(&mut self, draft: &mut Draft<'_, L>) {
         let now = draft.now();
-        self.age_exposures(now);
+        self.trim_history(now, RETENTION_MS);
         let Some(dealings) = self.dealings.as_mut() else { return };
         dealings.give_back(draft, |held| held.expires_at <= now);
         dealings.policy_holds.retain(|hold| now < hold.expires_at);
@@ -29,7 +29,7 @@ impl Profile {
             Used::Calendar(span, _) => now < span.until,
             Used::Rolling(times) => times.last().is_some_and(|last| now.since_ms(*last) < RETENTION_MS),
         });
-        dealings.outcomes.retain(|outcome| now.since_ms(outcome.at) < RETENTION_MS);
+
         dealings.metrics.lapse(now);
         dealings.trials.lapse(now);
         dealings.merges.lapse(now);
@@ -79,18 +79,22 @@ impl Profile {
             && self.dealings.is_none()
     }
 
-    /// Whether nothing is known of this customer but keys of outcomes, which outlive a deleted profile.
-    pub fn is_deleted(&self) -> bool {
-        self.attributes.is_empty()
-            && self.segments.is_empty()
-            && self.rows.is_empty()
-            && self.exposures.is_empty()
-            && self.dealings.as_deref().is_none_or(Dealings::has_only_keys)
+    /// Returns the time of the oldest impression or outcome that it keeps singly.
+    pub fn history_start(&self) -> Option<Timestamp> {
+        self.exposures
+            .first()
+            .map(Exposure::at)
+            .into_iter()
+            .chain(self.outcomes().first().map(|outcome| outcome.at))
+            .min()
     }
 
-    /// Folds impressions older than every window into totals.
-    fn age_exposures(&mut self, now: Timestamp) {
-        let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= RETENTION_MS);
+    /// Drops outcomes of this age or more, and folds such impressions into totals.
+    pub(super) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
+        if let Some(dealings) = &mut self.dealings {
+            dealings.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
+        }
+        let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= age_ms);
         if old == 0 {
             return;
         }
@@ -99,7 +103,7 @@ impl Profile {
             dealings.fold(&seen, 1);
         }
         for (last, times) in
-            dealings.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= RETENTION_MS).collect::<Vec<_>>()
+            dealings.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
         {
             dealings.fold(&last, times);
         }
@@ -138,11 +142,6 @@ impl<C> Decode<C> for Due {
 bincode::impl_borrow_decode!(Due);
 
 impl Dealings {
-    /// Whether there is nothing in them but answered keys.
-    pub fn has_only_keys(&self) -> bool {
-        Dealings { keyed: Default::default(), ..self.clone() } == Dealings::default()
-    }
-
     fn find_due(&self) -> Due {
         let held = self.reservations.iter().map(|held| held.expires_at);
         let holds = self.policy_holds.iter().map(|hold| hold.expires_at);

@@ -8,7 +8,7 @@ use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::{Idempotency, Respond, Take};
 use crate::profile::draft::Draft;
-use crate::profile::keyed::{Keyed, KeyedAnswer};
+use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::{Feed, Trigger};
 use crate::profile::orders::{Counter, Order};
 use crate::profile::state::{Dealings, Profile};
@@ -94,22 +94,13 @@ impl<L: Look> Draft<'_, L> {
 
     fn note_event(&mut self, event: &Event) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: event.tenant.clone(), customer: event.customer.clone() };
-        let mut profile = self.open_home(&id)?;
-        let duplicate = match profile.answered(&event.idempotency)? {
-            Some(KeyedAnswer::Noted) => true,
-            Some(KeyedAnswer::Responded { .. } | KeyedAnswer::Took { .. }) => return Err(Refusal::IdempotencyConflict),
-            None => false,
-        };
-        if !duplicate {
-            let Idempotency { key, body, until } = event.idempotency;
-            let keyed = Keyed { key, body, until, answer: KeyedAnswer::Noted };
-            if !self.can_remember(&profile, &keyed) {
-                return Err(Refusal::KeyTableFull);
-            }
-            self.feed(&mut profile, Trigger::Itself, event.order);
-            profile.dealings.get_or_insert_default().keyed.push(keyed);
+        if let Some(first) = self.first_answer(KeyKind::Event, &id, &event.idempotency)? {
+            return Ok(Outcome::Responded(first));
         }
+        let mut profile = self.open_home(&id)?;
+        self.feed(&mut profile, Trigger::Itself, event.order);
+        self.keep_answer(KeyKind::Event, &id, &event.idempotency, Responded::default());
         self.store_profile(id, profile);
-        Ok(Outcome::Responded(Responded { duplicate, ..Responded::default() }))
+        Ok(Outcome::Responded(Responded::default()))
     }
 }

@@ -306,11 +306,15 @@ impl Luggage {
         }
     }
 
-    /// The profile again, in the numbers of this shard.
-    fn unpack(&self, names: &mut Names<'_>) -> Result<Profile, Refusal> {
+    /// The profile again, in the numbers of this shard. Rows that `target` has too are left out, and their names with them.
+    fn unpack(&self, target: &Profile, names: &mut Names<'_>) -> Result<Profile, Refusal> {
         let mut segments = self.segments.iter().map(|name| names.symbol(name)).collect::<Result<Vec<_>, _>>()?;
         segments.sort_unstable();
-        let rows = self.rows.iter().map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
+        let rows = self
+            .rows
+            .iter()
+            .filter(|(schema, _)| target.row(*schema).is_none())
+            .map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
         let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
         let attributes = names.sort(&self.attributes)?;
         let mut dealings = self.dealings.clone();
@@ -376,9 +380,8 @@ impl<L: Look> Draft<'_, L> {
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(luggage) => self.receive(&mut profile, merge, luggage)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => {
-                let Dealings { keyed, merges, .. } = *profile.dealings.take().unwrap_or_default();
-                // As after a deletion: a retry must not count again here, should the id lead nowhere by then.
-                let left = Dealings { keyed: keyed.of_outcomes(), merges, ..Dealings::default() };
+                let Dealings { merges, .. } = *profile.dealings.take().unwrap_or_default();
+                let left = Dealings { merges, ..Dealings::default() };
                 profile = Profile::default();
                 let until = self.now().plus_ms(MERGED_MS);
                 profile.dealings.insert(Box::new(left)).merges.change(|known| {
@@ -393,7 +396,6 @@ impl<L: Look> Draft<'_, L> {
             MergeStep::Forget
                 if profile.merges().and_then(Merges::away).is_some_and(|away| away.merge == merge.merge) =>
             {
-                // Beside the way only hashes of answered outcomes are left.
                 if !profile.is_merging()
                     && let Some(dealings) = &mut profile.dealings
                 {
@@ -466,15 +468,13 @@ impl<L: Look> Draft<'_, L> {
         }
         let from = arrival.from.clone();
         let mut names = Names::of(self.look(), &merge.tenant);
-        let mut other = luggage.unpack(&mut names)?;
+        let mut other = luggage.unpack(profile, &mut names)?;
         let fresh = names.fresh();
         other.lapse(self);
         profile.inherit_buckets(&other, &from);
         profile.take_in(other, key_scope(&from))?;
         profile.prune_buckets();
-        if self.look().keyed_bytes() + luggage.keyed_bytes() > crate::limits::KEYED_BYTES_PER_SHARD {
-            return Err(Refusal::KeyTableFull);
-        }
+
         self.take_anew(profile, &luggage.held);
         // The same id may have come before, and have been used anew since.
         profile.dealings.get_or_insert_default().merges.change(|known| {
@@ -528,12 +528,6 @@ impl<L: Look> Draft<'_, L> {
                 dealings.lapsed.push(Lapsed { decision: unit.decision, rank: unit.rank, cap: unit.cap });
             }
         }
-    }
-}
-
-impl Luggage {
-    fn keyed_bytes(&self) -> u64 {
-        self.dealings.as_ref().map_or(0, |dealings| dealings.keyed.bytes())
     }
 }
 

@@ -16,8 +16,10 @@ pub mod cells;
 mod combining;
 pub mod command;
 mod draft;
+pub mod erasures;
 pub mod evidence;
 mod generation;
+pub mod key_table;
 pub mod keyed;
 mod lapse;
 pub mod measured;
@@ -31,6 +33,7 @@ pub mod pending;
 pub mod planning;
 pub mod receptions;
 pub mod respond;
+mod retries;
 mod room;
 pub mod shard;
 pub mod state;
@@ -39,6 +42,7 @@ pub mod strata;
 pub mod symbols;
 mod take;
 pub mod trials;
+pub mod usage;
 mod weight;
 
 #[cfg(test)]

@@ -11,11 +11,11 @@ use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, DEALINGS_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
     VALUE_BYTES_PER_PROFILE,
 };
-use crate::profile::apply::{Names, Outcome, Refusal};
+use crate::profile::apply::{Names, Outcome, Refusal, Responded};
 use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::{Idempotency, OptOut};
 use crate::profile::draft::Draft;
-use crate::profile::keyed::{Keyed, KeyedAnswer};
+use crate::profile::key_table::KeyKind;
 use crate::profile::state::{Named, Profile};
 use crate::value::Value;
 
@@ -59,18 +59,13 @@ impl<L: Look> Draft<'_, L> {
         patch: &ProfilePatch,
     ) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        let mut profile = self.open_home(&id)?;
-        if let Some(idempotency @ Idempotency { key, body, until }) = patch.idempotency {
-            if profile.answered(&idempotency)?.is_some() {
-                self.store_profile(id, profile);
+        if let Some(call) = &patch.idempotency {
+            if self.first_answer(KeyKind::Event, &id, call)?.is_some() {
                 return Ok(Outcome::Done);
             }
-            let keyed = Keyed { key, body, until, answer: KeyedAnswer::Noted };
-            // A full table of keys must not keep anybody from opting out.
-            if self.can_remember(&profile, &keyed) {
-                profile.dealings.get_or_insert_default().keyed.push(keyed);
-            }
+            self.keep_answer(KeyKind::Event, &id, call, Responded::default());
         }
+        let mut profile = self.open_home(&id)?;
         let mut names = Names::of(self.look(), tenant);
         profile.attributes = patch.attributes_of(&profile, &mut names)?;
         profile.segments = patch.segments_of(&profile, &mut names)?;

@@ -9,14 +9,17 @@ use std::sync::Arc;
 use crate::budget::escrow::EscrowAccount;
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
-use crate::profile::apply::{Outcome, apply};
+use crate::model::quotas::ShardTable;
+use crate::profile::apply::{Outcome, apply_within};
 use crate::profile::cells::{Cells, Due, Look, ProfileId};
 use crate::profile::command::{AccountId, Position, ShardCommand};
 use crate::profile::evidence::Observation;
+use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::{Escrow, ShardState};
 use crate::profile::state::Profile;
 use crate::profile::strata::Trialled;
 use crate::profile::symbols::Symbols;
+use crate::profile::usage::{Allowance, Usage};
 use crate::time::Timestamp;
 
 /// Number of a pending command, in the order proposed. Rises; never reused by one [`Pending`].
@@ -31,7 +34,9 @@ pub struct Pending {
     log_time: Option<Touched<Timestamp>>,
     fence: Option<Touched<Revision>>,
     level: Option<Touched<Level>>,
-    keyed_bytes: Option<Touched<u64>>,
+    /// Only the sums over profiles count here.
+    usage: BTreeMap<TenantId, Touched<Usage>>,
+    keys: BTreeMap<(TenantId, KeyKind), BTreeMap<u64, Touched<KeyEntry>>>,
     /// `None`: removed.
     profiles: BTreeMap<ProfileId, Touched<Option<Profile>>>,
     /// `None`: closed and forgotten.
@@ -56,8 +61,19 @@ impl Pending {
     /// Runs `command` as it will be applied after everything pending. Unless it is refused its effects are pending now,
     /// under the number returned. A refused one leaves no trace and is not to be proposed.
     pub fn apply(&mut self, base: &ShardState, position: Position, command: &ShardCommand) -> (Sequence, Outcome) {
+        self.apply_within(base, position, command, None)
+    }
+
+    /// As [`Pending::apply`], but it also refuses a command that needs more room than `allowance` gives.
+    pub fn apply_within(
+        &mut self,
+        base: &ShardState,
+        position: Position,
+        command: &ShardCommand,
+        allowance: Option<Allowance<'_>>,
+    ) -> (Sequence, Outcome) {
         let sequence = Sequence(self.last.0 + 1);
-        let outcome = apply(&mut Overlay { base, pending: self, sequence }, position, command);
+        let outcome = apply_within(&mut Overlay { base, pending: self, sequence }, position, command, allowance);
         if !matches!(outcome, Outcome::Refused(_)) {
             self.last = sequence;
         }
@@ -76,7 +92,11 @@ impl Pending {
         self.log_time = self.log_time.take().filter(|touched| stays(touched.by));
         self.fence = self.fence.take().filter(|touched| stays(touched.by));
         self.level = self.level.take().filter(|touched| stays(touched.by));
-        self.keyed_bytes = self.keyed_bytes.take().filter(|touched| stays(touched.by));
+        self.usage.retain(|_, touched| stays(touched.by));
+        self.keys.retain(|_, keys| {
+            keys.retain(|_, touched| stays(touched.by));
+            !keys.is_empty()
+        });
         self.profiles.retain(|_, touched| stays(touched.by));
         self.accounts.retain(|_, touched| stays(touched.by));
         self.closed_below.retain(|_, touched| stays(touched.by));
@@ -126,6 +146,13 @@ struct Overlay<'a> {
 impl Overlay<'_> {
     fn view(&self) -> View<'_> {
         View { base: self.base, pending: self.pending }
+    }
+
+    fn symbols_mut(&mut self, tenant: &TenantId) -> &mut Symbols {
+        let committed = || Touched { by: self.sequence, value: self.base.symbols(tenant).cloned().unwrap_or_default() };
+        let touched = self.pending.symbols.entry(tenant.clone()).or_insert_with(committed);
+        touched.by = self.sequence;
+        Arc::make_mut(&mut touched.value)
     }
 
     fn touch<T>(&self, value: T) -> Touched<T> {
@@ -226,8 +253,21 @@ impl Look for View<'_> {
         self.find_symbols(tenant)
     }
 
-    fn keyed_bytes(&self) -> u64 {
-        self.pending.keyed_bytes.as_ref().map_or(self.base.keyed_bytes(), |touched| touched.value)
+    fn usage(&self, tenant: &TenantId) -> Usage {
+        let committed = self.base.usage(tenant);
+        let mut usage = self.pending.usage.get(tenant).map_or(committed, |touched| touched.value);
+        usage[ShardTable::Names] = self.symbols(tenant).map_or(0, |symbols| symbols.names_in_use());
+        for kind in KeyKind::ALL {
+            let pending = self.pending.keys.get(&(tenant.clone(), kind)).map_or(0, BTreeMap::len);
+            usage[kind.table()] = committed[kind.table()] + pending as u64;
+        }
+        usage
+    }
+
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
+        let pending = self.pending.keys.get(&(tenant.clone(), kind)).and_then(|keys| keys.get(&digest));
+        let tag = pending.filter(|touched| now < touched.value.until).map(|touched| touched.value.tag);
+        tag.or_else(|| self.base.key(tenant, kind, digest, now))
     }
 
     fn due(&self, now: Timestamp) -> Due {
@@ -272,8 +312,12 @@ impl Look for Overlay<'_> {
         self.view().find_symbols(tenant)
     }
 
-    fn keyed_bytes(&self) -> u64 {
-        self.view().keyed_bytes()
+    fn usage(&self, tenant: &TenantId) -> Usage {
+        self.view().usage(tenant)
+    }
+
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
+        self.view().key(tenant, kind, digest, now)
     }
 
     fn due(&self, now: Timestamp) -> Due {
@@ -295,8 +339,18 @@ impl Cells for Overlay<'_> {
     }
 
     fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
-        let before = self.profile(id).map_or(0, Profile::keyed_bytes);
-        self.pending.keyed_bytes = Some(self.touch(self.keyed_bytes() - before + profile.keyed_bytes()));
+        let replaced = self.pending.profiles.remove(id);
+        let old = replaced.as_ref().map_or_else(|| self.base.profile(id), |touched| touched.value.as_ref());
+        let usage = self
+            .pending
+            .usage
+            .entry(id.tenant.clone())
+            .or_insert_with(|| Touched { by: self.sequence, value: self.base.usage(&id.tenant) });
+        usage.by = self.sequence;
+        usage.value.replace(&id.customer.0, old, &profile);
+        if !profile.has_symbols_of(old) {
+            self.symbols_mut(&id.tenant).replace_uses(old, &profile);
+        }
         let value = (!profile.is_empty()).then_some(profile);
         let touched = self.touch(value);
         self.pending.profiles.insert(id.clone(), touched);
@@ -316,16 +370,15 @@ impl Cells for Overlay<'_> {
     }
 
     fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
-        let mut touched = match self.pending.symbols.remove(tenant) {
-            Some(touched) => touched,
-            None => self.touch(self.base.symbols(tenant).cloned().unwrap_or_default()),
-        };
-        let symbols = Arc::make_mut(&mut touched.value);
+        let symbols = self.symbols_mut(tenant);
         for name in names {
             symbols.intern(name);
         }
-        touched.by = self.sequence;
-        self.pending.symbols.insert(tenant.clone(), touched);
+    }
+
+    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
+        let touched = self.touch(entry);
+        self.pending.keys.entry((tenant.clone(), kind)).or_default().insert(entry.digest, touched);
     }
 
     /// Nothing: no command reads evidence, and what is published is committed.

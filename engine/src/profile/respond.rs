@@ -5,10 +5,10 @@ use crate::keys::{CapKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::cells::{Look, ProfileId};
-use crate::profile::command::{AccountId, CountEvent, Idempotency, OptOut, Respond, TakeAccount, Window};
+use crate::profile::command::{AccountId, CountEvent, OptOut, Respond, TakeAccount, Window};
 use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
-use crate::profile::keyed::{Keyed, KeyedAnswer};
+use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::Trigger;
 use crate::profile::orders::Counter;
 use crate::profile::state::{Answer, Dealings, DecisionRecord, Exposure, OutcomeRecord, Profile, Reservation};
@@ -19,26 +19,10 @@ impl<L: Look> Draft<'_, L> {
             return Err(Refusal::Malformed("ranks count from 1".to_owned()));
         }
         let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
+        if let Some(first) = self.first_answer(KeyKind::Outcome, &id, &respond.idempotency)? {
+            return Ok(Outcome::Responded(first));
+        }
         let mut profile = self.open_home(&id)?;
-        match profile.answered(&respond.idempotency)? {
-            Some(KeyedAnswer::Responded { late, repeat, over_cap }) => {
-                let first = Responded { duplicate: true, late: *late, repeat: *repeat, over_cap: *over_cap };
-                self.store_profile(id, profile);
-                return Ok(Outcome::Responded(first));
-            }
-            Some(KeyedAnswer::Took { .. } | KeyedAnswer::Noted) => return Err(Refusal::IdempotencyConflict),
-            None => {}
-        }
-
-        if !self.can_remember(&profile, &keyed(respond, Responded::default())) {
-            let Some(opt_out) = respond.opt_out else { return Err(Refusal::KeyTableFull) };
-            // What the customer wants holds whatever else there is no room for. Done again it changes nothing, so it needs
-            // no key; the outcome would count again, and is left out.
-            profile.dealings.get_or_insert_default().bar(opt_out);
-            self.store_profile(id, profile);
-            return Ok(Outcome::Responded(Responded::default()));
-        }
-
         let is_known_order = respond.order.is_some_and(|order| {
             !order.count_once(
                 &Counter::Offer(respond.offer, respond.outcome),
@@ -56,6 +40,7 @@ impl<L: Look> Draft<'_, L> {
         }
         self.hear(&mut profile, respond);
         self.note_outcome(&mut profile, respond, responded);
+        self.keep_answer(KeyKind::Outcome, &id, &respond.idempotency, responded);
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))
     }
@@ -202,7 +187,6 @@ impl<L: Look> Draft<'_, L> {
         if let Some(opt_out) = respond.opt_out {
             dealings.bar(opt_out);
         }
-        dealings.keyed.push(keyed(respond, responded));
     }
 }
 
@@ -220,11 +204,6 @@ fn window_now(respond: &Respond, cap: CapKey) -> Option<Window> {
         TakeAccount::Profile { window, .. } => Some(window),
         TakeAccount::Global { .. } => None,
     }
-}
-
-fn keyed(respond: &Respond, Responded { late, repeat, over_cap, .. }: Responded) -> Keyed {
-    let Idempotency { key, body, until } = respond.idempotency;
-    Keyed { key, body, until, answer: KeyedAnswer::Responded { late, repeat, over_cap } }
 }
 
 fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = &'a Answer> {

@@ -343,7 +343,7 @@ fn a_retried_decision_gets_the_first_answer_for_its_time() {
     assert_eq!(world.taking(world.take(1, Vec::new())), Outcome::Refused(Refusal::DecisionRepeated));
     world.wait(15 * 60_000);
     assert_eq!(world.run(ShardOp::Tick), Outcome::Done);
-    assert_eq!(world.state.keyed_bytes(), 0);
+    assert_eq!(world.ann().keyed_bytes(), 0);
     assert_eq!(took(world.taking(again)).first_answer, None);
 }
 
@@ -621,15 +621,15 @@ fn a_deleted_profile_leaves_nothing_but_keys_of_outcomes_and_a_retry_counts_once
     let id = ann();
     let delete = ShardOp::DeleteProfile { tenant: id.tenant.clone(), customer: id.customer.clone() };
     assert_eq!(world.run(delete.clone()), Outcome::Done);
-    assert!(world.ann().is_deleted());
+    assert!(world.state.profile(&id).is_none());
     let again = world.responding(click.clone());
     assert!(again.duplicate, "{again:?}");
-    assert!(world.ann().is_deleted(), "nothing was counted");
+    assert!(world.state.profile(&id).is_none(), "nothing was counted");
     let other = Respond { idempotency: Idempotency { body: 2, ..click.idempotency }, ..click.clone() };
     assert_eq!(world.run(ShardOp::Respond(Box::new(other))), Outcome::Refused(Refusal::IdempotencyConflict));
     assert_eq!(world.run(delete), Outcome::Done);
     assert!(world.responding(click).duplicate, "deleted twice");
-    world.wait(DAY_MS);
+    world.wait(DAY_MS + DAY_MS / 16);
     world.run(ShardOp::Tick);
-    assert!(world.state.profile(&id).is_none(), "a day later nothing at all is left");
+    assert_eq!(world.state.usage(&id.tenant), Default::default(), "a day later nothing at all is left");
 }

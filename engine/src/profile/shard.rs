@@ -10,12 +10,15 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
+use crate::model::quotas::ShardTable;
 use crate::profile::cells::{Cells, Due, Look, ProfileId};
 use crate::profile::command::AccountId;
 use crate::profile::evidence::{Evidence, Observation};
+use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{Profile, Reservation};
 use crate::profile::strata::Trialled;
 use crate::profile::symbols::Symbols;
+use crate::profile::usage::Usage;
 use crate::time::Timestamp;
 
 /// Chunks of a shard: a snapshot shares them, and a write copies the one it touches.
@@ -33,7 +36,8 @@ pub struct ShardState {
     pub(super) numbers: BTreeMap<TenantId, u32>,
     pub(super) escrow: Arc<Escrow>,
     chunks: Box<[Arc<Chunk>]>,
-    keyed_bytes: u64,
+    /// The first expiry in any key table.
+    keys_due: Option<Timestamp>,
     profiles: u64,
     /// Profiles that take part in a merge which is not over, by tenant's number.
     merging: BTreeSet<(u32, Box<str>)>,
@@ -45,6 +49,10 @@ pub(super) struct Tenant {
     pub(super) id: TenantId,
     pub(super) symbols: Arc<Symbols>,
     pub(super) evidence: Arc<Evidence>,
+    /// By [`KeyKind`].
+    pub(super) keys: [Arc<KeyTable>; KeyKind::ALL.len()],
+    /// The sums over its profiles.
+    usage: Usage,
 }
 
 /// The shard's accounts.
@@ -95,7 +103,7 @@ impl Default for ShardState {
             numbers: BTreeMap::new(),
             escrow: Arc::default(),
             chunks: (0..CHUNKS).map(|_| Arc::default()).collect(),
-            keyed_bytes: 0,
+            keys_due: None,
             profiles: 0,
             merging: BTreeSet::new(),
         }
@@ -142,7 +150,7 @@ impl ShardState {
     /// When the next `Tick` has something to do. O(chunks).
     pub fn next_due(&self) -> Option<Timestamp> {
         let profiles = self.chunks.iter().filter_map(|chunk| chunk.due.first_key_value()).map(|((at, _), _)| *at);
-        profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).min()
+        profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).chain(self.keys_due).min()
     }
 
     /// The instant by which `most` profiles and accounts have fallen due (or a few more, at that same instant); `None` if no
@@ -225,10 +233,7 @@ impl ShardState {
         let is_meant = |entry: &&Entry| {
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
-            entry.tenant == number
-                && is_in
-                && !entry.profile.is_deleted()
-                && entry.profile.is_home(self.log_time).is_ok()
+            entry.tenant == number && is_in && entry.profile.is_home(self.log_time).is_ok()
         };
         let mut customers = Vec::new();
         for chunk in usize::from(part)..CHUNKS {
@@ -259,18 +264,33 @@ impl ShardState {
             return *number;
         }
         let number = u32::try_from(self.tenants.len()).expect("tenants are limited");
-        self.tenants.push(Tenant { id: tenant.clone(), symbols: Arc::default(), evidence: Arc::default() });
+        self.tenants.push(Tenant {
+            id: tenant.clone(),
+            symbols: Arc::default(),
+            evidence: Arc::default(),
+            keys: Default::default(),
+            usage: Usage::default(),
+        });
         self.numbers.insert(tenant.clone(), number);
         number
     }
 
     /// Stores or removes one profile, and keeps due times and sizes in step.
     pub(super) fn put_entry(&mut self, tenant: u32, customer: &str, profile: Profile) {
-        let hash = hash_of(&self.tenants[tenant as usize].id, customer);
+        let Tenant { id, symbols, usage, .. } = &mut self.tenants[tenant as usize];
+        let hash = hash_of(id, customer);
+        let old = self.chunks[chunk_of(hash)]
+            .table
+            .find(hash, |entry| entry.is(tenant, customer))
+            .map(|entry| &entry.profile);
+        usage.replace(customer, old, &profile);
+        if !profile.has_symbols_of(old) {
+            Arc::make_mut(symbols).replace_uses(old, &profile);
+        }
         let tenants = &self.tenants;
         let chunk = Arc::make_mut(&mut self.chunks[chunk_of(hash)]);
         let slot = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(tenants));
-        let (due, keyed) = (profile.due(), profile.keyed_bytes());
+        let due = profile.due();
         if profile.is_merging() {
             self.merging.insert((tenant, Box::from(customer)));
         } else if !self.merging.is_empty() {
@@ -292,7 +312,7 @@ impl ShardState {
             }
         };
         let old_due = old.as_ref().and_then(Profile::due);
-        self.keyed_bytes = self.keyed_bytes - old.as_ref().map_or(0, Profile::keyed_bytes) + keyed;
+
         if old_due == due {
             return;
         }
@@ -320,6 +340,10 @@ impl ShardState {
             let dealings = entries.filter_map(|entry| entry.profile.dealings.as_mut());
             dealings.flat_map(|dealings| dealings.reservations.iter_mut()).for_each(&change);
         }
+    }
+
+    pub(super) fn find_keys_due(&mut self) {
+        self.keys_due = self.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|table| table.due()).min();
     }
 
     /// Drops the free places of tables after a bulk load.
@@ -406,8 +430,17 @@ impl Look for ShardState {
         Some(&self.tenants[*self.numbers.get(tenant)? as usize].symbols)
     }
 
-    fn keyed_bytes(&self) -> u64 {
-        self.keyed_bytes
+    fn usage(&self, tenant: &TenantId) -> Usage {
+        let Some(number) = self.numbers.get(tenant) else { return Usage::default() };
+        let tenant = &self.tenants[*number as usize];
+        let mut usage = tenant.usage;
+        usage[ShardTable::Names] = tenant.symbols.names_in_use();
+        KeyKind::ALL.into_iter().for_each(|kind| usage[kind.table()] = tenant.keys[kind as usize].len());
+        usage
+    }
+
+    fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
+        self.tenants[*self.numbers.get(tenant)? as usize].keys[kind as usize].get(digest, now)
     }
 
     fn due(&self, now: Timestamp) -> Due {
@@ -435,6 +468,19 @@ impl Look for ShardState {
 impl Cells for ShardState {
     fn advance(&mut self, to: Timestamp) {
         self.log_time = self.log_time.max(to);
+        if self.keys_due.is_some_and(|due| due <= to) {
+            let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
+            tables
+                .filter(|table| table.due().is_some_and(|due| due <= to))
+                .for_each(|table| Arc::make_mut(table).expire(to));
+            self.find_keys_due();
+        }
+    }
+
+    fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
+        let number = self.number_of(tenant);
+        Arc::make_mut(&mut self.tenants[number as usize].keys[kind as usize]).insert(entry);
+        self.keys_due = Some(self.keys_due.map_or(entry.until, |due| due.min(entry.until)));
     }
 
     fn raise_fence(&mut self, to: Revision) {

@@ -192,7 +192,7 @@ pub struct Dealings {
     pub lapsed: Vec<Lapsed>,
     /// Answers to decisions up to here have been forgotten: what is no longer known of them counts as answered.
     pub forgotten_until: Timestamp,
-    /// Keys of calls that must count once.
+    /// Answers for retries of decisions.
     pub keyed: KeyedCalls,
     /// Offers given under page keys, oldest first.
     pub pages: Vec<PageOffer>,

@@ -8,11 +8,12 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::codec::{DecodeError, decode, encode_stored};
-use crate::keys::{CapKey, CategoryKey, OfferKey, Revision, Symbol, TenantId};
+use crate::keys::{CapKey, CategoryKey, OfferKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
 use crate::profile::command::AccountId;
 use crate::profile::evidence::{Evidence, Tally};
+use crate::profile::key_table::{KeyKind, StoredKeys};
 use crate::profile::merging::{Known, Merges};
 use crate::profile::metrics::{Metrics, Series};
 use crate::profile::receptions::Reception;
@@ -81,6 +82,12 @@ enum PieceV1 {
     Receptions {
         tenant: u32,
         counted: Vec<(Reception, Tally, i64)>,
+    },
+    /// More of a key table.
+    Keys {
+        tenant: u32,
+        kind: KeyKind,
+        parts: Vec<StoredKeys>,
     },
 }
 
@@ -154,12 +161,17 @@ impl ShardState {
                 }
                 PieceV1::Names { tenant, names } => {
                     let symbols = Arc::make_mut(&mut state.restored(tenant)?.symbols);
-                    let expected = symbols.len() + names.len();
-                    for name in &names {
-                        symbols.intern(name);
+                    for name in names {
+                        if symbols.find(&name).is_some() {
+                            return Err(RestoreError::Broken("a name twice"));
+                        }
+                        symbols.push(name);
                     }
-                    if symbols.len() != expected {
-                        return Err(RestoreError::Broken("a name twice"));
+                }
+                PieceV1::Keys { tenant, kind, parts } => {
+                    let table = Arc::make_mut(&mut state.restored(tenant)?.keys[kind as usize]);
+                    if !parts.into_iter().all(|part| table.restore(part)) {
+                        return Err(RestoreError::Broken("keys out of order"));
                     }
                 }
                 PieceV1::OfferTallies { tenant, tallies } => {
@@ -185,9 +197,13 @@ impl ShardState {
                 PieceV1::Closed(closed) => Arc::make_mut(&mut state.escrow).closed_below.extend(closed),
                 PieceV1::Profiles(profiles) => {
                     for (tenant, customer, mut profile) in profiles {
-                        let known = state.tenants.get(tenant as usize).map(|tenant| tenant.symbols.len());
+                        let known = state.tenants.get(tenant as usize).map(|tenant| tenant.symbols.names());
                         let names = known.ok_or(RestoreError::Broken("a profile of an unknown tenant"))?;
-                        if profile.is_empty() || symbols_of(&profile).any(|symbol| symbol.0 as usize >= names) {
+                        if profile.is_empty()
+                            || profile
+                                .symbols()
+                                .any(|symbol| names.get(symbol.0 as usize).is_none_or(|name| name.is_empty()))
+                        {
                             return Err(RestoreError::Broken("a profile names what has no name"));
                         }
                         if let Some(metrics) = measured.remove(&(tenant, customer.clone())) {
@@ -252,6 +268,7 @@ impl ShardState {
             return Err(RestoreError::Broken("ends early"));
         }
         state.shrink();
+        state.find_keys_due();
         Ok(state)
     }
 
@@ -388,7 +405,10 @@ fn pieces_of(tenant: &Tenant, number: u32) -> impl Iterator<Item = PieceV1> {
     let receptions = tenant.evidence.receptions().stored();
     let receptions = receptions.chunks(ITEMS_PER_PIECE).map(<[_]>::to_vec);
     pieces.extend(receptions.map(|counted| PieceV1::Receptions { tenant: number, counted }));
-    pieces.into_iter()
+    let keys = KeyKind::ALL.into_iter().flat_map(move |kind| {
+        tenant.keys[kind as usize].stored().map(move |parts| PieceV1::Keys { tenant: number, kind, parts })
+    });
+    pieces.into_iter().chain(keys)
 }
 
 const WHAT: &str = "a piece of a shard";
@@ -400,9 +420,4 @@ fn write(piece: PieceV1) -> Vec<u8> {
 fn read(bytes: &[u8]) -> Result<PieceV1, DecodeError> {
     let StoredPiece::V1(piece) = decode(WHAT, bytes)?;
     Ok(piece)
-}
-
-fn symbols_of(profile: &Profile) -> impl Iterator<Item = Symbol> {
-    let rows = profile.rows.iter().flat_map(|(_, row)| row.iter());
-    profile.attributes.iter().chain(rows).map(|(symbol, _)| *symbol).chain(profile.segments.iter().copied())
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OfferKey};
-use crate::limits::{MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE};
+use crate::limits::{
+    DEALINGS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE,
+};
 use crate::profile::apply::{Outcome, Refusal, Took};
 use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition, Window};
 use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
-use crate::profile::keyed::{Keyed, KeyedAnswer};
+use crate::profile::keyed::Keyed;
 use crate::profile::metrics::Trigger;
 use crate::profile::pages::PageOffer;
 use crate::profile::state::{Answer, DecisionRecord, Exposure, PolicyHold, Profile, Reservation};
@@ -40,13 +42,18 @@ impl Profile {
     ///
     /// # Errors
     /// If the key came with another body.
-    pub fn answered(&self, key: &Idempotency) -> Result<Option<&KeyedAnswer>, Refusal> {
+    pub fn answered(&self, key: &Idempotency) -> Result<Option<&Keyed>, Refusal> {
         let keyed = self.dealings.iter().flat_map(|dealings| dealings.keyed.iter()).find(|keyed| keyed.key == key.key);
         match keyed {
-            Some(keyed) if keyed.body == key.body => Ok(Some(&keyed.answer)),
+            Some(keyed) if keyed.body == key.body => Ok(Some(keyed)),
             Some(_) => Err(Refusal::IdempotencyConflict),
             None => Ok(None),
         }
+    }
+
+    fn has_room_for(&self, keyed: &Keyed) -> bool {
+        self.dealings.as_ref().is_none_or(|dealings| dealings.keyed.len() < DEALINGS_PER_PROFILE)
+            && self.keyed_bytes() + keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }
 
     /// Bytes that answered keys count for. O(1).
@@ -112,24 +119,23 @@ impl<L: Look> Draft<'_, L> {
         }
         let id = ProfileId { tenant: take.tenant.clone(), customer: take.customer.clone() };
         let mut profile = self.open_home(&id)?;
-        if let Some(key) = &take.idempotency {
-            match profile.answered(key)? {
-                Some(KeyedAnswer::Took { decision, at, answer }) => {
-                    let took = Took { decision: *decision, at: *at, first_answer: Some(Arc::clone(answer)) };
-                    self.store_profile(id, profile);
-                    return Ok(Outcome::Took(took));
-                }
-                Some(KeyedAnswer::Responded { .. } | KeyedAnswer::Noted) => return Err(Refusal::IdempotencyConflict),
-                None => {}
-            }
+        if let Some(key) = &take.idempotency
+            && let Some(Keyed { decision, at, answer, .. }) = profile.answered(key)?
+        {
+            let took = Took { decision: *decision, at: *at, first_answer: Some(Arc::clone(answer)) };
+            self.store_profile(id, profile);
+            return Ok(Outcome::Took(took));
         }
+
         let keyed = take.idempotency.zip(take.answer.as_ref()).map(|(key, answer)| Keyed {
             key: key.key,
             body: key.body,
             until: key.until,
-            answer: KeyedAnswer::Took { decision: take.decision, at: self.now(), answer: Arc::clone(answer) },
+            decision: take.decision,
+            at: self.now(),
+            answer: Arc::clone(answer),
         });
-        if keyed.as_ref().is_some_and(|keyed| !self.can_remember(&profile, keyed)) {
+        if keyed.as_ref().is_some_and(|keyed| !profile.has_room_for(keyed)) {
             return Err(Refusal::KeyTableFull);
         }
         let dealings = profile.dealings.get_or_insert_default();

@@ -93,6 +93,12 @@ impl Profile {
         of_named(&self.attributes) + size_of_val(&*self.segments) + rows
     }
 
+    /// Returns its bytes in memory, with the parts that are stored apart.
+    pub(crate) fn bytes(&self) -> usize {
+        self.weight()
+            + self.dealings.as_ref().map_or(0, |of| of.metrics.weight() + of.trials.weight() + of.merges.weight())
+    }
+
     /// All of it. O(values and caps).
     pub(crate) fn weight(&self) -> usize {
         let dealings = self.dealings.as_ref().map_or(0, |dealings| dealings.weight());

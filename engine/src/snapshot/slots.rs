@@ -235,6 +235,8 @@ pub struct Binding {
     names: Option<Arc<Names>>,
     /// Symbols bound so far.
     symbols: usize,
+    /// See [`Symbols::reassignments`].
+    reassignments: u64,
     /// Per namespace, the slot of each symbol, or [`UNREAD`].
     slots: Vec<Vec<u32>>,
     /// The number of each symbol as a segment, or [`UNREAD`].
@@ -250,13 +252,16 @@ impl Binding {
 
     /// Makes the binding hold for these names and symbols. O(1) unless either changed.
     pub(crate) fn follow(&mut self, names: &Arc<Names>, symbols: &Symbols) {
-        let same = self.names.as_ref().is_some_and(|known| Arc::ptr_eq(known, names)) && self.symbols <= symbols.len();
+        let same = self.names.as_ref().is_some_and(|known| Arc::ptr_eq(known, names))
+            && self.symbols <= symbols.len()
+            && self.reassignments == symbols.reassignments();
         if same && self.symbols == symbols.len() {
             return;
         }
         if !same {
             self.names = Some(Arc::clone(names));
             self.symbols = 0;
+            self.reassignments = symbols.reassignments();
             self.slots.clear();
             self.segments.clear();
         }

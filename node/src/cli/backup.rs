@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use proffer_cluster::backup::{ArchiveError, Contents, check};
+use proffer_api::wire::erasures::Erasures;
+use proffer_cluster::backup::{ArchiveError, Contents, ErasureList, check};
 use proffer_engine::calendar::iso;
 use tokio::time::sleep;
 
@@ -45,6 +46,14 @@ enum BackupCommand {
         /// Empty, or not there yet. Start a node on it as ever; others join with empty directories.
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
+        /// The newest file that `erasures` wrote. Customers who were erased since the backup are left out.
+        #[arg(long, value_name = "FILE")]
+        erasures: Option<PathBuf>,
+    },
+    /// Write the list of erased customers, as hashes. Run it often and keep the file beside your backups.
+    Erasures {
+        /// It is replaced once the new list is whole.
+        file: PathBuf,
     },
 }
 
@@ -64,14 +73,13 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
             }
             said
         }
-        BackupCommand::Restore { file, data } => {
-            let backup = File::open(&file).with_context(|| format!("cannot read {}", file.display()))?;
-            let contents = compose::restore(backup, &data).await?;
-            let data = data.display();
-            format!(
-                "{}\nrestored to {data}: start a node with --data {data}, and let others join with empty directories",
-                summary(&contents)
-            )
+        BackupCommand::Restore { file, data, erasures } => restore(&file, &data, erasures.as_deref()).await?,
+        BackupCommand::Erasures { file } => {
+            let part = file.with_added_extension("part");
+            download(&Client::new(args.target)?, "/cluster/erasures", &part).await?;
+            let (list, listed_at) = read_erasures(&part)?;
+            fs::rename(&part, &file)?;
+            format!("{} erasures up to {listed_at}", list.erasures.len())
         }
     };
     Ok(writeln!(std::io::stdout().lock(), "{said}")?)
@@ -85,11 +93,7 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     let part = file.with_file_name(name);
     let mut tries = 1;
     let contents = loop {
-        let mut options = OpenOptions::new();
-        let opened = options.write(true).create(true).truncate(true).mode(0o600).open(&part);
-        let mut to = opened.with_context(|| format!("cannot write {}", part.display()))?;
-        client.download("/cluster/backup", &mut to).await?;
-        to.sync_all()?;
+        download(client, "/cluster/backup", &part).await?;
         match verified(&part) {
             Err(ArchiveError::Torn(why)) if tries < BACKUP_TRIES => {
                 tracing::warn!(why, "the backup is taken again");
@@ -101,6 +105,38 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     };
     fs::rename(&part, file)?;
     Ok(contents)
+}
+
+async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()> {
+    let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file);
+    let mut to = opened.with_context(|| format!("cannot write {}", file.display()))?;
+    client.download(path, &mut to).await?;
+    Ok(to.sync_all()?)
+}
+
+/// Returns the list in a file, and its time.
+fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, String)> {
+    let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let read = serde_json::from_slice::<Erasures>(&bytes).ok().and_then(|read| Some((read.parse()?, read.listed_at)));
+    read.with_context(|| format!("{} is no list that `proffer backup erasures` wrote", file.display()))
+}
+
+async fn restore(file: &Path, data: &Path, erasures: Option<&Path>) -> anyhow::Result<String> {
+    let backup = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let (list, listed_at) = erasures.map(read_erasures).transpose()?.unzip();
+    let (contents, left_out) = compose::restore(backup, data, list).await?;
+    let erased = match listed_at {
+        Some(listed_at) => format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}."),
+        None => {
+            "WARNING: customers who were erased since this backup are back. --erasures FILE leaves them out.".to_owned()
+        }
+    };
+    let data = data.display();
+    Ok(format!(
+        "{}\n{erased}\nOpt-outs since this backup are lost: import them again.\n\
+         restored to {data}: start a node with --data {data}, and let others join with empty directories",
+        summary(&contents)
+    ))
 }
 
 fn verified(file: &Path) -> Result<Contents, ArchiveError> {

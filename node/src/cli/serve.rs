@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 
@@ -11,7 +12,7 @@ use proffer_api::key::KeyText;
 use proffer_api::rates::Rates;
 use proffer_cluster::Timing;
 use proffer_cluster::config::{Begin, Reads};
-use proffer_cluster::limits::SHARDS_MAX;
+use proffer_cluster::limits::{ERASE_WITHIN_S, SHARDS_MAX};
 use proffer_cluster::log::Durability;
 use proffer_engine::level::Level;
 use tokio::signal::unix::{SignalKind, signal};
@@ -104,6 +105,12 @@ pub struct ServeArgs {
     /// The same with one key, or with tokens that name one caller.
     #[arg(long, value_name = "N")]
     pub key_rate: Option<NonZeroU32>,
+    /// Memory that the node may use. From 90 % on it takes no new customers and no more data [default: that of its container or machine].
+    #[arg(long, value_name = "MIB")]
+    pub memory_limit: Option<NonZeroU32>,
+    /// Time after which an erased customer has left this node's log and snapshots. It writes snapshots four times as often.
+    #[arg(long, value_name = "SECONDS", default_value_t = ERASE_WITHIN_S, value_parser = clap::value_parser!(u64).range(4..=365 * 86_400))]
+    pub erase_within: u64,
     /// Feature level that this node says it can, in place of its release's: for tests of upgrades.
     #[cfg(debug_assertions)]
     #[arg(long, hide = true)]
@@ -304,6 +311,8 @@ impl ServeArgs {
             reads: self.reads.into(),
             timing: self.timing.into(),
             rates: Rates { by_address: self.address_rate, by_key: self.key_rate },
+            erase_within: Duration::from_secs(self.erase_within),
+            memory_limit: self.memory_limit.map(|mebibytes| u64::from(mebibytes.get()) << 20),
             #[cfg(debug_assertions)]
             level: self.level.map_or(Level::NEWEST, Level),
             #[cfg(not(debug_assertions))]

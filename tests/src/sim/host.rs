@@ -146,6 +146,12 @@ impl Host {
             begin: self.begin.clone(),
             timing: self.timing,
             log: self.log,
+            // In a third of the runs disks are scrubbed every few seconds.
+            erase_within: if self.seed.is_multiple_of(3) {
+                Duration::from_secs(12)
+            } else {
+                Config::default().erase_within
+            },
             node: format!("h{}-{}", self.number, self.starts),
             peer_address: address(self.number),
             http_address: format!("host-{}:7070", self.number),

@@ -199,10 +199,8 @@ pub(super) struct Key<'a> {
     /// XXH3-64 of the body.
     pub(super) body_hash: String,
     pub(super) until: String,
-    pub(super) call: &'static str,
-    /// What a retry of a decision is answered with.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) offer_ids: Option<Vec<Option<&'a str>>>,
+    /// The offers that a retry of the decision is answered with.
+    pub(super) offer_ids: Vec<Option<&'a str>>,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -16,7 +16,7 @@ use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount, Window};
-use proffer_engine::profile::keyed::{Keyed, KeyedAnswer};
+use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::profile::merging::Merges;
 use proffer_engine::profile::metrics::{Kept, Series, Tally};
 use proffer_engine::profile::state::{CapUse, Dealings, Exposure, Profile, Reservation, Used};
@@ -39,7 +39,7 @@ use crate::wire::value::Number;
 /// `GET /api/v1/profiles/{customerId}/export`.
 pub async fn export(asked: Arc<Asked>) -> Answered {
     let customer = customer(&asked)?;
-    let profile = asked.handle().get_whole_profile(asked.tenant(), &customer, asked.deadline).await?;
+    let profile = asked.handle().get_profile(asked.tenant(), &customer, asked.deadline).await?;
     let mut traces = asked.app.traces.of(asked.tenant());
     let merges = profile.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
     // Under an id that was merged into this one somebody else may have been decided for since.
@@ -184,20 +184,11 @@ impl<'a> Names<'a> {
     }
 
     fn key(&self, keyed: &Keyed) -> Key<'a> {
-        let (call, offer_ids) = match &keyed.answer {
-            KeyedAnswer::Responded { .. } => ("respond", None),
-            KeyedAnswer::Noted => ("event", None),
-            KeyedAnswer::Took { answer, .. } => {
-                let proposed = answer.decision.propositions.iter().map(|proposed| self.offer(proposed.offer));
-                ("decision", Some(proposed.collect()))
-            }
-        };
         Key {
             key_hash: format!("{:032x}", keyed.key),
             body_hash: format!("{:016x}", keyed.body),
             until: iso(keyed.until),
-            call,
-            offer_ids,
+            offer_ids: keyed.answer.decision.propositions.iter().map(|proposed| self.offer(proposed.offer)).collect(),
         }
     }
 

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::apply::Outcome;
+use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Sequence;
+use proffer_engine::profile::usage::Allowance;
 use tokio::time::{Duration, Instant};
 
 use super::{Command, ShardLeader};
@@ -20,6 +22,7 @@ use crate::planted::{Bug, is};
 use crate::ports::propose::{Proposed, Reason};
 use crate::shard::ask::Ask;
 use crate::shard::work::{Answer, Deed, Origin, Work};
+use crate::view::TenantView;
 
 impl ShardLeader {
     /// The next entry to propose, if none is under way.
@@ -128,6 +131,15 @@ impl ShardLeader {
         }
     }
 
+    /// Drops history that the tenant keeps no longer. It waits until an eighth is due, so few calls pay for it.
+    pub(in crate::shard) fn trim_history(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
+        let (look, age_ms) = (self.pending.view(&self.state), view.catalog.quotas().history_ms());
+        let start = look.profile(&id).and_then(|profile| profile.history_start());
+        if start.is_some_and(|start| self.now().since_ms(start) > age_ms + age_ms / 8) {
+            self.write(ShardOp::TrimHistory { tenant: id.tenant, customer: id.customer, age_ms }, Origin::Own, leader);
+        }
+    }
+
     pub(in crate::shard) fn command(&self, op: ShardOp, revision: Revision, leader: Leader) -> Command {
         let revision = if is(Bug::FenceSkipped) { Revision(u64::MAX) } else { revision };
         Arc::new(ShardCommand::V1(ShardCommandV1 { now: self.now(), leader, revision, op }))
@@ -140,7 +152,19 @@ impl ShardLeader {
         leader: Leader,
     ) -> Result<(Sequence, Outcome), Error> {
         let position = Position { leader, index: self.applied.index };
-        let ran = catch_unwind(AssertUnwindSafe(|| self.pending.apply(&self.state, position, command)));
+        let (ShardCommand::V1(ShardCommandV1 { op, .. }), in_force) = (&**command, self.around.views.load());
+        let allowance = op.growth().and_then(|(tenant, priority)| {
+            let quotas = in_force.tenants.get(tenant)?.catalog.quotas();
+            Some(Allowance {
+                tenant,
+                priority,
+                quotas,
+                shards: self.around.shards,
+                is_memory_low: self.around.memory.is_low(),
+            })
+        });
+        let ran =
+            catch_unwind(AssertUnwindSafe(|| self.pending.apply_within(&self.state, position, command, allowance)));
         ran.map_err(|_| {
             tracing::error!(shard = self.around.shard.0, command = ?command, "applying a command panics; it is refused");
             // The overlay may be half written.
@@ -285,7 +309,8 @@ impl ShardLeader {
             Refusal::CapRefused { .. }
             | Refusal::IdempotencyConflict
             | Refusal::KeyTableFull
-            | Refusal::NamesFull
+            | Refusal::QuotaExceeded(_)
+            | Refusal::MemoryLow
             | Refusal::ProfileTooLarge
             | Refusal::Malformed(_)
             | Refusal::Moving

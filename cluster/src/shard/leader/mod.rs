@@ -35,6 +35,7 @@ use crate::shard::tally::Tally;
 use crate::shard::work::{Deed, Origin, Waiter, Work};
 use crate::timing::Timing;
 use crate::transfer::taker::Taker;
+use crate::usage::Memory;
 use crate::view::Views;
 
 /// A shard's command as it travels: shared between the leader, its log and its machine.
@@ -44,6 +45,9 @@ pub(crate) type Command = Arc<ShardCommand>;
 #[derive(Clone)]
 pub(crate) struct Surroundings {
     pub(crate) shard: ShardId,
+    /// The number of shards in the cluster.
+    pub(crate) shards: u16,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) door: Arc<ShardDoor>,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,

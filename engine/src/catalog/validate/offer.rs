@@ -70,6 +70,7 @@ impl Authored for Offer {
         check_frequency(&self.frequency_caps, faults);
         self.check_caps(context.tenant, faults);
         self.check_fatigue(faults);
+        self.check_tag_quota(context.tenant, findings);
         self.check_fallback(context, findings);
         self.check_hierarchy(context, findings);
     }
@@ -135,6 +136,15 @@ impl Offer {
         let was_mandatory = context.before.is_some_and(|row| row.body.mandatory);
         if (self.mandatory || was_mandatory) && !context.actor.admin {
             findings.forbidden = Some("only an admin may write a mandatory offer".to_owned());
+        }
+    }
+
+    fn check_tag_quota(&self, tenant: &TenantCatalog, findings: &mut Findings) {
+        let fresh = self.tags.iter().filter(|tag| !tenant.index.tags.contains_key(*tag)).count();
+        if fresh > 0 && (tenant.index.tags.len() + fresh) as u64 > tenant.quotas().tags {
+            findings
+                .conflicts
+                .add_at("tags", "the quota tags is used up: use tags that exist, or ask an operator to raise it");
         }
     }
 

@@ -51,7 +51,7 @@ fn a_retry_of_the_old_id_counts_once_and_a_new_call_under_the_same_key_counts() 
     run(&mut state, START, told("anonymous", 5));
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
     let duplicate = Outcome::Responded(Responded { duplicate: true, ..Responded::default() });
-    assert_eq!(run(&mut state, START, told("ann", 5 ^ key_scope(&CustomerId::new("anonymous")))), duplicate);
+    assert_eq!(run(&mut state, START, told("anonymous", 5)), duplicate);
     assert_eq!(run(&mut state, START, told("ann", 5)), Outcome::Responded(Responded::default()));
 }
 
@@ -65,15 +65,14 @@ fn a_retry_counts_once_also_when_the_merged_profile_was_deleted_and_the_old_id_l
     run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Forget));
     let ProfileId { tenant, customer } = id("ann");
     run(&mut state, START, ShardOp::DeleteProfile { tenant, customer });
-    assert!(state.profile(&id("anonymous")).unwrap().is_deleted());
+    assert!(state.profile(&id("anonymous")).is_none());
     assert_eq!(run(&mut state, START, told(5)), duplicate);
     assert_eq!(run(&mut state, START, told(6)), Outcome::Responded(Responded::default()));
 
     merge_within(&mut state, START, 2, "anonymous", "ann").unwrap();
     run(&mut state, START, step("anonymous", MergeId(2), MergeStep::Forget));
     merge_within(&mut state, START, 3, "anonymous", "ann").unwrap();
-    let keys = state.profile(&id("ann")).unwrap().dealings.as_ref().unwrap().keyed.len();
-    assert_eq!(keys, 2, "what comes again is not kept twice");
+    assert_eq!([5, 6].map(|key| run(&mut state, START, told(key))), [duplicate.clone(), duplicate]);
 }
 
 #[test]

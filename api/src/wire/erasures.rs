@@ -1,0 +1,46 @@
+//! The list of erased customers: `GET /cluster/erasures` writes it, `proffer backup restore` reads it.
+
+use proffer_cluster::backup::ErasureList;
+use proffer_engine::calendar::iso;
+use proffer_engine::profile::erasures::Erasure;
+use proffer_engine::time::Timestamp;
+
+/// The erasures of all tenants.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Erasures {
+    /// The id of the cluster.
+    cluster: String,
+    /// The time of the list. Later erasures are not in it.
+    pub listed_at: String,
+    items: Vec<ErasedCustomer>,
+}
+
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+struct ErasedCustomer {
+    /// A hash of tenant and customer id. Only the cluster and its backups have its key.
+    digest: String,
+    at: String,
+}
+
+impl Erasures {
+    pub(crate) fn new(list: &ErasureList, listed_at: Timestamp) -> Self {
+        let items = list
+            .erasures
+            .iter()
+            .map(|erasure| ErasedCustomer { digest: format!("{:016x}", erasure.digest), at: iso(erasure.at) });
+        Erasures { cluster: format!("{:032x}", list.cluster), listed_at: iso(listed_at), items: items.collect() }
+    }
+
+    /// Returns the list; `None` if a hash or a time is malformed.
+    pub fn parse(&self) -> Option<ErasureList> {
+        let erasures = self.items.iter().map(|item| {
+            let at = Timestamp(item.at.parse::<jiff::Timestamp>().ok()?.as_millisecond());
+            Some(Erasure { digest: u64::from_str_radix(&item.digest, 16).ok()?, at })
+        });
+        Some(ErasureList {
+            cluster: u128::from_str_radix(&self.cluster, 16).ok()?,
+            erasures: erasures.collect::<Option<_>>()?,
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! Writes snapshots of a replica and purges its log.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+
+use super::{Replica, Running};
+use crate::limits::SNAPSHOT_WORTH_BYTES;
+use crate::ports::offload::{self, Lane};
+use crate::raft::types::LogId;
+
+impl Replica {
+    /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.
+    ///
+    /// # Errors
+    /// If it could not be written.
+    pub(crate) async fn keep_snapshot(&self) -> Result<(), String> {
+        self.compact(false).await
+    }
+
+    /// Writes a snapshot if anything was applied since the newest. Otherwise it removes everything before that one.
+    ///
+    /// # Errors
+    /// As [`Replica::keep_snapshot`].
+    pub(crate) async fn scrub(&self) -> Result<(), String> {
+        self.compact(true).await
+    }
+
+    async fn compact(&self, scrubs: bool) -> Result<(), String> {
+        let Some(raft) = self.raft.get() else { return Ok(()) };
+        let (log, group) = (&self.ports.log, self.shelf.group);
+        let snapshots = self.shelf.snapshots.clone();
+        let mut metrics = raft.metrics();
+        let (applied, newest) = {
+            let metrics = metrics.borrow_watched();
+            (metrics.last_applied, metrics.snapshot)
+        };
+        let Some(applied) = applied else { return Ok(()) };
+        let is_current = |newest: &LogId| {
+            if scrubs {
+                newest.index >= applied.index
+            } else {
+                log.bytes_after(group, Some(newest.index)) < SNAPSHOT_WORTH_BYTES
+            }
+        };
+        if let Some(newest) = newest.filter(is_current) {
+            if scrubs || log.pins(group) {
+                // Nothing happens in this group, and yet it keeps the log's oldest segment. Its newest snapshot holds all there
+                // is: once that is known to be sound, the older one need not be reached any more.
+                let verify = move || {
+                    snapshots
+                        .verify(group, newest.index)
+                        .and_then(|()| snapshots.remove_before(group, newest.index))
+                        .map_err(|error| error.to_string())
+                };
+                offload::call(&*self.ports.offload, Lane::Bulk, verify).await.map_err(|lost| lost.to_string())??;
+                return self.purge(raft, newest.index).await;
+            }
+            return Ok(());
+        }
+        if let Some(reason) = self.stuck() {
+            return Err(reason);
+        }
+        self.shelf.forget_failure();
+        let reached = |snapshot: &Option<LogId>| snapshot.is_some_and(|snapshot| snapshot.index >= applied.index);
+        while !reached(&metrics.borrow_watched().snapshot) {
+            if let Some(failure) = self.shelf.failure() {
+                return Err(failure);
+            }
+            // Asked for again after a while: openraft ignores who asks while another is being built. Not at each news: there is news whenever somebody
+            // asks.
+            raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
+            let patience = Duration::from_millis(self.ports.timing.heartbeat_ms());
+            let built = async {
+                while !reached(&metrics.borrow_watched().snapshot) {
+                    if metrics.changed().await.is_err() {
+                        return false;
+                    }
+                }
+                true
+            };
+            if let Ok(false) = tokio::time::timeout(patience, built).await {
+                return Err("the replica has ended".to_owned());
+            }
+        }
+        let kept = offload::call(&*self.ports.offload, Lane::Bulk, move || snapshots.kept(group)).await;
+        let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
+        match kept[..] {
+            [_, older, ..] => self.purge(raft, older).await,
+            [] | [_] => Ok(()),
+        }
+    }
+
+    /// Purges through an entry. Openraft puts that off while a member is being sent entries before it.
+    async fn purge(&self, raft: &Running, through: u64) -> Result<(), String> {
+        raft.trigger().purge_log(through).await.map_err(|error| error.to_string())?;
+        let mut metrics = raft.metrics();
+        let patience = Duration::from_millis(self.ports.timing.heartbeat_ms());
+        let purged = async {
+            while metrics.borrow_watched().purged.is_none_or(|purged| purged.index < through) {
+                if metrics.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
+        let _later = tokio::time::timeout(patience, purged).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! A tenant's quotas, and its use of the catalogue's tables (docs/limits.md).
+
+use crate::catalog::command::EntityKind;
+use crate::catalog::entity::{Authored, for_kind};
+use crate::catalog::reference::ReferenceTable;
+use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::tenancy::plain;
+use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::text;
+use crate::limits::{API_KEYS_MAX, ID_BYTES_MAX, REFERENCE_BYTES_MAX};
+use crate::model::fault::Faults;
+use crate::model::quotas::{Quotas, TableUse};
+use crate::model::record::Field;
+use crate::time::DAY_MS;
+use crate::value::Value;
+
+impl TenantCatalog {
+    /// Returns the tenant's quotas.
+    pub fn quotas(&self) -> &Quotas {
+        &self.state.quotas
+    }
+
+    /// Returns the time for which a decision takes outcomes, in milliseconds.
+    pub fn outcome_window_ms(&self) -> i64 {
+        (i64::from(self.settings().outcome_window_days) * DAY_MS).min(self.quotas().history_ms())
+    }
+
+    /// Returns the use of each table of the catalogue.
+    pub fn usage(&self) -> Vec<TableUse> {
+        let fixed = |table, used: usize, limit: usize| TableUse { table, used: used as u64, limit: limit as u64 };
+        let mut all = vec![
+            TableUse { table: "catalogBytes", used: self.bytes(), limit: self.quotas().catalog_bytes },
+            TableUse { table: "tags", used: self.index.tags.len() as u64, limit: self.quotas().tags },
+            fixed("referenceBytes", self.reference.values().map(ReferenceTable::bytes).sum(), REFERENCE_BYTES_MAX),
+            fixed("api-keys", self.api_keys().count(), API_KEYS_MAX),
+        ];
+        all.extend(
+            EntityKind::ALL
+                .iter()
+                .map(|kind| for_kind!(*kind, Body => fixed(kind.as_str(), Body::table(self).len(), Body::ROWS_MAX))),
+        );
+        all
+    }
+
+    /// Ids of deleted entities are kept for good, so they count too.
+    fn bytes(&self) -> u64 {
+        let ids = EntityKind::ALL.iter().map(|kind| for_kind!(*kind, Body => Body::table(self).memory().0 as usize));
+        (self.index.bytes + ids.sum::<usize>() * ID_BYTES_MAX) as u64
+    }
+
+    /// Refuses a write that adds bytes to a full catalogue.
+    pub(super) fn check_room(&self) -> Result<(), Refusal> {
+        if self.bytes() < self.quotas().catalog_bytes {
+            return Ok(());
+        }
+        Err(Refusal::conflict("the quota catalogBytes is used up: delete entities, or ask an operator to raise it"))
+    }
+
+    /// Applies a merge patch to the quotas. Null restores a default.
+    pub(super) fn update_quotas(&mut self, patch: &Value) -> Result<Changed, Refusal> {
+        text::check_body(patch)?;
+        let mut faults = Faults::new();
+        let read = Quotas::read(&self.quotas().write().merge_patch(patch), &mut faults);
+        match read.inspect(|quotas| quotas.check(&mut faults)) {
+            Some(quotas) if faults.is_empty() => self.state.quotas = quotas,
+            Some(_) | None => return Err(Refusal::Invalid(faults.into_vec())),
+        }
+        Ok(plain("quotas", vec![Touched::Shared]))
+    }
+}

@@ -1,0 +1,133 @@
+//! The share of a cluster that one tenant may use (docs/limits.md).
+
+use crate::limits::{DECISION_STEPS_MAX, NAMES_PER_TENANT, RETENTION_MS};
+use crate::model::fault::Faults;
+use crate::model::record::{Field, choice, record};
+use crate::time::{DAY_MS, SECOND_MS};
+use crate::value::Value;
+
+record! {
+    /// The quotas of a tenant. Operators set them.
+    pub struct Quotas {
+        /// Customers.
+        pub profiles: u64 => "profiles" = 10_000_000,
+        /// Bytes of attributes, segments, rows, history and metrics in memory.
+        pub profile_bytes: u64 => "profileBytes" = 8 << 30,
+        /// Different names of attributes, columns and segments in one shard.
+        pub names: u64 => "names" = 10_000,
+        /// Bytes of answers that are kept for retries of decisions.
+        pub decision_key_bytes: u64 => "decisionKeyBytes" = 2 << 30,
+        /// Idempotency keys of outcomes.
+        pub outcome_keys: u64 => "outcomeKeys" = 250_000_000,
+        /// Idempotency keys of events and of patches.
+        pub event_keys: u64 => "eventKeys" = 100_000_000,
+        /// Erased customers who are listed for a restore.
+        pub erasures: u64 => "erasures" = 10_000_000,
+        /// Bytes of all entities and flow versions, as stored.
+        pub catalog_bytes: u64 => "catalogBytes" = 1 << 30,
+        /// Different tags of offers.
+        pub tags: u64 => "tags" = 100_000,
+        /// Steps of work in one decision.
+        pub decision_steps: u32 => "decisionSteps" = 2_000_000,
+        /// Seconds for which a retry of a decision is recognised.
+        pub decision_key_seconds: u32 => "decisionKeySeconds" = 900,
+        /// Seconds for which a retry of an outcome, event or patch is recognised.
+        pub outcome_key_seconds: u32 => "outcomeKeySeconds" = 86_400,
+        /// Seconds for which a profile keeps single impressions and outcomes. It also limits `outcomeWindowDays`.
+        pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,
+    }
+}
+
+choice! {
+    /// A table that each shard keeps for each tenant. It has the name of its quota.
+    pub enum ShardTable {
+        /// Customers.
+        Profiles => "profiles",
+        /// Their bytes.
+        ProfileBytes => "profileBytes",
+        /// Names of attributes, columns and segments.
+        Names => "names",
+        /// Bytes of answers for retries.
+        DecisionKeyBytes => "decisionKeyBytes",
+        /// Keys of outcomes.
+        OutcomeKeys => "outcomeKeys",
+        /// Keys of events and patches.
+        EventKeys => "eventKeys",
+        /// Erased customers.
+        Erasures => "erasures",
+    }
+}
+
+impl ShardTable {
+    /// Returns true if waiting makes room.
+    pub fn expires(self) -> bool {
+        !matches!(self, ShardTable::Profiles | ShardTable::ProfileBytes | ShardTable::Names)
+    }
+
+    /// Returns the number of equal parts that its quota has. Every shard needs the same names, so they are not divided.
+    pub fn parts(self, shards: u16) -> u64 {
+        if self == ShardTable::Names { 1 } else { shards.into() }
+    }
+}
+
+/// The use of one table by one tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TableUse {
+    /// Its name in docs/limits.md.
+    pub table: &'static str,
+    /// Entries or bytes.
+    pub used: u64,
+    /// The most that it takes, in the same unit.
+    pub limit: u64,
+}
+
+impl Default for Quotas {
+    fn default() -> Self {
+        Field::read(&Value::map::<&str>([]), &mut Faults::new()).expect("every member has a default")
+    }
+}
+
+impl Quotas {
+    /// Returns the quota of a table, for all shards together.
+    pub fn of(&self, table: ShardTable) -> u64 {
+        match table {
+            ShardTable::Profiles => self.profiles,
+            ShardTable::ProfileBytes => self.profile_bytes,
+            ShardTable::Names => self.names,
+            ShardTable::DecisionKeyBytes => self.decision_key_bytes,
+            ShardTable::OutcomeKeys => self.outcome_keys,
+            ShardTable::EventKeys => self.event_keys,
+            ShardTable::Erasures => self.erasures,
+        }
+    }
+
+    /// Returns `decisionKeySeconds` in milliseconds.
+    pub fn decision_key_ms(&self) -> i64 {
+        i64::from(self.decision_key_seconds) * SECOND_MS
+    }
+
+    /// Returns `outcomeKeySeconds` in milliseconds.
+    pub fn outcome_key_ms(&self) -> i64 {
+        i64::from(self.outcome_key_seconds) * SECOND_MS
+    }
+
+    /// Returns `historySeconds` in milliseconds.
+    pub fn history_ms(&self) -> i64 {
+        i64::from(self.history_seconds) * SECOND_MS
+    }
+
+    pub(crate) fn check(&self, faults: &mut Faults) {
+        let seconds = |ms: i64| (ms / SECOND_MS).unsigned_abs();
+        for (member, value, most) in [
+            ("names", self.names, NAMES_PER_TENANT as u64),
+            ("decisionSteps", self.decision_steps.into(), DECISION_STEPS_MAX.into()),
+            ("decisionKeySeconds", self.decision_key_seconds.into(), seconds(DAY_MS)),
+            ("outcomeKeySeconds", self.outcome_key_seconds.into(), seconds(30 * DAY_MS)),
+            ("historySeconds", self.history_seconds.into(), seconds(RETENTION_MS)),
+        ] {
+            if !(1..=most).contains(&value) {
+                faults.add_at(member, format!("must be from 1 to {most}"));
+            }
+        }
+    }
+}

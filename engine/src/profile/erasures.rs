@@ -1,0 +1,78 @@
+//! Erases customers, and lists them so that a restored backup can forget them too.
+
+use bincode::{Decode, Encode};
+
+use crate::keys::{CustomerId, TenantId};
+use crate::limits::ERASURE_LISTED_MS;
+use crate::profile::cells::{Look, ProfileId};
+use crate::profile::draft::Draft;
+use crate::profile::key_table::{KeyEntry, KeyKind};
+use crate::profile::shard::ShardState;
+use crate::profile::state::Profile;
+use crate::time::{DAY_MS, Timestamp};
+
+/// The list has a bucket for each day. The tag is the time of day in this unit, rounded up.
+const TAG_MS: i64 = 2_000;
+
+/// One erased customer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Erasure {
+    /// A hash of tenant and customer, keyed with the cluster's secret.
+    pub digest: u64,
+    /// The time of the erasure, up to two seconds late.
+    pub at: Timestamp,
+}
+
+impl<L: Look> Draft<'_, L> {
+    pub(super) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64]) {
+        let time_of_day = self.now().0.rem_euclid(DAY_MS);
+        let (tag, until) = ((time_of_day / TAG_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
+        self.writes()
+            .keys
+            .extend(digests.iter().map(|&digest| (tenant.clone(), KeyKind::Erasure, KeyEntry { digest, tag, until })));
+    }
+
+    /// Removes a profile and gives back the units that it holds.
+    pub(super) fn erase(&mut self, id: ProfileId) {
+        if let Some(mut dealings) = self.open_profile(&id).dealings {
+            dealings.give_back(self, |_| true);
+        }
+        self.store_profile(id, Profile::default());
+    }
+}
+
+impl ShardState {
+    /// Returns about `enough` erasures of all tenants, from part `first` of 256 on, and the part to go on with.
+    pub fn erasures(&self, first: u8, enough: usize) -> (Vec<Erasure>, Option<u8>) {
+        let mut found = Vec::new();
+        for prefix in first..=u8::MAX {
+            if found.len() >= enough {
+                return (found, Some(prefix));
+            }
+            let entries =
+                self.tenants.iter().flat_map(|tenant| tenant.keys[KeyKind::Erasure as usize].with_prefix(prefix));
+            found.extend(entries.map(|KeyEntry { digest, tag, until }| Erasure {
+                digest,
+                at: until.plus_ms(i64::from(tag) * TAG_MS - ERASURE_LISTED_MS),
+            }));
+        }
+        (found, None)
+    }
+
+    /// Erases and lists the customers for whom `erased` returns a digest, and counts them. For a state that no replica runs yet. O(profiles).
+    pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
+        let ids = self.unsorted().map(|entry| ProfileId {
+            tenant: self.tenants[entry.tenant as usize].id.clone(),
+            customer: CustomerId::new(&entry.customer),
+        });
+        let found: Vec<_> = ids.filter_map(|id| Some((erased(&id)?, id))).collect();
+        let (count, now) = (found.len(), self.log_time);
+        let mut draft = Draft::new(&*self, now);
+        for (digest, id) in found {
+            draft.list_erasures(&id.tenant, &[digest]);
+            draft.erase(id);
+        }
+        draft.finish().commit(self, now);
+        count
+    }
+}

@@ -1,0 +1,60 @@
+//! Recognises retries of outcomes, events and patches.
+//!
+//! The tag of a key holds 13 bits of the body's hash and the 3 flags of the first answer.
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::profile::apply::{Refusal, Responded};
+use crate::profile::cells::{Look, ProfileId};
+use crate::profile::command::Idempotency;
+use crate::profile::draft::Draft;
+use crate::profile::key_table::{KeyEntry, KeyKind};
+use crate::time::Timestamp;
+
+const FLAG_BITS: u32 = 3;
+/// A key is kept longer than asked by at most this fraction. A table has up to twice as many buckets.
+const BUCKETS_MIN: i64 = 16;
+
+fn digest(id: &ProfileId, call: &Idempotency) -> u64 {
+    xxh3_64_with_seed(&call.key.to_le_bytes(), xxh3_64(id.customer.0.as_bytes()))
+}
+
+fn body_bits(call: &Idempotency) -> u16 {
+    (call.body as u16) << FLAG_BITS
+}
+
+/// Rounds an expiry up to the end of its bucket. For a day, buckets are 70 minutes long.
+fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
+    let length: i64 = 1 << (until.since_ms(now) / BUCKETS_MIN).max(1).ilog2();
+    Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
+}
+
+impl<L: Look> Draft<'_, L> {
+    /// Returns the first answer to a call. It needs no profile, so it also works after a merge or an erasure.
+    ///
+    /// # Errors
+    /// The key came with another body.
+    pub(super) fn first_answer(
+        &self,
+        kind: KeyKind,
+        id: &ProfileId,
+        call: &Idempotency,
+    ) -> Result<Option<Responded>, Refusal> {
+        let Some(tag) = self.look().key(&id.tenant, kind, digest(id, call), self.now()) else { return Ok(None) };
+        if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
+            return Err(Refusal::IdempotencyConflict);
+        }
+        Ok(Some(Responded { duplicate: true, late: tag & 1 != 0, repeat: tag & 2 != 0, over_cap: tag & 4 != 0 }))
+    }
+
+    /// Keeps the answer to a call for its retries.
+    pub(super) fn keep_answer(&mut self, kind: KeyKind, id: &ProfileId, call: &Idempotency, answer: Responded) {
+        let flags = u16::from(answer.late) | u16::from(answer.repeat) << 1 | u16::from(answer.over_cap) << 2;
+        let entry = KeyEntry {
+            digest: digest(id, call),
+            tag: body_bits(call) | flags,
+            until: bucket_end(call.until, self.now()),
+        };
+        self.writes().keys.push((id.tenant.clone(), kind, entry));
+    }
+}
