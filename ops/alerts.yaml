@@ -154,3 +154,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
           runbook: docs/runbooks.md#proffermemoryfilling
+
+      - alert: ProfferWorkBudgetExceeded
+        expr: rate(proffer_work_budget_exceeded_total[5m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.rule }} of {{ $labels.tenant }} takes too much work: calls are refused"
+          runbook: docs/runbooks.md#profferworkbudgetexceeded

@@ -154,3 +154,5 @@ pub const IMPORT_CHANGES_MAX: usize = 1_000;
 pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
 /// Bytes of one value that an explanation shows.
 pub const COMPARED_BYTES_MAX: usize = 512;
+/// Entities of one write that are tried on the largest input.
+pub const STRESSED_MAX: usize = 100;

@@ -48,6 +48,8 @@ pub enum Problem {
     },
     /// A table of the tenant is full, and waiting makes no room.
     QuotaExceeded(String),
+    /// The call needs more steps than its work budget has.
+    OverBudget(String),
     /// The idempotency key was used for another body.
     KeyReused,
     /// The `recommendationId` has expired; nothing was recorded.
@@ -157,6 +159,7 @@ impl Problem {
             Problem::NotFound(_) => StatusCode::NOT_FOUND,
             Problem::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Problem::Conflict { .. } | Problem::KeyReused | Problem::QuotaExceeded(_) => StatusCode::CONFLICT,
+            Problem::OverBudget(_) => StatusCode::UNPROCESSABLE_ENTITY,
             Problem::Expired => StatusCode::GONE,
             Problem::RevisionMismatch(_) => StatusCode::PRECONDITION_FAILED,
             Problem::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
@@ -180,6 +183,7 @@ impl Problem {
             Problem::MethodNotAllowed => "/problems/method-not-allowed",
             Problem::Conflict { .. } => "/problems/conflict",
             Problem::QuotaExceeded(_) => "/problems/quota-exceeded",
+            Problem::OverBudget(_) => "/problems/work-budget-exceeded",
             Problem::KeyReused => "/problems/idempotency-key-reused",
             Problem::Expired => "/problems/expired",
             Problem::RevisionMismatch(_) => "/problems/revision-mismatch",
@@ -206,6 +210,7 @@ impl Problem {
             Problem::MethodNotAllowed => "The route does not take this method.",
             Problem::Conflict { .. } => "The request clashes with what is stored.",
             Problem::QuotaExceeded(_) => "A quota of the tenant is used up.",
+            Problem::OverBudget(_) => "The request takes more work than it may; nothing was taken.",
             Problem::KeyReused => "The idempotency key was used for another request.",
             Problem::Expired => "The recommendation has expired; nothing was recorded.",
             Problem::RevisionMismatch(_) => "The entity has another revision.",
@@ -232,7 +237,7 @@ impl Problem {
                 format!("{count} invalid lines, {} of them listed", lines.len())
             }
             Problem::Unauthenticated(why) => (*why).to_owned(),
-            Problem::QuotaExceeded(message) | Problem::Forbidden(message) | Problem::NotFound(message) | Problem::RevisionMismatch(message) => {
+            Problem::QuotaExceeded(message) | Problem::OverBudget(message) | Problem::Forbidden(message) | Problem::NotFound(message) | Problem::RevisionMismatch(message) => {
                 message.clone()
             }
             Problem::MethodNotAllowed => "see the header Allow".to_owned(),
@@ -274,6 +279,7 @@ impl Problem {
             | Problem::KeyReused
             | Problem::QuotaExceeded(_)
             | Problem::Expired
+            | Problem::OverBudget(_)
             | Problem::RevisionMismatch(_)
             | Problem::TooLarge { .. }
             | Problem::UnsupportedMediaType { .. }
@@ -298,6 +304,7 @@ impl Problem {
             | Problem::KeyReused
             | Problem::QuotaExceeded(_)
             | Problem::Expired
+            | Problem::OverBudget(_)
             | Problem::RevisionMismatch(_)
             | Problem::TooLarge { .. }
             | Problem::UnsupportedMediaType { .. }
@@ -349,6 +356,7 @@ impl Problem {
             | Problem::KeyReused
             | Problem::QuotaExceeded(_)
             | Problem::Expired
+            | Problem::OverBudget(_)
             | Problem::RevisionMismatch(_)
             | Problem::TooLarge { .. }
             | Problem::UnsupportedMediaType { .. }
@@ -427,6 +435,7 @@ impl From<Error> for Problem {
             Error::UnknownTenant(_) => Problem::Forbidden(message),
             Error::NotFound(_) => Problem::NotFound(message),
             Error::Invalid(message) => Problem::invalid("", message),
+            Error::OverBudget { .. } => Problem::OverBudget(message),
             Error::KeyReused => Problem::KeyReused,
             Error::QuotaExceeded(table) if !table.expires() => Problem::QuotaExceeded(message),
             Error::KeysFull | Error::QuotaExceeded(_) => Problem::Busy { message, retry_after_ms: retry },

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::limits::EVENT_STEPS_MAX;
 use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
-use proffer_engine::profile::measuring::EventRequest;
+use proffer_engine::profile::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::patch::ProfilePatch;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -29,7 +30,9 @@ impl Handle {
         if call.dry_run {
             let lane = Lane::Request(request.tenant.clone());
             let ask = |reply| Ask::Read(ReadAsk::Inputs { request, reply });
-            let decided = self.ask(shard, call.deadline, lane, ask).await.map(|inputs| inputs.try_out(&call))?;
+            let inputs = self.ask(shard, call.deadline, lane, ask).await?;
+            let tenant = inputs.request.tenant.clone();
+            let decided = Box::pin(self.inner.background.run(&tenant, move || inputs.try_out(&call))).await??;
             shard.meter.tried.add(1);
             return self.leased(call.deadline).await.map(|()| decided);
         }
@@ -51,7 +54,12 @@ impl Handle {
                     call.supersedes = Some(raw.decided.id);
                 }
                 Some(_) | None => {
-                    let (decided, took) = raw.finish();
+                    let (decided, took) = match raw.inputs.as_ref().map(|inputs| inputs.request.tenant.clone()) {
+                        Some(tenant) => Box::pin(self.inner.background.run(&tenant, || raw.finish()))
+                            .await
+                            .map_err(Error::in_doubt)?,
+                        None => raw.finish(),
+                    };
                     shard.meter.note_decided(&decided, &took);
                     return Ok(decided);
                 }
@@ -82,6 +90,13 @@ impl Handle {
     /// # Errors
     /// See [`Error`].
     pub async fn event(&self, request: EventRequest, call: Call) -> Result<bool, Error> {
+        if let Some(view) = self.tenant(&request.tenant)
+            && let Some(metric) = metric_over_budget(&view.catalog, &request)
+        {
+            let error = Error::over_budget(&view.catalog, metric, EVENT_STEPS_MAX);
+            self.inner.background.count(&request.tenant, &error);
+            return Err(error);
+        }
         self.tell(Told::Event(request), call).await.map(|responded| responded.duplicate)
     }
 

@@ -1,6 +1,7 @@
 //! Why a call to the cluster failed, and what is known of its effect.
 
-use proffer_engine::catalog::Refusal;
+use proffer_engine::catalog::{Refusal, TenantCatalog};
+use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::quotas::ShardTable;
 
@@ -41,6 +42,14 @@ pub enum Error {
     /// The tenant's share of a table is full.
     #[error("the quota {} is used up: see GET /api/v1/usage, and ask an operator to raise it", .0.as_str())]
     QuotaExceeded(ShardTable),
+    /// The call needs more steps than its work budget has.
+    #[error("{message}")]
+    OverBudget {
+        /// The id of the entity that spent most.
+        rule: String,
+        /// The same in a sentence.
+        message: String,
+    },
     /// Too much is waiting.
     #[error("too many calls are waiting; try again in {retry_after_ms} ms")]
     Overloaded {
@@ -95,6 +104,14 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn over_budget(catalog: &TenantCatalog, spender: Spender, steps: u32) -> Error {
+        let (rule, words) = catalog.describe_spender(spender);
+        let message = format!(
+            "this takes more than its work budget of {steps} steps, mostly for {words} ({rule}): simplify that, or send shorter lists and texts"
+        );
+        Error::OverBudget { rule, message }
+    }
+
     /// The same failure of a call whose earlier attempt may have been applied.
     pub(crate) fn in_doubt(self) -> Error {
         match self {
@@ -106,6 +123,7 @@ impl Error {
             | Error::NotFound(_)
             | Error::Invalid(_)
             | Error::KeyReused
+            | Error::OverBudget { .. }
             | Error::KeysFull
             | Error::QuotaExceeded(_)
             | Error::Overloaded { .. }
@@ -130,6 +148,7 @@ impl Error {
             | Error::NotFound(_)
             | Error::Invalid(_)
             | Error::KeyReused
+            | Error::OverBudget { .. }
             | Error::KeysFull
             | Error::QuotaExceeded(_)
             | Error::Overloaded { .. }
@@ -158,6 +177,7 @@ impl Error {
             | Error::NotFound(_)
             | Error::Invalid(_)
             | Error::KeyReused
+            | Error::OverBudget { .. }
             | Error::Moved { .. }
             | Error::Unmergeable(_)
             | Error::Poisonous => false,
@@ -178,6 +198,7 @@ impl Error {
             | Error::NotFound(_)
             | Error::Invalid(_)
             | Error::KeyReused
+            | Error::OverBudget { .. }
             | Error::Moved { .. }
             | Error::Unmergeable(_)
             | Error::Poisonous => None,

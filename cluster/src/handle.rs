@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::accounts::Sides;
+use crate::background::Background;
 use crate::calls::{BudgetReport, Changed, Examined, Forwarded, Identity, Place, Status};
 use crate::error::Error;
 use crate::groups::{Group, Groups};
@@ -46,6 +47,7 @@ pub(crate) struct Inner {
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) background: Arc<Background>,
     pub(crate) tenure: Arc<Tenure>,
     pub(crate) shards: Vec<Arc<ShardDoor>>,
     pub(crate) meta: Arc<MetaDoor>,

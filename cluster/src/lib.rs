@@ -13,6 +13,7 @@
 mod accounts;
 mod actors;
 mod attributes;
+mod background;
 pub mod backup;
 mod bell;
 mod bulk;

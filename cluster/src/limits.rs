@@ -90,6 +90,10 @@ pub const ESCROW_WAIT_MS: u64 = 20;
 pub const MISSES_MAX: usize = 4_096;
 /// A customer is listed before they are erased. A restore takes erasures from this long before its backup.
 pub const ERASURE_SLACK_MS: i64 = 5_000;
+/// Steps of a decision within a shard's turn. One that needs more is made on a background thread.
+pub const TURN_STEPS_MAX: u32 = 20_000;
+/// Rules of one tenant that the metric of exceeded budgets names. Further ones count as `other`.
+pub const OVER_BUDGET_RULES_MAX: usize = 20;
 /// Erasures in one message between nodes.
 pub const ERASURES_PAGE: usize = 4_096;
 /// Default time after which erased data has left logs and snapshots, in seconds.

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::actors::root::{self, RootStart, Supervisor};
+use crate::background::Background;
 use crate::backup::Cuts;
 use crate::config::{Begin, Config};
 use crate::directory::Directory;
@@ -253,11 +254,13 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let tenure = Arc::new(Tenure::new(Arc::clone(&ports.clock), Arc::clone(&views)));
     let learning = Arc::new(Learning::new(founding.shards));
     let memory = Arc::<Memory>::default();
+    let background = Arc::new(Background::new(Arc::clone(&ports.offload)));
     let doors: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardDoor::new())).collect();
     let around = doors.iter().zip((0..).map(ShardId)).map(|(door, shard)| ShardSurroundings {
         shard,
         shards: founding.shards,
         memory: Arc::clone(&memory),
+        background: Arc::clone(&background),
         door: Arc::clone(door),
         views: Arc::clone(&views),
         learning: Arc::clone(&learning),
@@ -341,6 +344,7 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
     let inner = Inner {
+        background,
         memory,
         router,
         views,

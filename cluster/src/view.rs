@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::expr::Spender;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::snapshot::Snapshot;
 use tokio::sync::watch;
 
 use crate::calls::Identity;
+use crate::error::Error;
 use crate::keyring::Keyring;
 
 /// One tenant's catalogue and its compiled snapshot, both of the same revision.
@@ -25,6 +27,12 @@ pub struct TenantView {
     pub catalog: Arc<TenantCatalog>,
     /// The same, compiled for deciding.
     pub snapshot: Arc<Snapshot>,
+}
+
+impl TenantView {
+    pub(crate) fn over_budget(&self, spender: Spender) -> Error {
+        Error::over_budget(&self.catalog, spender, self.catalog.quotas().decision_steps)
+    }
 }
 
 /// One tenant's catalogue as it is, or was at an earlier revision.

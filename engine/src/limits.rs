@@ -216,3 +216,14 @@ pub const PLACEHOLDERS_MAX: usize = 100;
 pub const PAGE_MS: i64 = 1_800 * SECOND_MS;
 /// Comparisons that are listed for one removed offer.
 pub const COMPARISONS_MAX: usize = 20;
+
+// The work budget (expr/meter.rs).
+
+/// Steps of one test for one offer while compiling. A test that needs more is left to decisions and their budget.
+pub const SETTLE_STEPS_MAX: u32 = 20_000;
+/// An explanation may take this many budgets of a decision.
+pub const EXPLANATION_BUDGETS: u32 = 20;
+/// Steps that the filters of all metrics may take for the properties of one event.
+pub const EVENT_STEPS_MAX: u32 = 100_000;
+/// Bytes of one text among the attributes or the context of a request.
+pub const REQUEST_TEXT_BYTES_MAX: usize = 8 * 1_024;

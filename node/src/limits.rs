@@ -77,3 +77,5 @@ pub const SPANS_LOST_REMIND: Duration = Duration::from_secs(60);
 pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Time between two measurements of memory.
 pub const MEMORY_LOOK: Duration = Duration::from_millis(250);
+/// The nice value of background threads. Beside a busy ordinary thread, one gets a tenth of a processor.
+pub const BACKGROUND_NICENESS: i32 = 10;

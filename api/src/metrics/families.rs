@@ -157,6 +157,9 @@ fn tables(pen: &mut Pen<'_>, app: &App, figures: &Figures) -> Result<(), Error> 
     };
     pen.gauges("proffer_table_used", "Entries or bytes that a tenant has in a table.", rows(|table| table.used))?;
     pen.gauges("proffer_table_limit", "The most that a tenant may have there.", rows(|table| table.limit))?;
+    let rows =
+        figures.over_budget.iter().map(|(tenant, rule, count)| ([("tenant", &*tenant.0), ("rule", &**rule)], *count));
+    pen.counters("proffer_work_budget_exceeded", "Calls refused for their work, by the rule that spent most.", rows)?;
     let (used, limit) = app.handle.memory().get();
     pen.gauge("proffer_memory_bytes", "Resident memory of the process.", used)?;
     pen.gauge("proffer_memory_limit_bytes", "Its limit. From 90 % on the node takes no more data.", limit)

@@ -8,7 +8,7 @@ use proffer_cluster::metrics::{Counter, Histogram, Spread};
 use crate::access::{Route, routes};
 
 /// What this layer answers with. Others, if there will be any, are counted together.
-const STATUSES: [StatusCode; 18] = [
+const STATUSES: [StatusCode; 19] = [
     StatusCode::OK,
     StatusCode::CREATED,
     StatusCode::ACCEPTED,
@@ -23,6 +23,7 @@ const STATUSES: [StatusCode; 18] = [
     StatusCode::PRECONDITION_FAILED,
     StatusCode::PAYLOAD_TOO_LARGE,
     StatusCode::UNSUPPORTED_MEDIA_TYPE,
+    StatusCode::UNPROCESSABLE_ENTITY,
     StatusCode::TOO_MANY_REQUESTS,
     StatusCode::INTERNAL_SERVER_ERROR,
     StatusCode::SERVICE_UNAVAILABLE,

@@ -154,6 +154,7 @@ pub async fn change(asked: &Asked, kind: EntityKind, status: StatusCode, op: Op)
     if let Some(view) = view {
         let mut found = Vec::from_iter(view.catalog.warning(kind, &changed.id));
         found.extend(warnings::of_names(asked, view.catalog.attributes_read(kind, &changed.id)).await);
+        found.extend(warnings::of_work(asked, kind, std::slice::from_ref(&changed.id)).await);
         entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
     }
     Ok(describe_changed(&changed, in_force, entity, status))

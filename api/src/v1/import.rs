@@ -88,6 +88,9 @@ pub(super) struct Imported {
     /// The customer attributes that the lines read.
     #[serde(skip)]
     reads: BTreeSet<String>,
+    /// The entities that the lines change.
+    #[serde(skip)]
+    ids: Vec<String>,
 }
 
 /// What a line would change.
@@ -109,6 +112,7 @@ struct Tried {
     unchanged: usize,
     changes: Vec<Change>,
     warnings: BTreeSet<String>,
+    ids: Vec<String>,
     reads: BTreeSet<String>,
 }
 
@@ -156,7 +160,7 @@ async fn apart<T: Send + 'static>(
     work: impl FnOnce(&Asked) -> Result<T, Problem> + Send + 'static,
 ) -> Result<(Arc<Asked>, T), Problem> {
     let offload = Arc::clone(&asked.app.config.offload);
-    let working = offload::call(&*offload, Lane::Bulk, move || {
+    let working = offload::call(&*offload, Lane::Background, move || {
         let result = work(&asked);
         (asked, result)
     });
@@ -263,7 +267,8 @@ impl Plan {
                 batch.lines.sort_by_key(|line| trial.leaves_scoring(line));
             }
             let lines = batch.lines.len();
-            let (writes, Tried { created, unchanged, changes, warnings, reads }) = trial.plan(&mut batch, &mut bad)?;
+            let (writes, Tried { created, unchanged, changes, warnings, reads, ids }) =
+                trial.plan(&mut batch, &mut bad)?;
             let updated = lines.saturating_sub(created);
             let kind = batch.name.clone();
             plan.imported.push(Imported {
@@ -276,6 +281,7 @@ impl Plan {
                 changes,
                 warnings: warnings.into_iter().collect(),
                 reads,
+                ids,
             });
             plan.batches.push((batch, writes));
         }
@@ -287,6 +293,9 @@ impl Plan {
     async fn carry_out(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
         let (mut imported, revision) = self.write(asked).await?;
         for kind in &mut imported {
+            if let Some(written) = EntityKind::parse(&kind.kind).filter(|_| !kind.dry_run) {
+                kind.warnings.extend(warnings::of_work(asked, written, &kind.ids).await);
+            }
             kind.warnings.extend(warnings::of_names(asked, std::mem::take(&mut kind.reads)).await);
         }
         Ok((imported, revision))
@@ -529,6 +538,7 @@ impl<'a> Trial<'a> {
                     if tried.changes.len() < self.told {
                         tried.changes.push(Change::of(line.number, change));
                     }
+                    tried.ids.push(changed.id);
                     commands.push(command);
                     lines.push(line);
                 }

@@ -67,7 +67,7 @@ pub async fn replay(asked: Arc<Asked>) -> Answered {
         }
     };
     let offload = Arc::clone(&asked.app.config.offload);
-    let working = offload::call(&*offload, Lane::Bulk, move || {
+    let working = offload::call(&*offload, Lane::Background, move || {
         let (catalog, snapshot) = then.open()?;
         let again = trace.replay(&snapshot);
         let difference = trace.difference(&again);

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use proffer_cluster::calls::Decided;
+use proffer_cluster::ports::offload::{self, Lane};
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::expr::Namespace;
 use proffer_engine::value::Value;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::asked::Asked;
-use crate::limits::WARNING_TIMEOUT;
+use crate::limits::{STRESSED_MAX, WARNING_TIMEOUT};
 
 /// Returns a warning for each of `names` that neither a schema nor a profile has. There is none if a shard is slow to answer.
 pub async fn of_names(asked: &Asked, mut names: BTreeSet<String>) -> Vec<String> {
@@ -53,4 +54,21 @@ pub fn attach(object: Value, warnings: Vec<String>) -> Value {
         return object;
     }
     object.merge_patch(&Value::map([("warnings", Value::list(warnings.iter().map(Value::text)))]))
+}
+
+/// Returns a warning for each of the written entities that can exceed the work budget of a decision by itself.
+pub async fn of_work(asked: &Asked, kind: EntityKind, ids: &[String]) -> Vec<String> {
+    let Some(view) = asked.handle().tenant(asked.tenant()) else { return Vec::new() };
+    let spenders: Vec<_> = ids.iter().take(STRESSED_MAX).filter_map(|id| view.catalog.spender(kind, id)).collect();
+    if spenders.is_empty() {
+        return Vec::new();
+    }
+    let trying = offload::call(&*asked.app.config.offload, Lane::Background, move || {
+        let costly = spenders.into_iter().filter(|spender| view.snapshot.can_exceed_budget(*spender));
+        let steps = view.catalog.quotas().decision_steps;
+        costly.map(|spender| view.catalog.describe_spender(spender).1).map(|words| format!("with the longest list or text that a request may bring, {words} exceeds the work budget of {steps} steps: such requests are REFUSED")).collect()
+    });
+    // The write is done. Its answer must not time out for a warning.
+    let patience = asked.deadline.saturating_duration_since(Instant::now()) / 2;
+    timeout(patience, trying).await.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITION_REQUESTS_MAX};
 use crate::wire::answer::{Content, RemovedEntry};
-use crate::wire::field::{Customer, Name, NamedValues};
+use crate::wire::field::{Customer, Facts, Name};
 use crate::wire::value::Number;
 
 record! {
@@ -74,7 +74,7 @@ record! {
         /// What it is, for the client's own use.
         pub kind: Option<Name> => "@type" = None,
         /// Named values; `xdm:` before a name is left out.
-        pub data: NamedValues => "xdm:data",
+        pub data: Facts => "xdm:data",
     }
 }
 

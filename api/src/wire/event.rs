@@ -2,7 +2,7 @@
 
 use proffer_engine::record;
 
-use crate::wire::field::{Customer, Name, NamedValues};
+use crate::wire::field::{Customer, Facts, Name};
 
 record! {
     /// Something that happened to a customer, for metrics to count.
@@ -20,7 +20,7 @@ record! {
         /// The channel, by id or exact name.
         pub channel_id: Option<Name> => "channelId" = None,
         /// More about it, for filters and groups.
-        pub properties: NamedValues => "properties" = NamedValues::default(),
+        pub properties: Facts => "properties" = Facts::default(),
         /// Counts once under this key; the header `Idempotency-Key` says the same.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
         /// The order that this reports. It counts once in each experiment and metric, however often it is reported.

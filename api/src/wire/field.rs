@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use proffer_engine::limits::{LIST_ITEMS_MAX, REQUEST_TEXT_BYTES_MAX};
 use proffer_engine::model::fault::Faults;
 use proffer_engine::model::record::Field;
 use proffer_engine::model::shape::Shape;
@@ -155,5 +156,36 @@ impl Field for NamedValues {
 
     fn shape() -> Shape {
         Shape::Map(Box::new(Shape::Any))
+    }
+}
+
+/// Named values that rules read for every offer, so their lists and texts are short.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Facts(pub Vec<(Arc<str>, Value)>);
+
+fn is_short(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) => true,
+        Value::Text(text) => text.len() <= REQUEST_TEXT_BYTES_MAX,
+        Value::List(items) => items.len() <= LIST_ITEMS_MAX && items.iter().all(is_short),
+        Value::Map(members) => members.len() <= LIST_ITEMS_MAX && members.values().all(is_short),
+    }
+}
+
+impl Field for Facts {
+    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
+        let (NamedValues(named), before) = (NamedValues::read(value, faults)?, faults.count());
+        for (name, _) in named.iter().filter(|(_, value)| !is_short(value)) {
+            faults.add_at(name, format!("is too long: a list has at most {LIST_ITEMS_MAX} items, a text at most {REQUEST_TEXT_BYTES_MAX} bytes"));
+        }
+        (faults.count() == before).then_some(Facts(named))
+    }
+
+    fn write(&self) -> Value {
+        Value::map(self.0.iter().cloned())
+    }
+
+    fn shape() -> Shape {
+        NamedValues::shape()
     }
 }

@@ -8,7 +8,7 @@ use proffer_engine::model::shape::{Declaration, Member, Shape};
 use proffer_engine::record;
 use proffer_engine::value::Value;
 
-use crate::wire::field::{Customer, Limit, Name, NamedValues, Names};
+use crate::wire::field::{Customer, Facts, Limit, Name, Names};
 
 record! {
     /// What a channel asks for. One shape for all three routes; which slots a route takes is checked by the route.
@@ -30,9 +30,9 @@ record! {
         /// Most propositions in the answer.
         pub limit: Option<Limit> => "limit" = None,
         /// `attributes.*`.
-        pub attributes: NamedValues => "attributes" = NamedValues::default(),
+        pub attributes: Facts => "attributes" = Facts::default(),
         /// `context.*`.
-        pub context: NamedValues => "context" = NamedValues::default(),
+        pub context: Facts => "context" = Facts::default(),
         /// United with the profile's.
         pub segments: Names => "segments" = Names::default(),
         /// Offers not to propose, by id or exact name.

@@ -41,6 +41,8 @@ pub struct Figures {
     pub holdings: Option<Holdings>,
     /// Each tenant's use of its tables.
     pub usage: Vec<(TenantId, Vec<TableUse>)>,
+    /// Tenant, rule and number of calls that exceeded their work budget.
+    pub over_budget: Vec<(TenantId, String, u64)>,
 }
 
 /// A shard that is led here.
@@ -107,6 +109,7 @@ impl Handle {
             catalogue_shed: inner.meta.shed.get(),
             replicas: inner.groups.replicas(),
             log: inner.groups.log(),
+            over_budget: inner.background.over_budget(),
             usage,
             holdings,
         }

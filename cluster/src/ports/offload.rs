@@ -13,6 +13,8 @@ pub enum Lane {
     Log,
     /// Everything else (snapshots, log reads, compiles): several at a time, in no order.
     Bulk,
+    /// Long computations that a tenant asks for. As [`Lane::Bulk`], at a low priority.
+    Background,
 }
 
 /// One part of a job; breaking skips the parts after it.
@@ -38,6 +40,11 @@ pub type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub trait Offload: Send + Sync + 'static {
     /// Submits a job.
     fn run(&self, lane: Lane, steps: Vec<Step>) -> Running;
+
+    /// Returns the number of processors.
+    fn processors(&self) -> usize {
+        1
+    }
 }
 
 /// The job did not run to its end: it panicked, or its thread is gone.

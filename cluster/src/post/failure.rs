@@ -34,6 +34,7 @@ pub(crate) enum Plain {
     Moved(CustomerId),
     Unmergeable(String),
     QuotaExceeded(ShardTable),
+    OverBudget { rule: String, message: String },
 }
 
 impl From<&Error> for Plain {
@@ -45,6 +46,7 @@ impl From<&Error> for Plain {
             Error::Invalid(reason) => Plain::Invalid(reason.clone()),
             Error::KeyReused => Plain::KeyReused,
             Error::KeysFull => Plain::KeysFull,
+            Error::OverBudget { rule, message } => Plain::OverBudget { rule: rule.clone(), message: message.clone() },
             Error::QuotaExceeded(table) => Plain::QuotaExceeded(*table),
             Error::Overloaded { retry_after_ms } => Plain::Overloaded { retry_after_ms: *retry_after_ms },
             Error::Unavailable { reason, retry_after_ms } => {
@@ -78,6 +80,7 @@ impl From<Plain> for Error {
             Plain::Invalid(reason) => Error::Invalid(reason),
             Plain::KeyReused => Error::KeyReused,
             Plain::KeysFull => Error::KeysFull,
+            Plain::OverBudget { rule, message } => Error::OverBudget { rule, message },
             Plain::QuotaExceeded(table) => Error::QuotaExceeded(table),
             Plain::Overloaded { retry_after_ms } => Error::Overloaded { retry_after_ms },
             Plain::Unavailable { reason, retry_after_ms } => Error::Unavailable { reason, retry_after_ms },

@@ -278,6 +278,7 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Plain::Moved(_) => "moved",
             Plain::Unmergeable(_) => "unmergeable",
             Plain::QuotaExceeded(_) => "quota exceeded",
+            Plain::OverBudget { .. } => "over budget",
         },
     }
 }
@@ -354,6 +355,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         plain(Plain::Moved(customer("d"))),
         plain(Plain::Unmergeable(why())),
         plain(Plain::QuotaExceeded(ShardTable::Names)),
+        plain(Plain::OverBudget { rule: "r".to_owned(), message: why() }),
     ]
 }
 
@@ -466,4 +468,5 @@ poisonous 01000b
 moved 01000c0164
 unmergeable 01000d026e6f
 quota exceeded 01000e02
+over budget 01000f0172026e6f
 ";

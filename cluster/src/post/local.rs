@@ -79,14 +79,14 @@ impl Local {
                 let lane = Lane::Bulk(tenant.clone());
                 let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
                 let search = move || state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer));
-                let found = offload::call(&*self.offload, offload::Lane::Bulk, search).await;
+                let found = offload::call(&*self.offload, offload::Lane::Background, search).await;
                 found.map(Answer::Seen).map_err(|_lost| Error::Poisonous)
             }
             ToShard::Customers { tenant, segment, part } => {
                 let lane = Lane::Bulk(tenant.clone());
                 let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
                 let list = move || state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
-                let found = offload::call(&*self.offload, offload::Lane::Bulk, list).await;
+                let found = offload::call(&*self.offload, offload::Lane::Background, list).await;
                 found.map(|(some, next)| Answer::Customers(some, next)).map_err(|_lost| Error::Poisonous)
             }
             ToShard::Seal { tenant, customer, into, merge } => {
@@ -159,7 +159,7 @@ impl Local {
             answer
         };
         // A count that nobody waits for goes to its end, and holds its place until then.
-        let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Lane::Bulk, count)).await;
+        let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Lane::Background, count)).await;
         counted.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }
 

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, advance};
 
 use super::world::*;
+use crate::background::Background;
 use crate::calls::{Call, CallKey, Degraded, RespondRequest};
 use crate::config::Reads;
 use crate::error::Error;
@@ -30,6 +31,7 @@ use crate::meta::compile::Compile;
 use crate::meta::door::MetaDoor;
 use crate::meta::state::MetaState;
 use crate::ports::entropy::{Entropy, SeededEntropy};
+use crate::ports::offload::InlineOffload;
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::shard::ask::{Ask, DecideAsk, Lane, Notice, Reply, RespondAsk, Told, WriteAsk};
 use crate::shard::door::ShardDoor;
@@ -80,6 +82,7 @@ impl Bench {
         let around = Surroundings {
             shards: 1,
             memory: Arc::default(),
+            background: Arc::new(Background::new(Arc::new(InlineOffload))),
             shard: ShardId(0),
             door: Arc::clone(&door),
             views: Arc::clone(&views),

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::calls::{Call, ProfileView, RespondRequest, Responded};
 use crate::error::Error;
 use crate::metrics::Course;
+use crate::shard::plan::Offloaded;
 use crate::shard::trial::{Inputs, Raw};
 
 /// Where an answer goes, with what is known of the attempts made so far.
@@ -135,12 +136,24 @@ pub(crate) struct DecideAsk {
     pub(crate) waited: bool,
     /// Where its time went.
     pub(crate) course: Course,
+    /// The plan that a background thread has made for it.
+    pub(super) offloaded: Option<Box<Offloaded>>,
 }
 
 impl DecideAsk {
     pub(crate) fn new(request: Request, call: Call, reply: Reply<Raw>) -> Self {
         let course = Course::begin();
-        DecideAsk { request, call, reply, masked: Vec::new(), contended: 0, proposed: 0, waited: false, course }
+        DecideAsk {
+            request,
+            call,
+            reply,
+            masked: Vec::new(),
+            contended: 0,
+            proposed: 0,
+            waited: false,
+            course,
+            offloaded: None,
+        }
     }
 
     /// Answers, and gives the request back with it.

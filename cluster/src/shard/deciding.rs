@@ -6,12 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_engine::decide::Scratch;
 use proffer_engine::decide::decision::{Decision, Proposition};
-use proffer_engine::decide::request::{Explain, Request};
-use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::view::{EscrowView, Free, Instant as Moment};
-use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
-use proffer_engine::keys::{CapKey, OfferKey, TenantId};
+use proffer_engine::keys::{CapKey, OfferKey, Revision, TenantId};
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::cells::{Look, ProfileId};
@@ -20,19 +18,20 @@ use proffer_engine::profile::command::{
 };
 use proffer_engine::profile::measuring::{self, measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
-use proffer_engine::profile::trials::Enrolment;
 use proffer_engine::snapshot::Binding;
 use proffer_engine::time::{CalendarFrame, Timestamp};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::calls::{Call, CallKey, Decided, Degraded, ProfileView, Responded};
+use crate::calls::{Call, CallKey, ProfileView, Responded};
 use crate::error::Error;
-use crate::limits::{CONTENTION_TRIES, ESCROW_WAIT_MS, MISSES_MAX, RETRY_AFTER_START_MS};
-use crate::metrics::{Stage, Times};
+use crate::limits::{ESCROW_WAIT_MS, MISSES_MAX, RETRY_AFTER_START_MS, TURN_STEPS_MAX};
+use crate::metrics::Stage;
 use crate::planted::{Bug, is};
 use crate::shard::ask::{Ask, DecideAsk, Held, ReadAsk, RespondAsk, Told};
 use crate::shard::leader::ShardLeader;
+use crate::shard::plan::Plan;
+use crate::shard::retry::first_call;
 use crate::shard::trial::{Inputs, Raw};
 use crate::shard::work::{Origin, Work};
 use crate::view::TenantView;
@@ -47,7 +46,7 @@ pub(super) struct Frames {
 struct Workbench {
     binding: Binding,
     /// The calendar of a snapshot around the last decision, while it holds.
-    frame: Option<(proffer_engine::keys::Revision, CalendarFrame)>,
+    frame: Option<(Revision, CalendarFrame)>,
 }
 
 impl Frames {
@@ -78,7 +77,7 @@ impl Frames {
 pub(super) struct Searched<'a, L: ?Sized> {
     look: &'a L,
     tenant: u32,
-    missed: RefCell<Vec<AccountId>>,
+    pub(super) missed: RefCell<Vec<AccountId>>,
     /// Nothing is free: the last resort of a decision that others keep outrunning.
     barren: bool,
     /// The present, in a dry run at another instant. Other periods than its own have units.
@@ -118,14 +117,6 @@ impl<L: Look + ?Sized> EscrowView for Searched<'_, L> {
     }
 }
 
-/// What a turn makes of a decision.
-enum Plan {
-    /// Units may come: look again when they have.
-    Wait,
-    /// The answer, what it takes, and the place in an experiment that comes with that.
-    Decided(Box<Raw>, Option<Box<Take>>, Vec<Enrolment>),
-}
-
 impl ShardLeader {
     pub(super) fn decide(&mut self, mut ask: Box<DecideAsk>, leader: Leader) {
         ask.call.idempotency = ask.call.idempotency.map(|key| known_under(key, leader));
@@ -148,49 +139,63 @@ impl ShardLeader {
             self.refuse_when(until, Work::Ask(Ask::Decide(ask)), refused(&refusal));
             return;
         }
-        if let Some(key) = ask.call.idempotency
-            && let Some(answer) = self.repeat(key, &ask, &id, &view, now)
+        if let Some(earlier) = ask.call.supersedes
+            && first_call(&self.pending.view(&self.state), &id, &ask.call, now).is_none()
         {
-            let until = self.pending.touched_profile(&id);
-            match answer {
-                Ok(raw) => self.answer_decision(until, ask, raw),
-                Err(error) => self.refuse_when(until, Work::Ask(Ask::Decide(ask)), error),
-            }
-            return;
-        }
-        if let Some(earlier) = ask.call.supersedes {
             // Given back first, in the same turn: this decision reads the overlay, and so finds the units.
             let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
             let op = ShardOp::Release(Release { tenant, customer, decision: earlier, ranks: Vec::new() });
             self.write(op, Origin::Own, leader);
         }
-        // A request that makes this program panic costs its own answer, and not the shard.
-        let plan = catch_unwind(AssertUnwindSafe(|| self.plan(&ask, &id, &view, now)));
-        let (raw, take, enrolments) = match plan {
-            Ok(Plan::Wait) => {
+        let budget = view.catalog.quotas().decision_steps;
+        let (plan, revision) = match ask.offloaded.take() {
+            Some(done) if done.is_fresh(self.pending.view(&self.state).profile(&id), now) => (done.plan, done.revision),
+            Some(_) => return self.offload(ask, id, view, in_force.revision),
+            None => match self.planner(&ask, &id, &view, now, budget.min(TURN_STEPS_MAX)).plan() {
+                Err(Error::OverBudget { .. }) if budget > TURN_STEPS_MAX => {
+                    return self.offload(ask, id, view, in_force.revision);
+                }
+                plan => (plan, in_force.revision),
+            },
+        };
+        match plan {
+            Ok(plan) => self.carry_out(ask, id, plan, revision, leader),
+            Err(error) => {
+                if error == Error::Poisonous {
+                    self.panicked("deciding");
+                }
+                self.around.background.count(&id.tenant, &error);
+                self.refuse_when(self.pending.touched_profile(&id), Work::Ask(Ask::Decide(ask)), error);
+            }
+        }
+    }
+
+    /// Answers with a plan, proposes what it takes, or waits for units.
+    fn carry_out(&mut self, mut ask: Box<DecideAsk>, id: ProfileId, plan: Plan, revision: Revision, leader: Leader) {
+        let Plan { raw, take, enrolments, missed } = plan;
+        if !missed.is_empty() {
+            let waits = raw.decided.decision.remarks.budget_limited && !ask.waited && self.taker.may_have(&missed);
+            self.taker.want(&missed);
+            if waits {
+                self.taker.send(&self.state, &self.around.meta);
                 let now = Instant::now();
                 ask.course.enter(Stage::Units, now);
                 let until = now + Duration::from_millis(ESCROW_WAIT_MS);
-                self.park(until.min(ask.call.deadline), *ask);
-                return;
+                return self.park(until.min(ask.call.deadline), *ask);
             }
-            Ok(Plan::Decided(raw, take, enrolments)) => (raw, take, enrolments),
-            Err(_) => {
-                self.panicked("deciding");
-                ask.reply.send(Err(Error::Poisonous));
-                return;
-            }
-        };
+        }
         let Some(take) = take else {
             // What takes nothing writes nothing; it waits only for what it has read.
-            let until = self.pending.touched_profile(&id).max(self.pending.touched_escrow());
+            let until =
+                self.pending.touched_profile(&id).max(self.pending.touched_escrow().filter(|_| !raw.decided.duplicate));
             self.answer_decision(until, ask, raw);
             return;
         };
         let supersedes = ask.call.supersedes.is_some();
-        let op = self.measure_take(take, &id, &view, now);
+        let view = Arc::clone(&raw.decided.view);
+        let op = self.measure_take(take, &id, &view, raw.decided.at);
         let op = enrolments.into_iter().fold(op, ShardOp::enrolling);
-        let command = self.command(op, in_force.revision, leader);
+        let command = self.command(op, revision, leader);
         match self.foresee(&command, leader) {
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Decide(ask, raw), &command, refusal),
             Ok((sequence, outcome)) => {
@@ -206,94 +211,6 @@ impl ShardLeader {
         self.trim_history(id, &view, leader);
     }
 
-    /// Decides on what is pending, and says what that takes.
-    fn plan(&mut self, ask: &DecideAsk, id: &ProfileId, view: &Arc<TenantView>, now: Timestamp) -> Plan {
-        let seed = match ask.call.idempotency {
-            Some(key) => seed_of(id, key),
-            None => self.around.entropy.u64(),
-        };
-        let barren = ask.contended >= CONTENTION_TRIES;
-        let mut request = ask.request.clone();
-        let explain = std::mem::replace(&mut request.explain, Explain::Off);
-        request.exclude_offers.extend(&ask.masked);
-
-        let (binding, scratch, frame) = self.frames.workbench(view, now);
-        let at = Moment { now, frame };
-        let look = self.pending.view(&self.state);
-        request.exclude_offers.extend(offers_on_page(&look, id, &ask.call, now));
-        let learned = self.around.learning.of(&view.tenant);
-        let escrow = Searched::new(&look, view.number, barren);
-        let noting = Noting::new(&escrow);
-        let seen: &dyn EscrowView = if ask.call.trace { &noting } else { &escrow };
-        let mut decision =
-            decide(&view.snapshot, look.subject(id), binding, seen, &learned, &request, &at, seed, scratch);
-        let noted = noting.into_seen();
-        let missed = escrow.missed.into_inner();
-        // Whatever still takes units lost three times: it is left out. What is refused even so waits for a policy or the
-        // mandatory limit: then only what takes nothing at all is left, and that no one refuses.
-        let contention = match (barren, ask.contended > CONTENTION_TRIES) {
-            (false, _) => Contention::None,
-            (true, false) => Contention::Units,
-            (true, true) => Contention::Everything,
-        };
-        contention.withhold(&mut decision);
-        if !barren && decision.remarks.budget_limited && !ask.waited && self.taker.may_have(&missed) {
-            self.taker.want(&missed);
-            self.taker.send(&self.state, &self.around.meta);
-            return Plan::Wait;
-        } else if !barren && !missed.is_empty() {
-            self.taker.want(&missed);
-        }
-        let trace = ask.call.trace.then(|| {
-            let (refused, learned) = (ask.masked.clone(), Arc::clone(&learned));
-            let (rows, strata) = (scratch.take_rows(), scratch.strata());
-            let read = Read { at, seed, escrow: noted, refused, contention, learned, rows, strata };
-            Box::new(Trace::new(look.subject(id), &request, read, &decision))
-        });
-
-        let decision_id = decision_id(seed, now, ask.proposed);
-        let held = look.escrow(view.number);
-        let enrolments = enrolments_of(&view.snapshot, look.profile(id), &request, &decision, &at);
-        let taking = Taking {
-            decision: decision_id,
-            idempotency: ask
-                .call
-                .idempotency
-                .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
-            supersedes: ask.call.supersedes,
-            contended: barren,
-            enrols: !enrolments.is_empty(),
-            page: ask.call.page,
-        };
-        let take = take_of(&view.snapshot, look.subject(id), binding, &held, &request, &decision, &at, taking);
-        let inputs = (explain != Explain::Off).then(|| {
-            let (state, pending) = (self.state.clone(), self.pending.clone());
-            let request = Request { explain, ..request };
-            let masked = ask.masked.clone();
-            let view = Arc::clone(view);
-            Box::new(Inputs { state, pending, view, learned, request, at, seed, masked, barren, present: None })
-        });
-        let raw = Raw {
-            decided: Decided {
-                expires: expiries(view, &decision),
-                id: decision_id,
-                at: now,
-                seed,
-                duplicate: false,
-                excluded: BTreeMap::new(),
-                comparisons: BTreeMap::new(),
-                degraded: barren.then_some(Degraded::Contention),
-                view: Arc::clone(view),
-                decision,
-                trace,
-            },
-            inputs,
-            request: None,
-            took: Times::default(),
-        };
-        Plan::Decided(Box::new(raw), take.map(Box::new), enrolments)
-    }
-
     /// What deciding keeps between decisions may be half written.
     pub(super) fn panicked(&mut self, what: &str) {
         tracing::error!(shard = self.around.shard.0, what, "a request makes this panic; it is refused");
@@ -302,12 +219,8 @@ impl ShardLeader {
 
     pub(super) fn settle_decision(&mut self, ask: Box<DecideAsk>, mut raw: Box<Raw>, outcome: Outcome) {
         match outcome {
-            Outcome::Took(Took { decision, at, first_answer: Some(first) }) => {
-                match self.replay(&ask, &raw.decided.view, (decision, at), &first, raw.decided.seed) {
-                    Ok(raw) => ask.answer(raw),
-                    Err(error) => ask.reply.send(Err(error)),
-                }
-            }
+            // Another call with its key came first. From the start, it is a retry.
+            Outcome::Took(Took { first_answer: Some(_), .. }) => self.begin_again(Ask::Decide(ask)),
             Outcome::Took(Took { decision, at, first_answer: None }) => {
                 (raw.decided.id, raw.decided.at) = (decision, at);
                 ask.answer(raw);
@@ -469,7 +382,7 @@ impl ShardLeader {
                 let seed = self.around.entropy.u64();
                 let pending = proffer_engine::profile::pending::Pending::new();
                 let at = Moment { now, frame };
-                let (state, masked) = (self.state.clone(), Vec::new());
+                let (state, masked) = (self.state.excerpt(&id), Vec::new());
                 let learned = self.around.learning.of(&view.tenant);
                 reply.send(Ok(Inputs {
                     state,
@@ -548,7 +461,7 @@ pub(super) fn offers_on_page(look: &impl Look, id: &ProfileId, call: &Call, now:
     call.page.and_then(|page| Some(look.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
 }
 
-fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
+pub(super) fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
     Idempotency { key: key.key, body: key.body, until }
 }
 
@@ -560,7 +473,7 @@ pub(super) fn seed_of(id: &ProfileId, key: CallKey) -> u64 {
 }
 
 /// The id of a decision: of its seed, but a key that is used again after it was forgotten names another decision.
-fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
+pub(super) fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
     let mut bytes = [0; 17];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());
     bytes[8..16].copy_from_slice(&now.0.to_le_bytes());

@@ -47,15 +47,17 @@ pub(crate) struct ShardDoor {
 struct Waiting {
     /// The cluster's own: before all others, never refused.
     own: VecDeque<Ask>,
-    calls: VecDeque<Waiter>,
+    /// The calls of each tenant that has any. The first tenant is served next, and then goes to the end.
+    by_tenant: VecDeque<(TenantId, VecDeque<Waiter>)>,
+    /// An empty queue, kept for its memory.
+    spare: VecDeque<Waiter>,
+    calls: usize,
     work_ns: u64,
     bulk: usize,
-    by_tenant: Vec<(TenantId, usize)>,
 }
 
 struct Waiter {
     ask: Ask,
-    tenant: TenantId,
     bulk: bool,
     work_ns: u64,
 }
@@ -145,7 +147,7 @@ impl ShardDoor {
         let mut waiting = self.lock();
         let own = std::mem::take(&mut waiting.own);
         let turned_away = std::mem::replace(&mut *waiting, Waiting { own, ..Waiting::default() });
-        turned_away.calls.into_iter().map(|waiter| waiter.ask).collect()
+        turned_away.by_tenant.into_iter().flat_map(|(_, calls)| calls).map(|waiter| waiter.ask).collect()
     }
 
     /// The actor is gone: what waits goes on waiting, nothing new is admitted.
@@ -190,16 +192,19 @@ impl ShardDoor {
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
         ask.hold(place);
-        waiting.work_ns = waiting.work_ns.saturating_add(work_ns);
-        waiting.bulk += usize::from(bulk);
-        match waiting.by_tenant.iter_mut().find(|(name, _)| *name == tenant) {
-            Some((_, count)) => *count += 1,
-            None => waiting.by_tenant.push((tenant.clone(), 1)),
-        }
-        waiting.calls.push_back(Waiter { ask, tenant, bulk, work_ns });
+        waiting.push(tenant, Waiter { ask, bulk, work_ns });
         drop(waiting);
         self.bell.ring();
         Ok(())
+    }
+
+    /// Queues a call again that was admitted before, and still has its place.
+    pub(crate) fn resume(&self, tenant: TenantId, ask: Ask) {
+        if !self.is_up() {
+            return ask.fail(Error::NotLed { reason: "the customer's shard".to_owned() });
+        }
+        self.lock().push(tenant, Waiter { ask, bulk: false, work_ns: 0 });
+        self.bell.ring();
     }
 
     /// The next call, the cluster's own first.
@@ -208,13 +213,15 @@ impl ShardDoor {
         if let Some(own) = waiting.own.pop_front() {
             return Some(own);
         }
-        let waiter = waiting.calls.pop_front()?;
+        let (tenant, mut calls) = waiting.by_tenant.pop_front()?;
+        let waiter = calls.pop_front().expect("a tenant is listed while it has calls");
+        waiting.calls -= 1;
         waiting.work_ns = waiting.work_ns.saturating_sub(waiter.work_ns);
         waiting.bulk -= usize::from(waiter.bulk);
-        let at = waiting.by_tenant.iter().position(|(name, _)| *name == waiter.tenant).expect("counted when admitted");
-        waiting.by_tenant[at].1 -= 1;
-        if waiting.by_tenant[at].1 == 0 {
-            waiting.by_tenant.swap_remove(at);
+        if calls.is_empty() {
+            waiting.spare = calls;
+        } else {
+            waiting.by_tenant.push_back((tenant, calls));
         }
         Some(waiter.ask)
     }
@@ -236,7 +243,7 @@ impl ShardDoor {
     /// How many calls wait.
     pub(crate) fn waiting(&self) -> usize {
         let waiting = self.lock();
-        waiting.calls.len() + waiting.own.len()
+        waiting.calls + waiting.own.len()
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -245,18 +252,32 @@ impl ShardDoor {
 }
 
 impl Waiting {
-    /// Count, estimated work, the bulk share and the tenants' fair share bind; but an idle shard takes any one call.
+    fn push(&mut self, tenant: TenantId, waiter: Waiter) {
+        self.calls += 1;
+        self.work_ns = self.work_ns.saturating_add(waiter.work_ns);
+        self.bulk += usize::from(waiter.bulk);
+        let index = self.by_tenant.iter().position(|(known, _)| *known == tenant).unwrap_or(self.by_tenant.len());
+        if index == self.by_tenant.len() {
+            self.by_tenant.push_back((tenant, std::mem::take(&mut self.spare)));
+        }
+        self.by_tenant[index].1.push_back(waiter);
+    }
+
+    /// Count, estimated work, the bulk share and the tenants' fair share bind; but a tenant's first request always has room.
     fn has_room(&self, tenant: &TenantId, bulk: bool, work_ns: u64) -> bool {
-        if self.calls.is_empty() {
+        if self.calls == 0 {
             return true;
         }
         let share = if bulk { BULK_SHARE_DIVISOR } else { 1 };
-        let mine = self.by_tenant.iter().find(|(name, _)| name == tenant).map_or(0, |(_, count)| *count);
+        let mine = self.by_tenant.iter().find(|(name, _)| name == tenant).map_or(0, |(_, calls)| calls.len());
+        if mine == 0 && !bulk {
+            return true;
+        }
         let tenants = self.by_tenant.len() + usize::from(mine == 0);
         let fits = self.work_ns.saturating_add(work_ns) <= SHARD_WORK_NS_MAX / share as u64;
         // Bulk that was let in alone may be more than the whole estimate: it does not bar requests.
-        let only_bulk = !bulk && self.calls.len() == self.bulk;
-        self.calls.len() < SHARD_WAITING_MAX
+        let only_bulk = !bulk && self.calls == self.bulk;
+        self.calls < SHARD_WAITING_MAX
             && (!bulk || self.bulk < SHARD_WAITING_MAX / BULK_SHARE_DIVISOR)
             && mine < SHARD_WAITING_MAX / tenants
             && (fits || only_bulk)
@@ -320,6 +341,15 @@ mod tests {
         assert!(door.send(Lane::Request(TenantId::new("small")), ask()).is_ok());
         assert_eq!(admitted(&door, Lane::Request, "big", 1_000), SHARD_WAITING_MAX / 2);
         assert!(door.send(Lane::Request(TenantId::new("small")), ask()).is_ok());
+    }
+
+    #[test]
+    fn a_tenant_gets_into_a_full_queue_and_waits_for_one_call_of_another() {
+        let door = open_door();
+        admitted(&door, Lane::Request, "big", 1_000);
+        let two = WriteAsk { ops: vec![ShardOp::Tick; 2], deadline: None, reply: Reply::new(oneshot::channel().0) };
+        door.send(Lane::Request(TenantId::new("small")), Ask::Write(two)).unwrap();
+        assert_eq!([(); 3].map(|()| door.next().unwrap().deeds()), [1, 2, 1]);
     }
 
     #[test]

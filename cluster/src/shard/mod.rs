@@ -4,6 +4,7 @@ pub(crate) mod ask;
 mod deciding;
 pub(crate) mod door;
 pub(crate) mod leader;
+mod plan;
 mod retry;
 mod tally;
 pub(crate) mod trial;

@@ -1,61 +1,39 @@
 //! The answer to a decision whose idempotency key was answered before.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
 use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
-use proffer_engine::decide::view::Instant;
 use proffer_engine::profile::cells::{Look, ProfileId};
-use proffer_engine::profile::command::{DecisionId, FirstAnswer};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
 
-use crate::calls::{CallKey, Decided, Degraded};
+use crate::calls::{Call, Decided, Degraded};
 use crate::error::Error;
 use crate::metrics::Times;
-use crate::shard::ask::DecideAsk;
-use crate::shard::deciding::{expiries, seed_of};
-use crate::shard::leader::ShardLeader;
+use crate::shard::deciding::expiries;
+use crate::shard::plan::Planner;
 use crate::shard::trial::Raw;
-use crate::view::TenantView;
 
-impl ShardLeader {
+/// Returns the earlier call with the same key.
+pub(super) fn first_call(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {
+    let key = call.idempotency?.key;
+    look.profile(id)?.dealings.as_ref()?.keyed.iter().find(|keyed| keyed.key == key && now < keyed.until).cloned()
+}
+
+impl Planner<'_> {
     /// The answer to a call whose key was answered before; `None`: it was not.
-    pub(super) fn repeat(
-        &mut self,
-        key: CallKey,
-        ask: &DecideAsk,
-        id: &ProfileId,
-        view: &Arc<TenantView>,
-        now: Timestamp,
-    ) -> Option<Result<Box<Raw>, Error>> {
-        let look = self.pending.view(&self.state);
-        let known = |keyed: &&Keyed| keyed.key == key.key && now < keyed.until;
-        let found = look.profile(id)?.dealings.as_ref()?.keyed.iter().find(known)?;
-        let Keyed { body, decision, at, answer, .. } = found.clone();
-        Some(if body == key.body {
-            self.replay(ask, view, (decision, at), &answer, seed_of(id, key))
-        } else {
-            Err(Error::KeyReused)
-        })
+    pub(super) fn repeat(&mut self) -> Option<Result<Box<Raw>, Error>> {
+        let first = first_call(&self.pending.view(self.state), self.id, &self.ask.call, self.at.now)?;
+        Some(if first.body == self.ask.call.idempotency?.body { self.replay(first) } else { Err(Error::KeyReused) })
     }
 
-    /// Repeats `first`, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
-    pub(super) fn replay(
-        &mut self,
-        ask: &DecideAsk,
-        view: &Arc<TenantView>,
-        (id, at): (DecisionId, Timestamp),
-        first: &FirstAnswer,
-        seed: u64,
-    ) -> Result<Box<Raw>, Error> {
-        let now = self.now();
-        let (binding, scratch, frame) = self.frames.workbench(view, now);
-        let look = self.pending.view(&self.state);
-        let mut request = ask.request.clone();
-        let subject = look.subject(&ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() });
+    /// Repeats the first answer, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
+    fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Raw>, Error> {
+        let Planner { ask, view, seed, .. } = *self;
+        let look = self.pending.view(self.state);
+        let (mut request, subject) = (ask.request.clone(), look.subject(self.id));
         if let Some((profile, page)) = subject.profile.zip(ask.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));
         }
@@ -63,15 +41,13 @@ impl ShardLeader {
             snapshot: &view.snapshot,
             subject,
             escrow: &look.escrow(view.number),
-            learned: &self.around.learning.of(&view.tenant),
+            learned: &self.learned,
             request: &request,
-            at: &Instant { now, frame },
+            at: &self.at,
         };
-        let Ok(withdrawn) = catch_unwind(AssertUnwindSafe(|| situation.withdrawn((id, at), first, binding, scratch)))
-        else {
-            self.panicked("checking a retry");
-            return Err(Error::Poisonous);
-        };
+        let withdrawn = situation
+            .withdrawn((id, at), &first, self.binding, self.scratch)
+            .map_err(|spender| view.over_budget(spender))?;
         let mut decision = first.decision.clone();
         recount(&mut decision, &withdrawn);
         let decided = Decided {

@@ -11,6 +11,7 @@ use proffer_engine::decide::view::Instant as Moment;
 use proffer_engine::decide::{Scratch, Situation, decide as decide_on};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
+use proffer_engine::limits::EXPLANATION_BUDGETS;
 use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::pending::Pending;
@@ -20,12 +21,13 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use crate::calls::{Call, Decided};
+use crate::error::Error;
 use crate::limits::COMPARED_OFFERS_MAX;
 use crate::metrics::{Stage, Times};
 use crate::shard::deciding::{Searched, offers_on_page};
 use crate::view::TenantView;
 
-/// Everything a decision reads. The state shares its chunks with the shard's: a copy is made of what is written meanwhile.
+/// Everything a decision reads. The state is an excerpt with the customer's profile.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(crate) state: ShardState,
@@ -56,19 +58,20 @@ pub(crate) struct Raw {
 }
 
 impl Inputs {
-    /// Decides: the same inputs give the same bytes as in the turn.
-    pub(crate) fn decide(&self) -> Decision {
+    /// Decides as the turn did, with the larger budget of an explanation.
+    fn decide_explained(&self) -> Decision {
         let look = self.pending.view(&self.state);
         let id = self.profile_id();
         let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
+        scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
         let subject = look.subject(&id);
         let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
         decide_on(snapshot, subject, &mut binding, &escrow, learned, request, &self.at, self.seed, &mut scratch)
     }
 
-    /// The same, with what was read. The explanation is no part of that.
-    fn decide_traced(&self) -> (Decision, Option<Box<Trace>>) {
+    /// Decides within the budget of a real call, and without an explanation.
+    fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let look = self.pending.view(&self.state);
         let id = self.profile_id();
         let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
@@ -88,6 +91,9 @@ impl Inputs {
             self.seed,
             &mut scratch,
         );
+        if let Some(spender) = decision.remarks.over_budget {
+            return Err(self.view.over_budget(spender));
+        }
         let read = Read {
             at: self.at,
             seed: self.seed,
@@ -98,13 +104,13 @@ impl Inputs {
             rows: scratch.take_rows(),
             strata: scratch.strata(),
         };
-        let trace = Box::new(Trace::new(subject, request, read, &decision));
-        (self.decide(), Some(trace))
+        let trace = is_traced.then(|| Box::new(Trace::new(subject, request, read, &decision)));
+        Ok((decision, trace))
     }
 
     /// Explains `answered`, which was decided on this and may have lost some of it since: what did is told as that.
     fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
-        let Decision { propositions, explanation, .. } = self.decide();
+        let Decision { propositions, explanation, .. } = self.decide_explained();
         let mut explanation = explanation?;
         let mut lost = self.masked.clone();
         let mut left = answered.propositions.iter().peekable();
@@ -148,18 +154,24 @@ impl Inputs {
     }
 
     /// Decides, takes nothing, and notes what is read if that is asked for.
-    pub(crate) fn try_out(mut self, call: &Call) -> Decided {
+    pub(crate) fn try_out(mut self, call: &Call) -> Result<Decided, Error> {
         if let Some(now) = call.at {
             self.present = Some(self.at.now);
             self.at = Moment { now, frame: self.view.snapshot.calendar().frame(now) };
         }
         self.request.exclude_offers.extend(offers_on_page(&self.state, &self.profile_id(), call, self.at.now));
-        let (mut decision, trace) = if call.trace { self.decide_traced() } else { (self.decide(), None) };
+        let (mut decision, trace) = self.decide(call.trace)?;
+        if self.request.explain != Explain::Off {
+            decision = self.decide_explained();
+            if let Some(spender) = decision.remarks.over_budget {
+                return Err(self.view.over_budget(spender));
+            }
+        }
         if let Some((explanation, offer)) = decision.explanation.as_mut().zip(call.focus) {
             explanation.removed.retain(|removed| removed.offer == offer);
         }
         let expires = vec![None; decision.propositions.len()];
-        Decided {
+        Ok(Decided {
             comparisons: self.comparisons(&decision),
             decision,
             id: DecisionId(self.seed),
@@ -171,7 +183,7 @@ impl Inputs {
             view: self.view,
             expires,
             trace,
-        }
+        })
     }
 }
 

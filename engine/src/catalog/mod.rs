@@ -29,6 +29,7 @@ pub mod reference;
 pub mod refusal;
 pub mod rows;
 mod slug;
+mod spenders;
 mod stored;
 pub mod table;
 mod tenancy;

@@ -263,7 +263,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
                 .map(|number| &segment.rules[*number as usize])
                 .filter(is_late)
                 .filter(|rule| self.track.selects(self.case, rule.key))
-                .any(|rule| !self.track.holds(self.case, &rule.question, global))
+                .any(|rule| !self.track.passes(self.case, rule, global))
         }
     }
 }

@@ -30,6 +30,8 @@ pub struct Scratch {
     free: Vec<Vec<u64>>,
     pub(crate) rows: Vec<(SchemaKey, ReferenceRow)>,
     pub(crate) strata: StrataRead,
+    /// A work budget in place of the tenant's, in steps.
+    pub steps: Option<u32>,
 }
 
 /// What a decision read of evidence that is counted apart for customers who are alike: a trace holds no more.
@@ -183,6 +185,8 @@ pub(crate) struct Case<'a> {
     pub(crate) learned: &'a Learned,
     /// What random draws derive from.
     pub(crate) seed: u64,
+    /// The work budget.
+    pub(crate) steps: u32,
     /// Metrics that are the same for all offers, as far as anything reads them.
     pub(crate) measured: &'a [(Slot, Value)],
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::catalog::TenantCatalog;
 use crate::decide::decision::{RemovalReason, Removed};
 use crate::decide::situation::Situation;
+use crate::expr::meter::condition_steps;
 use crate::expr::{
     self, Ast, BinaryOperator, Condition, Environment, Name, NodeId, NodeKind, Resolver, Source, compare,
 };
@@ -46,13 +47,16 @@ pub enum Test {
 impl Situation<'_> {
     /// Returns the comparisons behind each of `removed`. Stages that compare no values have none. `catalog` is that of the snapshot.
     pub fn comparisons(&self, catalog: &TenantCatalog, removed: &[Removed]) -> Vec<Vec<Comparison>> {
-        self.examine(&mut Binding::new(), |case, track, _| {
+        self.examine(&mut Binding::new(), None, |case, track, _| {
             let of_one = |removed: &Removed| {
                 let (part, position) = case.locate(case.snapshot.global(removed.offer)?);
                 let at = OfferWorld::new(&track.world, case.shared, &part.segment, position);
                 Probe { at: &at, names: &case.snapshot.names }.removal(catalog, removed)
             };
-            removed.iter().map(|removed| of_one(removed).unwrap_or_default()).collect()
+            removed
+                .iter()
+                .map(|removed| of_one(removed).filter(|_| !track.world.meter.is_exceeded()).unwrap_or_default())
+                .collect()
         })
     }
 }
@@ -133,7 +137,8 @@ impl Probe<'_, '_, '_> {
 
     fn condition(self, (name, condition): (Name, Condition)) -> Comparison {
         let actual = self.value(&name);
-        let result = condition.test(&actual, self.at.calendar());
+        let is_paid = self.at.world.meter.spend(condition_steps(&actual, &condition.expected));
+        let result = is_paid.then(|| condition.test(&actual, self.at.calendar())).flatten();
         let orders = matches!(
             condition.operator,
             Operator::Gt | Operator::Gte | Operator::Lt | Operator::Lte | Operator::Between
@@ -154,7 +159,7 @@ impl Probe<'_, '_, '_> {
             return Comparison { test, ..self.condition((name, condition)) };
         }
         let actual = self.value(&name);
-        let result = authored.pattern().ok().map(|pattern| pattern.is_in(&actual));
+        let result = authored.pattern().ok().map(|pattern| self.at.world.meter.matches(&pattern, &actual));
         Comparison { test, inputs: vec![(name, actual)], result, mismatch: None }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::decide::case::Case;
 use crate::decide::decision::{PLACEHOLDERS, PROPERTIES};
 use crate::decide::qualify::Track;
+use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::snapshot::world::OfferWorld;
 use crate::value::Value;
@@ -26,10 +27,14 @@ pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32, creative:
     let asked = numbers.into_iter().flatten().map(|number| (*number, &case.shared.computed[*number as usize]));
     let mut computed: Vec<(u16, Value)> = asked
         .filter(|(_, field)| wanted.is_empty() || wanted.contains(&field.name))
-        .map(|(number, field)| (field.index, at.computed(number)))
+        .map(|(number, field)| {
+            (field.index, track.world.meter.charge(Spender::Offer(at.who().0), || at.computed(number)))
+        })
         .collect();
     if let Some(placeholders) = placeholders {
-        let members = placeholders.iter().map(|(source, program)| (source, program.eval(&at)));
+        let members = placeholders.iter().map(|(source, program)| {
+            (source, track.world.meter.charge(Spender::Offer(at.who().0), || program.eval(&at)))
+        });
         computed.push((PLACEHOLDERS, Value::map(members)));
     }
     if !properties.is_empty() {

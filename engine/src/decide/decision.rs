@@ -6,6 +6,7 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::decide::explain::depth;
+use crate::expr::Spender;
 use crate::keys::{
     ActivityKey, CapKey, ChannelKey, CreativeKey, FlowKey, GuardrailKey, ModelKey, OfferKey, PlacementKey, PolicyKey,
     Revision, RuleKey,
@@ -50,6 +51,8 @@ pub struct Remarks {
     pub budget_limited: bool,
     /// A model could not score what is proposed: 0.5 stood in its place.
     pub degraded: bool,
+    /// The work budget was exceeded, mostly by this. Such a decision proposes nothing, and is never stored.
+    pub over_budget: Option<Spender>,
 }
 
 impl Encode for Remarks {
@@ -64,7 +67,7 @@ impl<C> Decode<C> for Remarks {
         if bits > 3 {
             return Err(DecodeError::OtherString(format!("{bits} are no remarks of a decision")));
         }
-        Ok(Remarks { budget_limited: bits & 1 != 0, degraded: bits & 2 != 0 })
+        Ok(Remarks { budget_limited: bits & 1 != 0, degraded: bits & 2 != 0, over_budget: None })
     }
 }
 bincode::impl_borrow_decode!(Remarks);
@@ -313,7 +316,7 @@ mod tests {
     fn remarks_are_the_byte_that_the_first_of_them_was() {
         for (budget_limited, degraded, byte) in [(false, false, 0), (true, false, 1), (false, true, 2), (true, true, 3)]
         {
-            let remarks = Remarks { budget_limited, degraded };
+            let remarks = Remarks { budget_limited, degraded, over_budget: None };
             let bytes = codec::encode(&remarks);
             assert_eq!(bytes, [byte]);
             assert_eq!(codec::decode::<Remarks>("remarks", &bytes).unwrap(), remarks);

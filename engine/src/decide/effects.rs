@@ -161,6 +161,7 @@ pub fn take_of(
         measured: &measured,
         learned: &NOTHING,
         seed: 0,
+        steps: snapshot.shared.decision_steps,
     };
     let policies = policy_takes(&case, subject, binding, decision);
     let implied = |channel: ChannelKey| snapshot.shared.channels.get(&channel).is_some_and(|channel| channel.implicit);

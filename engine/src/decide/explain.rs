@@ -17,6 +17,9 @@ use crate::snapshot::rules::{Effect, Rule};
 use crate::snapshot::world::OfferWorld;
 use crate::time::DAY_MS;
 
+/// Steps of finding the reason for one offer, beside one for each wide rule.
+const REASON_STEPS: u64 = 10;
+
 /// How far an offer came: rises with the pipeline.
 pub(crate) fn depth(reason: &RemovalReason) -> u8 {
     match reason {
@@ -117,7 +120,7 @@ pub(crate) fn explain_slot(
 /// The first stage that removes an offer which does not compete.
 pub(crate) fn reason(spotting: &Spotting<'_, '_>, available: &[u64], global: u32) -> RemovalReason {
     let (case, track, spot) = (spotting.case, spotting.track, spotting.spot);
-    if !bitset::has(available, global) {
+    if !track.world.meter.spend(REASON_STEPS + case.shared.wide_rules.len() as u64) || !bitset::has(available, global) {
         return mandatory::unavailable(case, global);
     }
     let (part, position) = case.locate(global);
@@ -170,7 +173,7 @@ fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
             track.binds(case, scopes, global, spotting.spot) || is_of_spot(scopes, spotting.spot)
         });
     let is_failing = |rule: &&Rule| {
-        rule.effect == Effect::Hard && track.selects(case, rule.key) && !track.holds(case, &rule.question, global)
+        rule.effect == Effect::Hard && track.selects(case, rule.key) && !track.passes(case, rule, global)
     };
     let binding = own.chain(wide.map(|(rule, _)| rule)).filter(is_failing).min_by_key(|rule| rule.order());
     // Creatives fall in rule order until none is left that fits.

@@ -60,6 +60,7 @@ pub fn decide(
         tenant_frame: &at.frame,
         learned,
         seed,
+        steps: scratch.steps.unwrap_or(snapshot.shared.decision_steps),
         history: look_back(snapshot, subject.profile),
         measured: &measured,
     };
@@ -126,7 +127,7 @@ pub fn decide(
         })
     });
     let slots = lanes.iter().zip(&outcomes).filter(|(lane, _)| lane.number.is_some());
-    let decision = Decision {
+    let mut decision = Decision {
         revision: snapshot.revision,
         flow: match named {
             Some(_) => FlowChoice { key: flow.key, version: flow.version, compact: flow.compact },
@@ -140,13 +141,23 @@ pub fn decide(
         arm,
         ghosts,
         audiences,
-        remarks: Remarks { budget_limited, degraded },
+        remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     };
+    if track.world.meter.is_exceeded() {
+        discard(&mut decision, &track);
+    }
     filling.recycle(scratch);
     scratch.strata = StrataRead { tau: tau_read(&case, &track), learners: track.world.models.learners_asked() };
     track.recycle(scratch);
     decision
+}
+
+/// Empties a decision whose rules were not all evaluated.
+#[cold]
+fn discard(decision: &mut Decision, track: &Track<'_>) {
+    (decision.propositions, decision.ghosts, decision.explanation) = Default::default();
+    decision.remarks.over_budget = track.over_budget();
 }
 
 /// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.

@@ -13,11 +13,13 @@ use crate::decide::case::{Case, Scratch, Sheet, Spot};
 use crate::decide::contact::Contact;
 use crate::decide::request::Request;
 use crate::decide::view::Subject;
+use crate::expr::{Meter, Spender};
 use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot};
 use crate::snapshot::bitset;
 use crate::snapshot::flows::{Flow, Loading};
 use crate::snapshot::models::Models;
 use crate::snapshot::rules::{Effect, Question, Rule, Scopes, Selector};
+use crate::snapshot::screens::Screen;
 use crate::snapshot::slots::{ATTRIBUTES, CONTEXT, CUSTOMER, UNREAD};
 use crate::snapshot::world::{NULL, OfferWorld, World};
 use crate::snapshot::{Binding, Part, Snapshot};
@@ -41,8 +43,8 @@ pub(crate) struct Track<'a> {
     pub(crate) late_everywhere: Vec<usize>,
     /// The same where their channel or placement is meant.
     pub(crate) late_by_spot: Vec<usize>,
-    /// Tests that must be evaluated per offer, by number.
-    pub(crate) late_tests: SmallVec<[usize; 4]>,
+    /// Tests that must be evaluated per offer.
+    pub(crate) late_tests: SmallVec<[&'a Screen; 4]>,
     /// Wide soft rules.
     pub(crate) soft: Vec<usize>,
     /// Whether nothing but priority ranks.
@@ -100,11 +102,22 @@ impl<'a> Track<'a> {
             || scopes.offers.binary_search(&case.offer(global)).is_ok()
     }
 
-    /// Whether a rule holds for the offer at `global`.
-    pub(crate) fn holds(&self, case: &Case<'_>, question: &Question, global: u32) -> bool {
+    /// Returns the top spender if the work budget is exceeded.
+    pub(crate) fn over_budget(&self) -> Option<Spender> {
+        let meter = &self.world.meter;
+        meter.is_exceeded().then(|| meter.top_spender().unwrap_or(Spender::Flow(self.flow.key)))
+    }
+
+    /// Returns true if the offer at `global` passes a rule.
+    pub(crate) fn passes(&self, case: &Case<'_>, rule: &Rule, global: u32) -> bool {
+        self.holds(case, Spender::Rule(rule.key), &rule.question, global)
+    }
+
+    /// Answers a question for the offer at `global`.
+    pub(crate) fn holds(&self, case: &Case<'_>, spender: Spender, question: &Question, global: u32) -> bool {
         let (part, position) = case.locate(global);
         let at = OfferWorld::new(&self.world, case.shared, &part.segment, position);
-        question.holds(&at, case.profile)
+        self.world.meter.charge(spender, || question.holds(&at, case.profile))
     }
 
     /// Whether P of the offer at `global` is what its own `eligibility` wants.
@@ -116,6 +129,10 @@ impl<'a> Track<'a> {
     /// Whether the offer at `global` fails a rule that is evaluated offer by offer, wherever it would go.
     pub(crate) fn fails_late(&self, case: &Case<'_>, global: u32) -> bool {
         let Some(rules) = self.flow.rules else { return false };
+        // Passing over a rule takes a fraction of a step.
+        if !self.world.meter.spend(case.shared.wide_rules.len() as u64 / 4) {
+            return true;
+        }
         let selector = &case.shared.parts.rules.values()[rules];
         let (part, position) = case.locate(global);
         let segment = &part.segment;
@@ -125,28 +142,29 @@ impl<'a> Track<'a> {
             failing = !self.is_likely_enough(case, global)
                 || own
                     .filter(|rule| is_late(rule) && selector.selects(&rule.key))
-                    .any(|rule| !self.holds(case, &rule.question, global));
+                    .any(|rule| !self.passes(case, rule, global));
             failing = failing
                 || case.shared.wide_rules.iter().any(|(rule, scopes)| {
                     is_late(rule)
                         && selector.selects(&rule.key)
                         && self.binds(case, scopes, global, NOWHERE)
-                        && !self.holds(case, &rule.question, global)
+                        && !self.passes(case, rule, global)
                 });
         }
         failing
             || self.late_everywhere.iter().any(|number| {
                 let (rule, _) = &case.shared.wide_rules[*number];
-                !self.holds(case, &rule.question, global)
+                !self.passes(case, rule, global)
             })
     }
 
     /// Whether the offer at `global` fails a rule of `spot` that is evaluated offer by offer.
     pub(crate) fn fails_in_spot(&self, case: &Case<'_>, global: u32, spot: Spot) -> bool {
-        self.late_by_spot.iter().any(|number| {
-            let (rule, scopes) = &case.shared.wide_rules[*number];
-            is_of_spot(scopes, spot) && !self.holds(case, &rule.question, global)
-        })
+        !self.world.meter.spend(self.late_by_spot.len() as u64)
+            || self.late_by_spot.iter().any(|number| {
+                let (rule, scopes) = &case.shared.wide_rules[*number];
+                is_of_spot(scopes, spot) && !self.passes(case, rule, global)
+            })
     }
 
     /// Whether any rule of `spot` is evaluated offer by offer.
@@ -193,7 +211,11 @@ pub(crate) fn lead<'a>(
     let world = look(case, flow, subject, binding, read);
     let Some(fork) = flow.fork.as_ref() else { return (flow, world) };
     let way = fork.choose(&world);
-    let mut world = if way.enrich == flow.enrich { world } else { look(case, way, subject, binding, read) };
+    let mut world = if way.enrich == flow.enrich {
+        world
+    } else {
+        World { meter: world.meter, ..look(case, way, subject, binding, read) }
+    };
     world.plan = Some(&case.shared.parts.plans.values()[way.plan]);
     (way, world)
 }
@@ -270,6 +292,7 @@ pub(crate) fn look<'a>(
         models: Models::new(case.shared, case.seed, (&case.request.tenant, case.bucketing_id())),
         plan: Some(&case.shared.parts.plans.values()[flow.plan]),
         uplift: OnceCell::new(),
+        meter: Meter::new(case.steps),
     }
 }
 
@@ -299,6 +322,9 @@ pub(crate) fn qualify(case: &Case<'_>, track: &mut Track<'_>, scratch: &mut Scra
         track.recheck.extend(columns.late_creatives.iter().map(|position| part.first() + position));
     }
     scratch.give(spare);
+    if track.world.meter.is_exceeded() {
+        return charge_indexed_rules(case, track);
+    }
     for (number, (rule, scopes)) in case.shared.wide_rules.iter().enumerate() {
         if !selector.selects(&rule.key) {
             continue;
@@ -306,7 +332,7 @@ pub(crate) fn qualify(case: &Case<'_>, track: &mut Track<'_>, scratch: &mut Scra
         match (&rule.question, rule.effect) {
             (_, Effect::Match { .. } | Effect::Ranking { .. }) => track.soft.push(number),
             (Question::Request(check), Effect::Hard) => {
-                if !check.holds(&track.world) {
+                if !track.world.meter.charge(Spender::Rule(rule.key), || check.holds(&track.world)) {
                     bar(case, track, scopes);
                 }
             }
@@ -325,6 +351,19 @@ pub(crate) fn qualify(case: &Case<'_>, track: &mut Track<'_>, scratch: &mut Scra
         let position = |place: u32| part.segment.content_positions[place as usize];
         track.recheck.extend(bitset::ones(lost.read()).map(|place| part.first() + position(place)));
     }
+}
+
+/// The index does not know the rules of its checks. To name the costly one, they are asked again one by one.
+#[cold]
+fn charge_indexed_rules(case: &Case<'_>, track: &Track<'_>) {
+    let (meter, rules) = (&track.world.meter, case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter()));
+    meter.within(case.steps, || {
+        for rule in rules.take_while(|_| !meter.is_exceeded()) {
+            if let Question::Request(check) = &rule.question {
+                meter.charge(Spender::Rule(rule.key), || check.holds(&track.world));
+            }
+        }
+    });
 }
 
 /// Bars whom a failing rule binds. Listed offers and creatives are barred by their segment's index.
@@ -348,7 +387,7 @@ fn bar_recent(case: &Case<'_>, track: &mut Track<'_>, number: usize, rule: &Rule
         track.late_by_spot.push(number);
     }
     for global in case.history.seen.iter().filter_map(|seen| seen.global) {
-        if track.binds(case, scopes, global, NOWHERE) && !track.holds(case, &rule.question, global) {
+        if track.binds(case, scopes, global, NOWHERE) && !track.passes(case, rule, global) {
             bitset::set(&mut track.fail, global);
         }
     }
@@ -369,7 +408,7 @@ fn bar_recent_by_own_rules(case: &Case<'_>, track: &mut Track<'_>, selector: &Se
         let failing = own
             .filter(|rule| matches!(rule.question, Question::Recency { .. }) && rule.effect == Effect::Hard)
             .filter(|rule| selector.selects(&rule.key))
-            .any(|rule| !track.holds(case, &rule.question, global));
+            .any(|rule| !track.passes(case, rule, global));
         let days = segment.offers[position as usize].body.eligibility.recency;
         let elapsed = case.at.now.since_ms(last) as f64;
         if failing || days.is_some_and(|days| elapsed < days * DAY_MS as f64) {

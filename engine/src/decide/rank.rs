@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, Spotting};
 use crate::decide::score::{self, Modifiers, Personal, RelevanceSignals};
+use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
 use crate::model::flow::ScoreMethod;
@@ -269,23 +270,26 @@ impl Scorer<'_, '_, '_> {
             let value = profile.fatigue(segment.keys[position as usize], half_life, case.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
+        if !self.spotting.track.world.meter.spend(self.spotting.track.soft.len() as u64) {
+            return modifiers;
+        }
         for rule in self.soft_rules(segment, global, position, creative) {
             match rule.effect {
                 Effect::Hard => {}
                 Effect::Match { multiplier } => {
-                    if !self.spotting.track.holds(case, &rule.question, global) {
+                    if !self.spotting.track.passes(case, rule, global) {
                         modifiers.matching *= multiplier;
                     }
                 }
                 Effect::Ranking { boost } => {
-                    if self.spotting.track.holds(case, &rule.question, global) {
+                    if self.spotting.track.passes(case, rule, global) {
                         modifiers.boost *= boost;
                     }
                 }
             }
         }
-        for (question, multiplier) in &case.shared.guardrails.soft {
-            if !self.spotting.track.holds(case, question, global) {
+        for (key, question, multiplier) in &case.shared.guardrails.soft {
+            if !self.spotting.track.holds(case, Spender::Guardrail(*key), question, global) {
                 modifiers.matching *= multiplier;
             }
         }

@@ -9,6 +9,7 @@ use crate::decide::situation::Situation;
 use crate::decide::slots::{self, Lane};
 use crate::decide::view::{EscrowView, Free, Subject};
 use crate::decide::{contact, explain, mandatory, qualify, suppress};
+use crate::expr::Spender;
 use crate::keys::{CapKey, CreativeKey};
 use crate::model::offer::CapScope;
 use crate::profile::command::{DecisionId, FirstAnswer};
@@ -29,15 +30,18 @@ impl EscrowView for Paid {
 impl Situation<'_> {
     /// Returns the rank (from 1) of each proposition of `first` that may not be shown now, with the reason. `first` is the answer of the
     /// decision `id`, made at `decided_at`. O(profile + one qualification).
+    ///
+    /// # Errors
+    /// The work budget is exceeded.
     pub fn withdrawn(
         &self,
         (id, decided_at): (DecisionId, Timestamp),
         first: &FirstAnswer,
         binding: &mut Binding,
         scratch: &mut Scratch,
-    ) -> Vec<(u16, RemovalReason)> {
+    ) -> Result<Vec<(u16, RemovalReason)>, Spender> {
         let propositions = &first.decision.propositions;
-        let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, |case, _, _| {
+        let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, scratch.steps, |case, _, _| {
             propositions.iter().zip(1..).map(|(proposition, rank)| lost_unit(case, proposition, (id, rank))).collect()
         });
         let profile = self.subject.profile.map(|profile| self.before(profile, first, (id, decided_at)));
@@ -46,6 +50,7 @@ impl Situation<'_> {
         let subject = Subject { profile: profile.as_ref(), ..self.subject };
         Situation { subject, request: &request, escrow: &Paid, ..*self }.examine(
             binding,
+            scratch.steps,
             |case, mut track, binding| {
                 qualify::qualify(case, &mut track, scratch);
                 contact::look(case, &mut track, 0, scratch);
@@ -61,10 +66,12 @@ impl Situation<'_> {
                 }
                 couple(&lanes, propositions, &mut reasons);
                 pools.recycle(scratch);
+                let over_budget = track.over_budget();
                 track.recycle(scratch);
+                over_budget.map_or(Ok(()), Err)
             },
-        );
-        (1..).zip(reasons).filter_map(|(rank, reason)| Some((rank, reason?))).collect()
+        )?;
+        Ok((1..).zip(reasons).filter_map(|(rank, reason)| Some((rank, reason?))).collect())
     }
 
     /// Copies the profile without what the first answer added to it, and without counters of caps.

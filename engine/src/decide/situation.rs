@@ -30,6 +30,7 @@ impl Situation<'_> {
     pub(super) fn examine<T>(
         &self,
         binding: &mut Binding,
+        steps: Option<u32>,
         ask: impl for<'c> FnOnce(&Case<'c>, Track<'c>, &Binding) -> T,
     ) -> T {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
@@ -47,6 +48,7 @@ impl Situation<'_> {
             tenant_frame: &at.frame,
             learned,
             seed: 0,
+            steps: steps.unwrap_or(shared.decision_steps),
             history: look_back(snapshot, profile),
             measured: &measured,
         };

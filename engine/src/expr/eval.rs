@@ -10,10 +10,14 @@ use super::compare;
 use super::compile::{Instruction, Program};
 use super::functions::Function;
 use super::limits::{LIST_DEPTH_MAX, LIST_VALUES_MAX, TEXT_BYTES_MAX};
+use super::meter::{Meter, comparison_steps, weight};
 use super::numbers;
 use crate::keys::Slot;
 use crate::time::{Calendar, Timestamp};
 use crate::value::Value;
+
+/// Steps of calling a function, beside those of reading its texts.
+const CALL_STEPS: u64 = 2;
 
 /// Where a program's inputs come from. What is missing is null.
 pub trait Environment {
@@ -27,6 +31,10 @@ pub trait Environment {
     fn now(&self) -> Timestamp;
     /// The tenant's calendar, for dates without a zone.
     fn calendar(&self) -> &Calendar;
+    /// The budget that evaluations pay from, if there is one.
+    fn meter(&self) -> Option<&Meter> {
+        None
+    }
 }
 
 /// An operand in flight. Copied freely: what needs an owner is lent by program and environment, or kept by the machine.
@@ -60,9 +68,43 @@ impl<'a> Operand<'a> {
 struct Machine<'a> {
     stack: SmallVec<[Operand<'a>; 16]>,
     kept: SmallVec<[Value; 2]>,
+    meter: Option<&'a Meter>,
 }
 
 impl<'a> Machine<'a> {
+    /// Returns false if the budget is exceeded.
+    fn pay(&self, steps: impl FnOnce() -> u64) -> bool {
+        self.meter.is_none_or(|meter| !meter.is_exceeded() && meter.spend(steps()))
+    }
+
+    fn paid_binary(&self, operator: BinaryOperator, left: &Value, right: &Value, calendar: &Calendar) -> Value {
+        if let (BinaryOperator::In, Value::List(list), Some(meter)) = (operator, right, self.meter) {
+            return both(left, right, |left, _| meter.is_listed(left, list, calendar));
+        }
+        if self.pay(|| comparison_steps(left, right)) { binary(operator, left, right, calendar) } else { Value::Null }
+    }
+
+    fn paid_call(
+        &self,
+        function: Function,
+        arguments: &[Cow<'_, Value>],
+        now: Timestamp,
+        calendar: &Calendar,
+    ) -> Value {
+        if let (Function::Contains, [whole, part], Some(meter)) = (function, arguments, self.meter)
+            && let Value::List(list) = &**whole
+        {
+            return both(whole, part, |_, part| meter.has_member(list, part, calendar));
+        }
+        // No other function looks into a list or an object.
+        let texts = arguments.iter().filter(|argument| argument.as_text().is_some());
+        if self.pay(|| CALL_STEPS + texts.map(|text| weight(text)).sum::<u64>()) {
+            function.apply(arguments, now, calendar)
+        } else {
+            Value::Null
+        }
+    }
+
     fn pop(&mut self) -> Operand<'a> {
         self.stack.pop().expect("compiled code pushes every operand before the operation that takes it")
     }
@@ -115,7 +157,9 @@ impl<'a> Machine<'a> {
                 | BinaryOperator::Subtract
                 | BinaryOperator::Multiply
                 | BinaryOperator::Divide
-                | BinaryOperator::Remainder => binary(operator, &self.value(left), &self.value(right), calendar),
+                | BinaryOperator::Remainder => {
+                    self.paid_binary(operator, &self.value(left), &self.value(right), calendar)
+                }
             },
         };
         self.push(result);
@@ -125,7 +169,7 @@ impl<'a> Machine<'a> {
         let base = self.stack.len() - count;
         let arguments: SmallVec<[Cow<'_, Value>; 4]> =
             self.stack[base..].iter().map(|operand| self.value(*operand)).collect();
-        let result = function.apply(&arguments, now, calendar);
+        let result = self.paid_call(function, &arguments, now, calendar);
         drop(arguments);
         self.stack.truncate(base);
         self.push(result);
@@ -142,7 +186,10 @@ impl<'a> Machine<'a> {
 impl Program {
     /// The value of the expression. Linear in the code; allocates only where text or a list is made.
     pub fn eval<E: Environment + ?Sized>(&self, environment: &E) -> Value {
-        let mut machine = Machine { stack: SmallVec::new(), kept: SmallVec::new() };
+        let mut machine = Machine { stack: SmallVec::new(), kept: SmallVec::new(), meter: environment.meter() };
+        if !machine.pay(|| self.code().len() as u64) {
+            return Value::Null;
+        }
         let mut next = 0;
         while let Some(instruction) = self.code().get(next) {
             next += 1;
@@ -180,7 +227,13 @@ impl Program {
         }
         let result = machine.pop();
         let result = machine.value(result);
-        if may_be_yielded(&result) { result.into_owned() } else { Value::Null }
+        if (result.as_list().is_none() && result.as_map().is_none() || machine.pay(|| weight(&result)))
+            && may_be_yielded(&result)
+        {
+            result.into_owned()
+        } else {
+            Value::Null
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Regular expressions of filters. Matching takes time linear in the text, whatever the pattern.
 
 use regex::{Regex, RegexBuilder};
+use regex_syntax::hir::{Hir, HirKind};
 
 use super::compare::any_value;
 use crate::value::Value;
@@ -12,7 +13,24 @@ const CACHE_BYTES_MAX: usize = 256 * 1_024;
 
 /// A compiled regular expression; equal if its text is.
 #[derive(Clone, Debug)]
-pub struct Pattern(Regex);
+pub struct Pattern {
+    regex: Regex,
+    positions: u64,
+}
+
+/// Counts characters and classes, with repetitions written out: `(ab){3}` has 6.
+fn count_positions(hir: &Hir) -> u64 {
+    match hir.kind() {
+        HirKind::Literal(literal) => literal.0.len() as u64,
+        HirKind::Repetition(repetition) => {
+            count_positions(&repetition.sub).saturating_mul(repetition.max.unwrap_or(repetition.min).max(1).into())
+        }
+        HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => 1,
+        HirKind::Capture(_) | HirKind::Concat(_) | HirKind::Alternation(_) => {
+            hir.kind().subs().iter().map(count_positions).fold(0, u64::saturating_add)
+        }
+    }
+}
 
 impl Pattern {
     /// Compiles `text`, in the syntax of the crate `regex`: no look-around and no back-references.
@@ -21,7 +39,8 @@ impl Pattern {
     /// Why it is no pattern, or that it would be too large.
     pub fn new(text: &str) -> Result<Self, String> {
         let built = RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(CACHE_BYTES_MAX).build();
-        built.map(Pattern).map_err(|error| {
+        let positions = || regex_syntax::parse(text).map_or(u64::MAX, |hir| count_positions(&hir));
+        built.map(|regex| Pattern { regex, positions: positions() }).map_err(|error| {
             if matches!(error, regex::Error::CompiledTooBig(_)) {
                 return "is too large a regular expression".to_owned();
             }
@@ -32,15 +51,19 @@ impl Pattern {
         })
     }
 
+    pub(super) fn positions(&self) -> u64 {
+        self.positions
+    }
+
     /// Returns true if the pattern matches anywhere in `value`, or in any of its members.
     pub fn is_in(&self, value: &Value) -> bool {
-        !value.is_missing() && any_value(value, |item| Some(self.0.is_match(item.as_text()?))) == Some(true)
+        !value.is_missing() && any_value(value, |item| Some(self.regex.is_match(item.as_text()?))) == Some(true)
     }
 }
 
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
-        self.0.as_str() == other.0.as_str()
+        self.regex.as_str() == other.regex.as_str()
     }
 }
 

@@ -68,7 +68,7 @@ fn answer(takes: Vec<CapTake>) -> FirstAnswer {
         arm: Some(Arm { experiment: "e".to_owned(), control: true, stratum: Some(STRATUM) }),
         ghosts: vec![Ghost { offer: OfferKey(72), creative: CreativeKey::NONE }],
         audiences: vec![audience()],
-        remarks: Remarks { budget_limited: true, degraded: false },
+        remarks: Remarks { budget_limited: true, degraded: false, over_budget: None },
         explanation: None,
     };
     FirstAnswer { decision, contended: false, metrics: Vec::new() }

@@ -5,9 +5,10 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::decide::counting::cap_window;
 use crate::decide::view::Instant;
-use crate::expr::readable;
+use crate::expr::meter::condition_steps;
+use crate::expr::{Meter, Spender, readable};
 use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
-use crate::limits::METRIC_GROUP_BYTES;
+use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
 use crate::model::Status;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
@@ -109,6 +110,29 @@ pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, take: Bo
         return ShardOp::Take(take);
     }
     ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Take(take), feeds, gone: gone(catalog, profile) }))
+}
+
+/// Returns the costliest metric, if filters would take more than [`EVENT_STEPS_MAX`] for the properties of an event.
+pub fn metric_over_budget(catalog: &TenantCatalog, request: &EventRequest) -> Option<Spender> {
+    fn pay(meter: &Meter, filters: &FilterGroup, properties: &Members) -> bool {
+        filters.conditions.iter().all(|term| match term {
+            FilterTerm::Group(group) => pay(meter, group, properties),
+            FilterTerm::Condition(condition) => {
+                let actual = condition.field.strip_prefix(PROPERTIES).and_then(|name| properties.get(name));
+                actual.is_none_or(|actual| meter.spend(condition_steps(actual, &condition.value)))
+            }
+        })
+    }
+    let meter = Meter::new(EVENT_STEPS_MAX);
+    let mut listening = catalog.metrics().iter().filter(|row| {
+        row.body.status == Status::Active && row.body.events.iter().any(|word| **word == *request.event_type)
+    });
+    let is_paid = listening.all(|row| {
+        meter.charge(Spender::Metric(row.key), || {
+            row.body.filters.iter().all(|filters| pay(&meter, filters, &request.properties))
+        })
+    });
+    meter.top_spender().filter(|_| !is_paid)
 }
 
 /// The command that records an event, with what metrics count of it. O(metrics).

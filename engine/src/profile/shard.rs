@@ -129,6 +129,19 @@ impl ShardState {
         Self::default()
     }
 
+    /// Returns a copy to decide on, with one profile only. Unlike a clone, it does not make the next write copy a whole chunk.
+    #[must_use]
+    pub fn excerpt(&self, id: &ProfileId) -> Self {
+        let mut copy = self.clone();
+        copy.chunks.fill(Arc::default());
+        if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
+            let hash = hash_of(&id.tenant, &id.customer.0);
+            let entry = Entry { tenant, customer: (*id.customer.0).into(), profile: profile.clone() };
+            Arc::make_mut(&mut copy.chunks[chunk_of(hash)]).table.insert_unique(hash, Box::new(entry), |_| hash);
+        }
+        copy
+    }
+
     /// How many profiles it has.
     pub fn profile_count(&self) -> u64 {
         self.profiles

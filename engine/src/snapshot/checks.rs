@@ -28,7 +28,7 @@ impl Check {
     /// The answer.
     pub fn holds(&self, world: &World<'_>) -> bool {
         match self {
-            Check::Condition { slot, condition } => condition.holds(world.value(*slot), world.calendar),
+            Check::Condition { slot, condition } => world.meter.holds(condition, world.value(*slot), world.calendar),
             Check::Segments(segments) => segments.iter().all(|segment| world.is_in(*segment)),
             Check::Program(program) => is_true(&program.eval(world)),
             Check::Constant(answer) => *answer,

@@ -9,7 +9,7 @@ use crate::decide::score::{
     Aims, LargestValues, NEUTRAL_PROPENSITY, Personal, Prieu, exponents, impact, log_priority, log_priority_weighted,
     log_propensity, term, uplift_base, weigh,
 };
-use crate::expr::{Environment, Program};
+use crate::expr::{Environment, Meter, Program};
 use crate::keys::{CategoryKey, ModelKey, Slot};
 use crate::model::flow::{Relevance, ScoreMethod};
 use crate::model::objective::Objectives;
@@ -204,6 +204,10 @@ impl Environment for Scored<'_, '_, '_> {
 
     fn calendar(&self) -> &Calendar {
         self.at.calendar()
+    }
+
+    fn meter(&self) -> Option<&Meter> {
+        self.at.meter()
     }
 }
 

@@ -6,6 +6,7 @@ use super::screens::{Screen, Test};
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
 use crate::decide::decision::RemovalReason;
+use crate::keys::GuardrailKey;
 use crate::model::Status;
 use crate::model::guardrail::GuardrailMode;
 
@@ -15,7 +16,7 @@ pub struct Guardrails {
     /// An offer that fails one is removed.
     pub hard: Vec<Screen>,
     /// What is asked, and what a failure multiplies the score by.
-    pub soft: Vec<(Question, f64)>,
+    pub soft: Vec<(GuardrailKey, Question, f64)>,
 }
 
 impl Guardrails {
@@ -32,7 +33,7 @@ impl Guardrails {
                     let test = parts.tests.number(Test::Ask(question));
                     found.hard.push(Screen { test, reason: RemovalReason::Guardrail(row.key) });
                 }
-                GuardrailMode::Soft => found.soft.push((question, row.body.multiplier)),
+                GuardrailMode::Soft => found.soft.push((row.key, question, row.body.multiplier)),
             }
         }
         found

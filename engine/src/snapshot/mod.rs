@@ -38,6 +38,7 @@ pub mod screens;
 pub mod segment;
 pub mod shared;
 pub mod slots;
+mod stress;
 #[cfg(test)]
 mod tests;
 mod update;

@@ -9,6 +9,7 @@ use crate::calendar::UTC;
 use crate::catalog::TenantCatalog;
 use crate::expr::{self, Condition, Name, Namespace, Program, Resolver, Source};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
+use crate::limits::SETTLE_STEPS_MAX;
 use crate::model::Entity;
 use crate::model::rule::{QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
 use crate::profile::state::Profile;
@@ -65,7 +66,7 @@ impl Question {
             Question::Request(check) => check.holds(at.world),
             Question::Program(program) => is_true(&program.eval(at)),
             Question::Field { field, condition } => {
-                condition.holds(&expr::Environment::offer(at, *field), at.world.calendar)
+                at.world.meter.holds(condition, &expr::Environment::offer(at, *field), at.world.calendar)
             }
             Question::Recency { days } => {
                 let last = profile.and_then(|profile| profile.last_shown(at.segment.keys[at.position as usize]));
@@ -104,7 +105,7 @@ impl Question {
             }
             Question::Field { field, .. } => reads_only_stored(std::slice::from_ref(field)),
         };
-        settled.then(|| self.holds(at, None))
+        settled.then(|| at.world.meter.within(SETTLE_STEPS_MAX, || self.holds(at, None)))?
     }
 }
 

@@ -11,7 +11,8 @@ use super::shared::Shared;
 use super::slots::Names;
 use super::world::{OfferWorld, World};
 use crate::decide::decision::RemovalReason;
-use crate::expr::{Environment, Pattern, Resolver, Source};
+use crate::expr::{Environment, Pattern, Resolver, Source, Spender};
+use crate::limits::SETTLE_STEPS_MAX;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 
 /// One test of one filter, or a hard guardrail.
@@ -21,6 +22,15 @@ pub struct Screen {
     pub test: usize,
     /// What an offer that fails it is told.
     pub reason: RemovalReason,
+}
+
+impl Screen {
+    pub(crate) fn spender(&self) -> Spender {
+        if let RemovalReason::Guardrail(guardrail) = self.reason {
+            return Spender::Guardrail(guardrail);
+        }
+        Spender::Flow(if let RemovalReason::Filter { flow, .. } = self.reason { Some(flow) } else { None })
+    }
 }
 
 /// A question about offer, customer and request together.
@@ -82,8 +92,8 @@ impl Test {
         match self {
             Test::Ask(question) => question.holds(at, None),
             Test::Matches { source, pattern } => match source {
-                Source::Fact(slot) => pattern.is_in(at.world.value(*slot)),
-                Source::Offer(field) => pattern.is_in(&at.offer(*field)),
+                Source::Fact(slot) => at.world.meter.matches(pattern, at.world.value(*slot)),
+                Source::Offer(field) => at.world.meter.matches(pattern, &at.offer(*field)),
                 Source::Constant(value) => pattern.is_in(value),
             },
             Test::All(parts) => parts.iter().all(|part| part.holds(at)),
@@ -108,7 +118,7 @@ impl Test {
                 Question::Program(_) | Question::Field { .. } | Question::Recency { .. } | Question::Propensity { .. },
             ) => false,
             Test::Matches { source, pattern } => match source {
-                Source::Fact(slot) => pattern.is_in(world.value(*slot)),
+                Source::Fact(slot) => world.meter.matches(pattern, world.value(*slot)),
                 Source::Offer(_) => false,
                 Source::Constant(value) => pattern.is_in(value),
             },
@@ -128,14 +138,14 @@ impl Test {
     }
 
     /// The answer, if offer `at` alone decides it.
-    fn settled(&self, at: &OfferWorld<'_, '_>) -> Option<bool> {
+    pub(super) fn settled(&self, at: &OfferWorld<'_, '_>) -> Option<bool> {
         match self {
             Test::Ask(question) => question.settled(at),
             Test::Matches { source, pattern } => match source {
                 Source::Fact(_) => None,
                 Source::Offer(field) => {
                     let column = &at.segment.fields[usize::from(*field)];
-                    column.is_stored(at.position).then(|| pattern.is_in(&at.offer(*field)))
+                    column.is_stored(at.position).then(|| at.world.meter.within(SETTLE_STEPS_MAX, || self.holds(at)))?
                 }
                 Source::Constant(value) => Some(pattern.is_in(value)),
             },

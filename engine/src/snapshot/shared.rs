@@ -125,6 +125,8 @@ pub struct Shared {
     pub(crate) mandatory_per_day: u32,
     pub(crate) reservation_seconds: u32,
     pub(crate) outcome_window_ms: i64,
+    /// The work budget of a decision.
+    pub(crate) decision_steps: u32,
     pub(crate) fatigue: (f64, f64),
     pub(crate) channels: BTreeMap<ChannelKey, Channel>,
     pub(crate) placements: BTreeMap<PlacementKey, Placement>,
@@ -211,6 +213,7 @@ impl Shared {
             mandatory_per_day: settings.mandatory_per_day,
             reservation_seconds: settings.reservation_seconds,
             outcome_window_ms: catalog.outcome_window_ms(),
+            decision_steps: catalog.quotas().decision_steps,
             fatigue: (settings.fatigue_half_life_hours, settings.fatigue_strength),
             channels: channels(catalog),
             placements: placements(catalog),

@@ -9,7 +9,7 @@ use super::metrics::Measures;
 use super::models::Models;
 use super::segment::Segment;
 use super::shared::{ComputedField, Shared};
-use crate::expr::Environment;
+use crate::expr::{Environment, Meter};
 use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
 use crate::learn::{Learned, NOTHING, Propensity, Uplift};
 use crate::model::category::OutputType;
@@ -40,6 +40,8 @@ pub struct World<'a> {
     pub(crate) plan: Option<&'a Plan>,
     /// What offers change for the customer.
     pub(crate) uplift: OnceCell<Uplift<'a>>,
+    /// The work budget.
+    pub(crate) meter: Meter,
 }
 
 impl<'a> World<'a> {
@@ -55,6 +57,7 @@ impl<'a> World<'a> {
             models: Models::default(),
             plan: None,
             uplift: OnceCell::new(),
+            meter: Meter::new(u32::MAX),
         }
     }
 
@@ -92,6 +95,10 @@ impl Environment for World<'_> {
 
     fn calendar(&self) -> &Calendar {
         self.calendar
+    }
+
+    fn meter(&self) -> Option<&Meter> {
+        Some(&self.meter)
     }
 }
 
@@ -189,6 +196,10 @@ impl Environment for OfferWorld<'_, '_> {
 
     fn calendar(&self) -> &Calendar {
         self.world.calendar
+    }
+
+    fn meter(&self) -> Option<&Meter> {
+        self.world.meter()
     }
 }
 

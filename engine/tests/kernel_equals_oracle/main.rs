@@ -201,7 +201,9 @@ fn check_taken(
         request,
         at: &next.at,
     };
-    let withdrawn = retry.withdrawn((take.decision, world.at.now), &first, &mut kernel.binding, &mut kernel.scratch);
+    let withdrawn = retry
+        .withdrawn((take.decision, world.at.now), &first, &mut kernel.binding, &mut kernel.scratch)
+        .expect("it is within its budget");
     prop_assert_eq!(withdrawn, [], "of {:?} for {:?}", decision, request);
     check_equal(kernel, snapshot, catalog, &next, request)
 }

@@ -5,7 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 
 use proffer_cluster::ports::offload::{Lane, Offload, Running, Step};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
+
+use crate::limits::BACKGROUND_NICENESS;
 
 struct Job {
     steps: Vec<Step>,
@@ -21,11 +24,28 @@ impl Job {
     }
 }
 
-/// One thread for the log, and tokio's blocking threads for everything else.
+/// One thread for the log, tokio's blocking threads for bulk work, and a runtime of low priority for background work.
 #[derive(Debug)]
 pub struct Threads {
     log: mpsc::Sender<Job>,
-    bulk: tokio::runtime::Handle,
+    bulk: Handle,
+    /// Threads of low priority. It is `None` only while this is dropped.
+    background: Option<Runtime>,
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(background) = self.background.take() {
+            background.shutdown_background();
+        }
+    }
+}
+
+/// Only Linux has a priority for each thread. A refusal costs fairness, and nothing else.
+fn lower_priority() {
+    if cfg!(target_os = "linux") {
+        let _ = rustix::process::setpriority_process(None, BACKGROUND_NICENESS);
+    }
 }
 
 impl Threads {
@@ -33,14 +53,30 @@ impl Threads {
     ///
     /// # Errors
     /// If no thread can be started.
-    pub fn start(bulk: tokio::runtime::Handle) -> io::Result<Threads> {
+    pub fn start(bulk: Handle) -> io::Result<Threads> {
         let (log, jobs) = mpsc::channel::<Job>();
         std::thread::Builder::new().name("log-writer".to_owned()).spawn(move || jobs.into_iter().for_each(Job::run))?;
-        Ok(Threads { log, bulk })
+        let workers = bulk.metrics().num_workers().div_ceil(2);
+        let background = Builder::new_multi_thread()
+            .worker_threads(workers)
+            .thread_name("background")
+            .on_thread_start(lower_priority)
+            .enable_all()
+            .build()?;
+        Ok(Threads { log, bulk, background: Some(background) })
+    }
+
+    /// Returns the runtime of low priority.
+    pub fn background(&self) -> &Handle {
+        self.background.as_ref().map_or(&self.bulk, Runtime::handle)
     }
 }
 
 impl Offload for Threads {
+    fn processors(&self) -> usize {
+        self.bulk.metrics().num_workers()
+    }
+
     fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {
         let (done, ended) = oneshot::channel();
         let job = Job { steps, done };
@@ -48,6 +84,9 @@ impl Offload for Threads {
             Lane::Log => {
                 // If the thread is gone the job is dropped unrun, which ends the wait below.
                 let _gone = self.log.send(job);
+            }
+            Lane::Background => {
+                self.background().spawn_blocking(|| job.run());
             }
             Lane::Bulk => {
                 self.bulk.spawn_blocking(|| job.run());

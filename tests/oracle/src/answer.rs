@@ -128,7 +128,7 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         arm,
         ghosts,
         audiences,
-        remarks: Remarks { budget_limited, degraded },
+        remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     }
 }

@@ -61,7 +61,7 @@ impl Shared {
     fn delay_ms(&self, lane: Lane) -> u64 {
         let slow = match lane {
             Lane::Log => &self.pace.log_ms,
-            Lane::Bulk => &self.pace.bulk_ms,
+            Lane::Bulk | Lane::Background => &self.pace.bulk_ms,
         };
         let slow = slow.load(Ordering::SeqCst);
         let slow = if slow == 0 { 0 } else { self.draws.heavy(slow, slow * 8) };
@@ -92,7 +92,7 @@ impl Offload for SimOffload {
                 self.0.log.lock().expect("no holder panics").push_back(job);
                 self.0.more.notify_one();
             }
-            Lane::Bulk => {
+            Lane::Bulk | Lane::Background => {
                 let shared = Arc::clone(&self.0);
                 let run: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> =
                     Box::pin(async move { shared.run(Lane::Bulk, job).await });

@@ -85,7 +85,7 @@ pub async fn what_if(asked: Arc<Asked>) -> Answered {
 
 /// Does what takes long where it holds nobody up.
 async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    offload::call(&*app.config.offload, Lane::Bulk, work).await.map_err(|lost| {
+    offload::call(&*app.config.offload, Lane::Background, work).await.map_err(|lost| {
         tracing::error!(%lost, "a change could not be tried out");
         Problem::Internal
     })

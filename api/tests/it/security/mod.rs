@@ -1,6 +1,7 @@
 //! The findings of the security review (docs/security.md), over HTTP.
 
 mod tables;
+mod work;
 
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};

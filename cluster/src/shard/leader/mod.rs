@@ -20,6 +20,7 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::{Duration, Instant};
 
+use crate::background::Background;
 use crate::config::Reads;
 use crate::error::Error;
 use crate::learning::{Learning, Posting};
@@ -48,6 +49,7 @@ pub(crate) struct Surroundings {
     /// The number of shards in the cluster.
     pub(crate) shards: u16,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) background: Arc<Background>,
     pub(crate) door: Arc<ShardDoor>,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,

@@ -74,6 +74,11 @@ impl ShardLeader {
         self.waiting.push_back(Waiter { until, answer: Answer::Read(read) });
     }
 
+    pub(in crate::shard) fn begin_again(&mut self, ask: Ask) {
+        self.redo.push_back(Work::Ask(ask));
+        self.hand_back_unless_led();
+    }
+
     /// A decision waits for units until `until`.
     pub(in crate::shard) fn park(&mut self, until: Instant, ask: DecideAsk) {
         self.parked.push((until, ask));

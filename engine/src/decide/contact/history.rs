@@ -6,6 +6,7 @@ use crate::decide::candidates::Spotting;
 use crate::decide::case::{Case, Scratch, Sheet, Spot};
 use crate::decide::qualify::{Track, is_of_spot};
 use crate::decide::suppress;
+use crate::expr::Spender;
 use crate::keys::{CategoryKey, CreativeKey, OfferKey};
 use crate::model::policy::OutcomeAction;
 use crate::profile::command::Counted;
@@ -94,7 +95,7 @@ fn bar_in_spot(
             }
             None => {
                 let everything = Scopes { global: true, ..Scopes::default() };
-                bar_bound(case, track, &policy.restraint, &everything, true, blocked, set);
+                bar_bound(case, track, policy, &everything, true, blocked, set);
             }
         }
     }
@@ -143,7 +144,7 @@ pub(super) fn bar(
     let scopes = &policy.scopes;
     match limits_by_scope(&policy.restraint) {
         Some(limits) => bar_by_count(case, limits, scopes, everywhere, into),
-        None => bar_bound(case, track, &policy.restraint, scopes, everywhere, into, set),
+        None => bar_bound(case, track, policy, scopes, everywhere, into, set),
     }
 }
 
@@ -190,14 +191,14 @@ fn set_offers<'b>(case: &Case<'_>, into: &mut Sheet, offers: impl IntoIterator<I
 fn bar_bound(
     case: &Case<'_>,
     track: &Track<'_>,
-    restraint: &Restraint,
+    policy: &Policy,
     scopes: &Scopes,
     everywhere: bool,
     into: &mut Sheet,
     set: &mut Sheet,
 ) {
     set.wipe();
-    if gather(case, track, restraint, set) == Gathered::All {
+    if gather(case, track, policy, set) == Gathered::All {
         return bind(case, scopes, everywhere, into);
     }
     if set.is_blank() {
@@ -227,7 +228,8 @@ impl Gathered {
 }
 
 /// Adds the offers that `restraint` bars one by one, unless it bars all.
-fn gather(case: &Case<'_>, track: &Track<'_>, restraint: &Restraint, set: &mut Sheet) -> Gathered {
+fn gather(case: &Case<'_>, track: &Track<'_>, policy: &Policy, set: &mut Sheet) -> Gathered {
+    let restraint = &policy.restraint;
     match restraint {
         Restraint::Impressions(Counting { limits, tally, choices: _ }) => match tally {
             // Each scope has its own answer.
@@ -262,11 +264,12 @@ fn gather(case: &Case<'_>, track: &Track<'_>, restraint: &Restraint, set: &mut S
         }
         Restraint::Hours(hours) => return Gathered::all_if(!hours.are_open(&case.at.frame)),
         Restraint::Asked(Question::Request(check)) => return Gathered::all_if(check.holds(&track.world)),
+        Restraint::Asked(_) if track.world.meter.is_exceeded() => {}
         Restraint::Asked(question) => {
             for part in &case.snapshot.parts {
                 for position in bitset::ones(&part.present.0) {
                     let global = part.first() + position;
-                    if track.holds(case, question, global) {
+                    if track.holds(case, Spender::Policy(policy.key), question, global) {
                         bitset::set(set.write(), global);
                     }
                 }

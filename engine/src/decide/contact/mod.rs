@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::decide::case::{Case, Chosen, Scratch, Seen, Sheet, Spot};
 use crate::decide::qualify::Track;
+use crate::expr::Spender;
 use crate::keys::{CreativeKey, OfferKey, OutcomeKey, PolicyKey};
 use crate::model::policy::OutcomeAction;
 use crate::profile::command::Counted;
@@ -98,6 +99,9 @@ pub(crate) fn blocker(
     chosen: &[Chosen],
     mandatory: bool,
 ) -> Option<PolicyKey> {
+    if !track.world.meter.spend(track.contact.policies.len() as u64) {
+        return None;
+    }
     let mut policies = track.contact.policies.iter().filter(|policy| !(mandatory && policy.bypassable));
     let found = policies.find(|policy| blocks(case, track, policy, candidate, chosen))?;
     (!is_lifted(case, track, candidate)).then_some(found.key)
@@ -156,7 +160,7 @@ fn blocks(case: &Case<'_>, track: &Track<'_>, policy: &Policy, candidate: &Candi
             chosen.iter().any(|other| another(other) && other.category == Some(category))
                 || shown_of(case, *lookback_ms, seen_there).0.is_some()
         }),
-        Restraint::Asked(question) => track.holds(case, question, candidate.global),
+        Restraint::Asked(question) => track.holds(case, Spender::Policy(policy.key), question, candidate.global),
     }
 }
 

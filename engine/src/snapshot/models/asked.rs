@@ -6,6 +6,7 @@ use super::estimator::LEAST;
 use super::learner::Known;
 use super::{Model, ModelKind};
 use crate::decide::challenge::is_challenged;
+use crate::expr::Spender;
 use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::learn::{Draws, Propensity, PropensitySource, Purpose, lean};
 use crate::snapshot::shared::Shared;
@@ -100,12 +101,13 @@ impl OfferWorld<'_, '_> {
         if !model.active {
             return None;
         }
-        let head = (*models.found(place).head.get_or_init(|| estimator.head(self.world)))?;
+        let (meter, spender) = (&self.world.meter, Spender::Model(model.key));
+        let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.world))))?;
         let tail = match &self.segment.tails[place] {
             Some(tails) if tails.open.as_ref().is_none_or(|open| !open.has(self.position)) => {
                 Some(tails.sums[self.position as usize]).filter(|sum| !sum.is_nan())
             }
-            Some(_) | None => estimator.tail(self),
+            Some(_) | None => meter.charge(spender, || estimator.tail(self)),
         };
         estimator.probability(head + tail?)
     }

@@ -32,6 +32,8 @@ pub struct Estimator {
 /// One feature.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Term {
+    /// The work of measuring one value.
+    steps: u64,
     program: Arc<Program>,
     measure: Measure,
     /// What it adds where it has no value; `None`: then nothing can be said.
@@ -103,16 +105,24 @@ impl Measure {
 impl Term {
     /// None is stored that does not parse.
     pub(super) fn new(names: &mut Names, expression: &str, measure: Measure, missing: Option<f64>) -> Option<Self> {
-        Some(Term { program: Arc::new(program(names, expression)?), measure, missing })
+        let steps = if let Measure::Bins(bins, _) = &measure {
+            bins.iter().map(|bin| 1 + bin.values.len() as u64).sum()
+        } else {
+            1
+        };
+        Some(Term { steps, program: Arc::new(program(names, expression)?), measure, missing })
     }
 
     /// What one that reads no offer adds.
     pub(super) fn in_world(&self, world: &World<'_>) -> Option<f64> {
-        self.add(&self.program.eval(world), world.calendar)
+        self.add(&self.program.eval(world), world)
     }
 
-    fn add(&self, value: &Value, calendar: &Calendar) -> Option<f64> {
-        self.measure.of(value, calendar).or(self.missing)
+    fn add(&self, value: &Value, world: &World<'_>) -> Option<f64> {
+        if !world.meter.spend(self.steps) {
+            return None;
+        }
+        self.measure.of(value, world.calendar).or(self.missing)
     }
 }
 
@@ -209,7 +219,7 @@ impl Estimator {
 
     /// The sum of what the offer adds.
     pub(super) fn tail(&self, at: &OfferWorld<'_, '_>) -> Option<f64> {
-        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.world.calendar)?))
+        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.world)?))
     }
 
     /// P of a whole sum; `None` if it is not finite.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Estimator, Model, ModelKind, members};
+use crate::limits::SETTLE_STEPS_MAX;
 use crate::snapshot::bitset::{Bits, put};
 use crate::snapshot::flows::Plan;
 use crate::snapshot::segment::Segment;
@@ -25,9 +26,12 @@ impl Tails {
         let is_timeless = estimator.is_timeless();
         for position in 0..segment.len as u32 {
             let is_stored = |field: u16| segment.fields[usize::from(field)].is_stored(position);
-            if is_timeless && estimator.offer_fields().all(is_stored) {
-                let at = OfferWorld::new(&world, shared, segment, position);
-                sums[position as usize] = estimator.tail(&at).unwrap_or(f64::NAN);
+            let tail = || estimator.tail(&OfferWorld::new(&world, shared, segment, position));
+            if is_timeless
+                && estimator.offer_fields().all(is_stored)
+                && let Some(sum) = world.meter.within(SETTLE_STEPS_MAX, tail)
+            {
+                sums[position as usize] = sum.unwrap_or(f64::NAN);
             } else {
                 put(&mut open.0, position, true);
             }

@@ -1,0 +1,222 @@
+//! Makes the plan of a decision: its answer and what it takes. A short one is made in the shard's turn, a long one on a copy (docs/adr/0043).
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use proffer_engine::decide::request::{Explain, Request};
+use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
+use proffer_engine::decide::view::{EscrowView, Instant as Moment};
+use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
+use proffer_engine::keys::Revision;
+use proffer_engine::learn::Learned;
+use proffer_engine::profile::cells::{Look, ProfileId};
+use proffer_engine::profile::command::{AccountId, Take};
+use proffer_engine::profile::pending::Pending;
+use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::trials::Enrolment;
+use proffer_engine::snapshot::Binding;
+use proffer_engine::time::{SECOND_MS, Timestamp};
+
+use crate::calls::{Decided, Degraded};
+use crate::error::Error;
+use crate::limits::CONTENTION_TRIES;
+use crate::metrics::Times;
+use crate::shard::ask::{Ask, DecideAsk};
+use crate::shard::deciding::{Searched, decision_id, expiries, idempotency, offers_on_page, seed_of};
+use crate::shard::leader::ShardLeader;
+use crate::shard::trial::{Inputs, Raw};
+use crate::task;
+use crate::view::TenantView;
+
+/// A decision that is not proposed yet.
+pub(super) struct Plan {
+    pub(super) raw: Box<Raw>,
+    pub(super) take: Option<Box<Take>>,
+    pub(super) enrolments: Vec<Enrolment>,
+    /// Accounts in which it found no unit.
+    pub(super) missed: Vec<AccountId>,
+}
+
+/// A plan that returns from a background thread.
+pub(crate) struct Offloaded {
+    pub(super) plan: Result<Plan, Error>,
+    /// The revision that it was made under. Its command carries that one, so that a later fence refuses it.
+    pub(super) revision: Revision,
+    profile: Option<Profile>,
+    at: Timestamp,
+}
+
+impl Offloaded {
+    /// Returns true if it read the profile of now, in this minute. Periods of caps and schedules change only between minutes.
+    pub(super) fn is_fresh(&self, profile: Option<&Profile>, now: Timestamp) -> bool {
+        let minute = |at: Timestamp| at.0.div_euclid(60 * SECOND_MS);
+        self.profile.as_ref() == profile && minute(self.at) == minute(now)
+    }
+}
+
+/// The inputs and buffers of one plan.
+pub(super) struct Planner<'a> {
+    pub(super) ask: &'a DecideAsk,
+    pub(super) id: &'a ProfileId,
+    pub(super) state: &'a ShardState,
+    pub(super) pending: &'a Pending,
+    pub(super) view: &'a Arc<TenantView>,
+    pub(super) learned: Arc<Learned>,
+    pub(super) at: Moment,
+    pub(super) seed: u64,
+    pub(super) binding: &'a mut Binding,
+    pub(super) scratch: &'a mut Scratch,
+}
+
+impl ShardLeader {
+    /// Returns a planner over the shard's own state, with a budget of `steps`.
+    pub(super) fn planner<'a>(
+        &'a mut self,
+        ask: &'a DecideAsk,
+        id: &'a ProfileId,
+        view: &'a Arc<TenantView>,
+        now: Timestamp,
+        steps: u32,
+    ) -> Planner<'a> {
+        let seed = ask.call.idempotency.map_or_else(|| self.around.entropy.u64(), |key| seed_of(id, key));
+        let (binding, scratch, frame) = self.frames.workbench(view, now);
+        scratch.steps = Some(steps);
+        let (learned, at) = (self.around.learning.of(&view.tenant), Moment { now, frame });
+        Planner { ask, id, state: &self.state, pending: &self.pending, view, learned, at, seed, binding, scratch }
+    }
+
+    /// Plans on a background thread with the tenant's whole budget. The call then queues again, with its plan.
+    pub(super) fn offload(
+        &mut self,
+        mut ask: Box<DecideAsk>,
+        id: ProfileId,
+        view: Arc<TenantView>,
+        revision: Revision,
+    ) {
+        let Planner { state, pending, learned, at, seed, .. } = self.planner(&ask, &id, &view, self.now(), 0);
+        let (state, pending, tenant) = (state.excerpt(&id), pending.clone(), id.tenant.clone());
+        let work = move || {
+            if ask.reply.is_abandoned() {
+                return None;
+            }
+            let (binding, scratch) = (&mut Binding::new(), &mut Scratch::new());
+            let plan = Planner {
+                ask: &ask,
+                id: &id,
+                state: &state,
+                pending: &pending,
+                view: &view,
+                learned,
+                at,
+                seed,
+                binding,
+                scratch,
+            }
+            .plan();
+            let profile = pending.view(&state).profile(&id).cloned();
+            ask.offloaded = Some(Box::new(Offloaded { plan, revision, profile, at: at.now }));
+            Some(ask)
+        };
+        let (background, door) = (Arc::clone(&self.around.background), Arc::clone(&self.around.door));
+        task::spawn(async move {
+            if let Ok(Some(ask)) = background.run(&tenant, work).await {
+                door.resume(tenant, Ask::Decide(ask));
+            }
+        });
+    }
+}
+
+impl Planner<'_> {
+    /// Repeats the first answer to the call's key, or decides.
+    ///
+    /// # Errors
+    /// The key came with another body, the budget is exceeded, or the engine panicked. A panic costs this answer, and not the shard.
+    pub(super) fn plan(mut self) -> Result<Plan, Error> {
+        let plan = || match self.repeat() {
+            Some(raw) => Ok(Plan { raw: raw?, take: None, enrolments: Vec::new(), missed: Vec::new() }),
+            None => self.decide(),
+        };
+        catch_unwind(AssertUnwindSafe(plan)).unwrap_or(Err(Error::Poisonous))
+    }
+
+    fn decide(self) -> Result<Plan, Error> {
+        let Planner { ask, id, state, pending, view, learned, at, seed, binding, scratch } = self;
+        let now = at.now;
+        let barren = ask.contended >= CONTENTION_TRIES;
+        let mut request = ask.request.clone();
+        let explain = std::mem::replace(&mut request.explain, Explain::Off);
+        request.exclude_offers.extend(&ask.masked);
+
+        let look = pending.view(state);
+        request.exclude_offers.extend(offers_on_page(&look, id, &ask.call, now));
+
+        let escrow = Searched::new(&look, view.number, barren);
+        let noting = Noting::new(&escrow);
+        let seen: &dyn EscrowView = if ask.call.trace { &noting } else { &escrow };
+        let mut decision =
+            decide(&view.snapshot, look.subject(id), binding, seen, &learned, &request, &at, seed, scratch);
+        if let Some(spender) = decision.remarks.over_budget {
+            return Err(view.over_budget(spender));
+        }
+        let noted = noting.into_seen();
+        let missed = if barren { Vec::new() } else { escrow.missed.into_inner() };
+        // Whatever still takes units lost three times: it is left out. What is refused even so waits for a policy or the
+        // mandatory limit: then only what takes nothing at all is left, and that no one refuses.
+        let contention = match (barren, ask.contended > CONTENTION_TRIES) {
+            (false, _) => Contention::None,
+            (true, false) => Contention::Units,
+            (true, true) => Contention::Everything,
+        };
+        contention.withhold(&mut decision);
+        let trace = ask.call.trace.then(|| {
+            let (refused, learned) = (ask.masked.clone(), Arc::clone(&learned));
+            let (rows, strata) = (scratch.take_rows(), scratch.strata());
+            let read = Read { at, seed, escrow: noted, refused, contention, learned, rows, strata };
+            Box::new(Trace::new(look.subject(id), &request, read, &decision))
+        });
+
+        let decision_id = decision_id(seed, now, ask.proposed);
+        let held = look.escrow(view.number);
+        let enrolments = enrolments_of(&view.snapshot, look.profile(id), &request, &decision, &at);
+        let taking = Taking {
+            decision: decision_id,
+            idempotency: ask
+                .call
+                .idempotency
+                .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
+            supersedes: ask.call.supersedes,
+            contended: barren,
+            enrols: !enrolments.is_empty(),
+            page: ask.call.page,
+        };
+        let take = take_of(&view.snapshot, look.subject(id), binding, &held, &request, &decision, &at, taking);
+        let inputs = (explain != Explain::Off).then(|| {
+            let (state, pending) = (state.excerpt(id), pending.clone());
+            let request = Request { explain, ..request };
+            let masked = ask.masked.clone();
+            let view = Arc::clone(view);
+            Box::new(Inputs { state, pending, view, learned, request, at, seed, masked, barren, present: None })
+        });
+        let raw = Raw {
+            decided: Decided {
+                expires: expiries(view, &decision),
+                id: decision_id,
+                at: now,
+                seed,
+                duplicate: false,
+                excluded: BTreeMap::new(),
+                comparisons: BTreeMap::new(),
+                degraded: barren.then_some(Degraded::Contention),
+                view: Arc::clone(view),
+                decision,
+                trace,
+            },
+            inputs,
+            request: None,
+            took: Times::default(),
+        };
+        Ok(Plan { raw: Box::new(raw), take: take.map(Box::new), enrolments, missed })
+    }
+}
