@@ -140,7 +140,7 @@ groups:
           runbook: docs/runbooks.md#profferdecisionsslow
 
       - alert: ProfferTableFilling
-        expr: max by (tenant, table) (proffer_table_used / proffer_table_limit) > 0.8
+        expr: max by (tenant, table) (proffer_table_used{table!="traces"} / proffer_table_limit) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -162,3 +162,11 @@ groups:
         annotations:
           summary: "{{ $labels.rule }} of {{ $labels.tenant }} takes too much work: calls are refused"
           runbook: docs/runbooks.md#profferworkbudgetexceeded
+
+      - alert: ProfferConnectionsFilling
+        expr: proffer_http_connections / proffer_http_connections_limit > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections"
+          runbook: docs/runbooks.md#profferconnectionsfilling

@@ -8,6 +8,7 @@ use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
 
 use crate::openapi::looks;
+use crate::problem::Problem;
 
 /// What a route asks of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +124,8 @@ pub struct Route {
     pub path: &'static str,
     /// Who may.
     pub access: Access,
+    /// Its answer depends on stored profiles, so the caller also needs a role that reads customers.
+    pub reads_customers: bool,
     /// How much.
     pub weight: Weight,
     /// Whether it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
@@ -154,6 +157,16 @@ impl Route {
     pub(crate) const fn needs(mut self, members: &'static [&'static str]) -> Route {
         self.contract.needs = members;
         self
+    }
+
+    /// Returns false for the routes of operators.
+    pub(crate) fn is_of_tenant(&self) -> bool {
+        self.path.starts_with("/api/")
+    }
+
+    /// See [`Route::reads_customers`].
+    pub(crate) const fn reading_customers(self) -> Route {
+        Route { reads_customers: true, ..self }
     }
 
     /// It honours `Idempotency-Key`.
@@ -192,8 +205,8 @@ pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 pub(crate) const LOAD: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
 /// Deciding for many, which lists customers: what is done for each asks for roles of its own.
 pub(crate) const BATCH: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
-/// What decisions read, profiles with it: whoever may read those, and no viewer.
-pub(crate) const TRACES: Access = CHANNEL;
+/// Reading what is stored of customers.
+pub(crate) const CUSTOMERS: Access = Access::Roles(&[Role::Channel, Role::Admin, Role::CustomerReader]);
 /// The tenant as a whole, and who is let in.
 pub(crate) const ADMIN: Access = Access::Roles(&[Role::Admin]);
 /// The cluster, which is of no tenant.
@@ -207,6 +220,7 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
         method,
         path,
         access,
+        reads_customers: false,
         weight: Weight::Ordinary,
         conditional: false,
         home: Home::Anywhere,
@@ -256,6 +270,14 @@ pub fn allows(access: Access, roles: &[Role]) -> bool {
         Access::Open => true,
         Access::Roles(any) => roles.iter().any(|role| any.contains(role)),
     }
+}
+
+/// Refuses a caller who may not read customers.
+pub(crate) fn check_reads_customers(roles: &[Role]) -> Result<(), Problem> {
+    if allows(CUSTOMERS, roles) {
+        return Ok(());
+    }
+    Err(Problem::Forbidden("the answer tells of a stored customer, so it needs the role customer-reader too; POST /api/v1/simulate?anonymous does not".to_owned()))
 }
 
 #[cfg(test)]

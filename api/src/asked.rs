@@ -17,11 +17,11 @@ use proffer_engine::model::record::Field;
 use proffer_engine::profile::merging::key_scope;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use crate::App;
 use crate::access::{CHANNEL, allows};
+use crate::fairness::Ticket;
 use crate::forwarding::Unanswered;
 use crate::forwarding::answering::Came;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT};
@@ -61,8 +61,8 @@ pub struct Asked {
     pub about: OnceLock<(CustomerId, Place)>,
     /// The body has an idempotency key.
     pub keyed: OnceLock<()>,
-    /// The place of a bulk request, left when the last of it is dropped.
-    pub _room: Option<Arc<OwnedSemaphorePermit>>,
+    /// The places that the call holds, left when the last of it is dropped.
+    pub ticket: Option<Arc<Ticket>>,
 }
 
 /// Parameters of a query.
@@ -187,8 +187,8 @@ impl Asked {
         Ok(Asked { view, about: OnceLock::new(), ..self.clone() })
     }
 
-    /// Returns true if the caller may read and write single profiles.
-    pub fn may_read_profiles(&self) -> bool {
+    /// Returns true if the caller may write single profiles.
+    pub fn may_write_profiles(&self) -> bool {
         allows(CHANNEL, &self.identity.roles)
     }
 

@@ -24,6 +24,8 @@ pub struct Config {
     pub entropy: Arc<dyn Entropy>,
     /// Runs the long work of bulk requests.
     pub offload: Arc<dyn Offload>,
+    /// A runtime of low priority for heavy calls. Without one, all calls run on their caller's.
+    pub background: Option<tokio::runtime::Handle>,
     /// Sign `recommendationId`s; the same on every node, or one node does not accept what another one proposed.
     pub token_keys: TokenKeys,
     /// Time an ordinary request may take.
@@ -55,6 +57,7 @@ impl Config {
             connections: Arc::default(),
             rates: Rates::default(),
             spans: None,
+            background: None,
             issuer: None,
         }
     }

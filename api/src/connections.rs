@@ -55,6 +55,11 @@ impl Connections {
         Some(Connected { to: Arc::clone(self), network })
     }
 
+    /// Returns the most that there may be.
+    pub fn limit(&self) -> usize {
+        self.most
+    }
+
     /// How many there are.
     pub fn count(&self) -> usize {
         self.open().all

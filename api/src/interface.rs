@@ -68,7 +68,7 @@ impl Service<Request> for Interface {
         Either::Right(Box::pin(async move {
             let id = app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
             let mut response = unwanted(request, app.load.refuse()).await.into_response();
-            label(&app, id, &mut response);
+            label(id, &mut response);
             response.extensions_mut().insert(Pause(BUSY_PAUSE));
             if !is_forwarded {
                 app.meters.requests.note(place, response.status(), begun.elapsed());
@@ -101,12 +101,13 @@ mod tests {
         let places = overwhelm(&app.load);
         // One before the router, one at its gate.
         let pause = Some(&Pause(BUSY_PAUSE));
-        for (method, path, pause) in [("POST", "/api/v1/decisions", pause), ("GET", "/api/v1/profiles/ann", None)] {
+        for (method, path) in [("POST", "/api/v1/decisions"), ("GET", "/api/v1/profiles/ann")] {
             let refused = ask(method, path).await;
             assert_eq!(refused.extensions().get(), pause);
             assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS, "{path}");
             assert_eq!(refused.headers()["retry-after"], "1");
-            assert!(["x-request-id", "x-catalog-revision"].iter().all(|name| refused.headers().contains_key(*name)));
+            assert!(!refused.headers().contains_key("x-catalog-revision"), "the caller may be a stranger");
+            assert!(["x-request-id", "cache-control"].iter().all(|name| refused.headers().contains_key(*name)));
             let problem: Value =
                 serde_json::from_slice(&refused.into_body().collect().await.unwrap().to_bytes()).unwrap();
             assert_eq!(problem["type"], "/problems/busy");

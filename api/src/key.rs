@@ -11,6 +11,7 @@ use proffer_engine::time::Timestamp;
 use sha2::Sha256;
 
 use crate::ids::{DIGITS, entity_id};
+use crate::jwt;
 
 /// Where callers show one.
 const HEADER: HeaderName = HeaderName::from_static("x-api-key");
@@ -83,11 +84,11 @@ pub fn is_damaged(given: &[u8]) -> bool {
 
 /// A key that comes as a bearer token, as programs send it that know no other way, goes on as if it had come in `X-API-Key`.
 pub fn take_bearer(headers: &mut HeaderMap) {
-    if headers.contains_key(HEADER) {
+    if headers.contains_key(HEADER) || headers.get_all(header::AUTHORIZATION).iter().count() != 1 {
         return;
     }
-    let shown = headers.get(header::AUTHORIZATION).and_then(|shown| shown.as_bytes().strip_prefix(b"Bearer "));
-    let key = shown.filter(|key| key.starts_with(PREFIX.as_bytes())).map(HeaderValue::from_bytes);
+    let shown = jwt::shown(headers);
+    let key = shown.filter(|key| key.starts_with(PREFIX)).map(HeaderValue::from_str);
     if let Some(Ok(key)) = key {
         headers.insert(HEADER, key);
         headers.remove(header::AUTHORIZATION);

@@ -1,4 +1,4 @@
-//! What surrounds every response, also those that no route made: the request id, the catalogue revision, and a problem
+//! What surrounds every response, also those that no route made: the request id, a ban on caching, and a problem
 //! document in place of a panic.
 
 use std::future::poll_fn;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue};
+use axum::http::{HeaderName, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
@@ -54,15 +54,13 @@ pub async fn surround(State(app): State<Arc<App>>, mut request: Request, next: N
         let request_id = id.to_str().unwrap_or_default();
         tracing::warn!(request_id, status = response.status().as_u16(), "failed");
     }
-    label(&app, id, &mut response);
+    label(id, &mut response);
     response
 }
 
-/// Says which request it answers, and by which catalogue.
-pub fn label(app: &App, id: HeaderValue, response: &mut Response) {
+/// Says which request it answers, and that no cache may keep it: two tenants ask for the same URLs.
+pub fn label(id: HeaderValue, response: &mut Response) {
     let headers = response.headers_mut();
     headers.insert(REQUEST_ID, id);
-    if !headers.contains_key(CATALOG_REVISION) {
-        headers.insert(CATALOG_REVISION, HeaderValue::from(app.handle.revision().0));
-    }
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
 }

@@ -16,6 +16,7 @@ pub mod access;
 mod asked;
 pub mod config;
 pub mod connections;
+mod fairness;
 pub mod forwarding;
 #[cfg(test)]
 mod fuzz;
@@ -44,7 +45,8 @@ use std::sync::Arc;
 
 use axum::middleware::from_fn_with_state;
 use proffer_cluster::Handle;
-use tokio::sync::Semaphore;
+use proffer_engine::keys::TenantId;
+use proffer_engine::model::quotas::TableUse;
 
 pub use config::Config;
 use forwarding::answering::Answering;
@@ -59,10 +61,8 @@ pub struct App {
     config: Config,
     request_ids: ids::RequestIds,
     pepper: key::Pepper,
-    /// Places for bulk requests.
-    bulk: Arc<Semaphore>,
-    /// Places for batches of decisions.
-    batches: Arc<Semaphore>,
+    /// The tenants' shares of this node.
+    fairness: fairness::Fairness,
     /// How many calls are taken on at a time.
     load: Arc<load::Load>,
     /// How often each client has called lately.
@@ -77,12 +77,16 @@ impl App {
     fn new(handle: Handle, config: Config) -> Self {
         let request_ids = ids::RequestIds::new(&*config.entropy);
         let pepper = key::Pepper::of_cluster(&handle.secret());
-        let bulk = Arc::new(Semaphore::new(limits::BULK_REQUESTS_MAX));
-        let batches = Arc::new(Semaphore::new(limits::BATCHES_MAX));
+        let fairness = fairness::Fairness::new(config.offload.processors());
         let ways = Arc::new(handle.clone());
         let (meters, traces) = (metrics::Meters::default(), traces::Traces::default());
         let throttle = rates::Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        App { handle, ways, config, request_ids, pepper, bulk, batches, load: Arc::default(), throttle, meters, traces }
+        App { handle, ways, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters, traces }
+    }
+
+    /// Returns a tenant's use of the tables that each node has for itself.
+    fn usage(&self, tenant: &TenantId) -> impl Iterator<Item = TableUse> {
+        self.fairness.usage(tenant).into_iter().chain([self.traces.usage(tenant)])
     }
 
     fn into_interface(self: Arc<Self>) -> Interface {

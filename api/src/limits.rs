@@ -28,7 +28,29 @@ pub const BUSY_PAUSE: Duration = Duration::from_millis(BUSY_RETRY_AFTER_MS);
 /// the catalogue's tables.
 pub const BULK_REQUESTS_MAX: usize = 4;
 /// Batches of decisions on one node at a time.
-pub const BATCHES_MAX: usize = 4;
+pub const BATCHES_MAX: usize = 8;
+/// Those of one tenant.
+pub const BATCHES_PER_TENANT: usize = BATCHES_MAX / 2;
+/// Bulk requests of one tenant on a node, those that still send their body included.
+pub const UPLOADS_PER_TENANT: usize = 4;
+/// Ordinary calls of one tenant on a node. Each [`SMALL_BODY_BYTES`] of a body count as one more.
+pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
+/// A larger body is parsed and answered at low priority.
+pub const SMALL_BODY_BYTES: usize = 16 * 1024;
+/// Calls of a tenant that work at full priority while another tenant is active.
+pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 2;
+/// Further ones that work at low priority. Most of them wait for a commit, so a small number would cap a busy tenant's rate.
+pub const OVERFLOW_CALLS_PER_PROCESSOR: usize = 32;
+/// Calls of a tenant with a large body, or about no customer, that work at a time while another tenant is active.
+pub const HEAVY_CALLS_PER_TENANT: usize = 2;
+/// Longest wait of a call for one of these places. Then it is refused.
+pub const TURN_WAIT: Duration = Duration::from_secs(1);
+/// Time between two catalogue writes of a tenant while another tenant is active.
+pub const EDIT_PAUSE: Duration = Duration::from_millis(25);
+/// Memory that the values of one bulk body may take once they are parsed.
+pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The same for a whole catalogue, which an editor or admin sends in one call.
+pub const PARSED_CATALOGUE_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;
 /// Decisions of one batch that are under way at a time: little of what a shard takes.
 pub const BATCH_IN_FLIGHT: usize = 8;
 /// The same where each copies what it reads: dry runs and explanations.

@@ -2,6 +2,10 @@
 //! stored, because its id says all that an outcome needs; the MAC says that it was us who decided it.
 //!
 //! Layout before base64url: format (1 byte), key id (4, big endian), [`Token`] by `engine::codec`, MAC (16).
+//! Browsers see ids. So the tenant is only part of the MAC, and the hash of the customer is keyed.
+
+use siphasher::sip128::{Hasher128, SipHasher13};
+use std::hash::Hasher;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -96,24 +100,33 @@ pub enum Refused {
 pub struct TokenKey {
     id: u32,
     mac: Hmac<Sha256>,
+    hasher: SipHasher13,
 }
 
 impl TokenKey {
     /// The key with this id; ids tell the keys of a rotation apart.
     pub fn new(id: u32, secret: &[u8; 32]) -> Self {
-        TokenKey { id, mac: Hmac::new_from_slice(secret).expect("HMAC takes keys of any length") }
+        let mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
+        let key = mac.clone().chain_update(b"customer pseudonyms").finalize().into_bytes();
+        TokenKey { id, mac, hasher: SipHasher13::new_with_key(&std::array::from_fn(|index| key[index])) }
     }
 
-    fn sign(&self, bytes: &[u8]) -> [u8; MAC_BYTES] {
-        let mut mac = self.mac.clone();
-        mac.update(bytes);
+    /// Returns what stands for a customer in an id. It differs from decision to decision, so two ids cannot be linked.
+    fn pseudonym(&self, customer: u128, decision: DecisionId) -> u128 {
+        let mut hasher = self.hasher;
+        hasher.write(&customer.to_le_bytes());
+        hasher.write(&decision.0.to_le_bytes());
+        hasher.finish128().as_u128()
+    }
+
+    fn sign(&self, tenant: &str, bytes: &[u8]) -> [u8; MAC_BYTES] {
+        let mac = self.mac.clone().chain_update(tenant).chain_update([0]).chain_update(bytes);
         let whole = mac.finalize().into_bytes();
         std::array::from_fn(|index| whole[index])
     }
 
-    fn verify(&self, bytes: &[u8], signature: &[u8]) -> bool {
-        let mut mac = self.mac.clone();
-        mac.update(bytes);
+    fn verify(&self, tenant: &str, bytes: &[u8], signature: &[u8]) -> bool {
+        let mac = self.mac.clone().chain_update(tenant).chain_update([0]).chain_update(bytes);
         mac.verify_truncated_left(signature).is_ok()
     }
 }
@@ -143,8 +156,9 @@ impl TokenKeys {
         let mut bytes = Vec::with_capacity(256);
         bytes.push(FORMAT);
         bytes.extend(self.current.id.to_be_bytes());
-        bytes.extend(codec::encode(&Stored::V1(token)));
-        bytes.extend(self.current.sign(&bytes));
+        let customer = self.current.pseudonym(token.customer, token.decision);
+        bytes.extend(codec::encode(&Stored::V1(Token { tenant: TenantId(Default::default()), customer, ..token })));
+        bytes.extend(self.current.sign(&token.tenant.0, &bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
@@ -152,7 +166,7 @@ impl TokenKeys {
     pub fn seal_bytes(&self, bytes: &[u8]) -> Vec<u8> {
         let mut sealed = self.current.id.to_be_bytes().to_vec();
         sealed.extend(bytes);
-        sealed.extend(self.current.sign(&sealed));
+        sealed.extend(self.current.sign("", &sealed));
         sealed
     }
 
@@ -162,7 +176,7 @@ impl TokenKeys {
         let (key_id, bytes) = signed.split_at_checked(size_of::<u32>())?;
         let key_id = u32::from_be_bytes(key_id.try_into().ok()?);
         let mut keys = std::iter::once(&self.current).chain(&self.previous).filter(|key| key.id == key_id);
-        keys.any(|key| key.verify(signed, signature)).then_some(bytes)
+        keys.any(|key| key.verify("", signed, signature)).then_some(bytes)
     }
 
     /// What `id` says, if we made it for this customer and it has not expired at `now`.
@@ -170,19 +184,23 @@ impl TokenKeys {
     /// # Errors
     /// Says nothing of what is wrong with a foreign id.
     pub fn open(&self, id: &str, tenant: &TenantId, customer: &CustomerId, now: Timestamp) -> Result<Token, Refused> {
-        let token = self.verified(id).ok_or(Refused::Foreign)?;
-        if token.tenant != *tenant || token.customer != customer_hash(customer) {
+        let ((key, token), customer) = (self.verified(id, tenant).ok_or(Refused::Foreign)?, customer_hash(customer));
+        if token.customer != key.pseudonym(customer, token.decision) {
             return Err(Refused::Foreign);
         }
-        if now >= token.expires_at { Err(Refused::Expired) } else { Ok(token) }
+        if now >= token.expires_at {
+            Err(Refused::Expired)
+        } else {
+            Ok(Token { tenant: tenant.clone(), customer, ..token })
+        }
     }
 
     /// Whether we made `id`, for whomever of this tenant.
     pub fn is_ours(&self, id: &str, tenant: &TenantId) -> bool {
-        self.verified(id).is_some_and(|token| token.tenant == *tenant)
+        self.verified(id, tenant).is_some()
     }
 
-    fn verified(&self, id: &str) -> Option<Token> {
+    fn verified(&self, id: &str, tenant: &TenantId) -> Option<(&TokenKey, Token)> {
         if id.len() > RECOMMENDATION_ID_BYTES_MAX {
             return None;
         }
@@ -192,16 +210,16 @@ impl TokenKeys {
         let (format, key_id) = header.split_first()?;
         let key_id = u32::from_be_bytes(key_id.try_into().ok()?);
         let keys = std::iter::once(&self.current).chain(&self.previous);
-        let known = keys.filter(|key| key.id == key_id).any(|key| key.verify(signed, signature));
-        if !known || *format != FORMAT {
+        let key = keys.filter(|key| key.id == key_id).find(|key| key.verify(&tenant.0, signed, signature))?;
+        if *format != FORMAT {
             return None;
         }
         let Stored::V1(token) = codec::decode("recommendationId", payload).ok()?;
-        Some(token)
+        Some((key, token))
     }
 }
 
-/// What an id holds in place of the customer's id.
+/// Returns the hash of a customer's id that a [`Token`] holds.
 pub fn customer_hash(customer: &CustomerId) -> u128 {
     xxhash_rust::xxh3::xxh3_128(customer.0.as_bytes())
 }
@@ -282,7 +300,7 @@ mod tests {
     #[test]
     fn the_bytes_of_an_id_are_golden() {
         let small = Token { propositions: Vec::new(), flow: None, ..token(0) };
-        let golden = "AQAAAAIAB2RlZmF1bHT-MtoMq3GhmuGeaNgcsUz7qf3___________0AEIngPAMAAP0A2KCIQQMAAP3__________wABAAAAK_e8zS8WVfG-z9Y8Jrn0Iw";
+        let golden = "AQAAAAIAAP6gqQ3_J4OgKAf40fs_U7aQ_f___________QAQieA8AwAA_QDYoIhBAwAA_f__________AAEAAABm0u0DZWgPFtuE3IPk25vJ";
         assert_eq!(keys().seal(small), golden);
     }
 

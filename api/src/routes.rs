@@ -10,17 +10,16 @@ use axum::body::Body;
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use futures_util::future::BoxFuture;
 use proffer_cluster::Outcome;
 use proffer_cluster::calls::Identity;
 use proffer_engine::keys::Revision;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-use crate::access::{self, Access, Home, Route, Weight};
+use crate::access::{self, Access, MONITOR, Route, Takes, WRITE, Weight};
 use crate::asked::{Asked, Queried, discard, read_body, tenant_view};
 use crate::forwarding::answering::Came;
 use crate::forwarding::{self, Unanswered};
@@ -28,18 +27,22 @@ use crate::jwt::{self, Issuer};
 use crate::key::is_damaged;
 use crate::layers::CATALOG_REVISION;
 use crate::limits::{
-    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, BULK_TIMEOUT,
-    LAST_WORD, LOST_RETRY_AFTER_MS,
+    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_TIMEOUT, BUSY_PAUSE, LAST_WORD, LOST_RETRY_AFTER_MS,
+    PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
 };
 use crate::metrics::Place;
 use crate::problem::Problem;
-use crate::{App, resolve, v1};
+use crate::wire::value::parsed_bytes;
+use crate::{App, Pause, fairness, resolve, v1};
 
 /// What a handler answers.
 pub type Answered = Result<Response, Unanswered>;
 
 /// A handler of any route.
 type Handler = dyn Fn(Arc<Asked>) -> BoxFuture<'static, Answered> + Send + Sync;
+
+/// Of two such headers, a proxy and this node might believe different ones.
+const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
 /// Collects routes.
 #[derive(Debug)]
@@ -82,15 +85,17 @@ impl Routes {
                 let deadline = came.as_ref().map_or(deadline, |came| came.deadline.min(deadline));
                 let expects = waits_to_be_asked(&parts);
                 let answering = async {
-                    let _place = match route.home {
-                        Home::Customer(_) => Some(app.load.take()?),
-                        // Who operates and who authors gets in, above all when too much is asked.
-                        Home::Anywhere => None,
-                    };
                     let mut asked = pass(Arc::clone(&app), &route, deadline, came, params, parts, &mut body).await?;
                     let everywhere = route.authors && is_everywhere(&mut asked.query)?;
                     asked.query.only(route.contract.query)?;
-                    let answer = forwarding::answer(asked, &route, &*handler).await?;
+                    let is_background = asked.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
+                    let answer = match app.config.background.as_ref().filter(|_| is_background) {
+                        Some(runtime) => {
+                            fairness::run_on(runtime, Box::pin(async move { work(asked, &route, &*handler).await }))
+                                .await?
+                        }
+                        None => work(asked, &route, &*handler).await?,
+                    };
                     if everywhere {
                         let revision = revision_of(&answer).unwrap_or_else(|| app.handle.revision());
                         wait_everywhere(&app, revision, deadline).await?;
@@ -99,7 +104,7 @@ impl Routes {
                 };
                 let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
                 discard(expects, &mut body).await;
-                let response = answered.unwrap_or_else(Problem::into_response);
+                let response = finish(&app, answered);
                 if !is_forwarded {
                     app.meters.requests.note(place, response.status(), begun.elapsed());
                 }
@@ -129,7 +134,14 @@ impl Routes {
             async move {
                 let query = Queried::read(request.uri());
                 match query.and_then(|query| query.only(route.contract.query).map(|()| query)) {
-                    Ok(query) => handler(app, query).await.unwrap_or_else(Problem::into_response),
+                    Ok(mut query) => {
+                        // Reasons name tenants and nodes.
+                        let monitoring = Route { access: MONITOR, in_trouble: true, ..route };
+                        if query.flag("verbose") == Ok(true) && admit(&app, &monitoring, request.headers()).is_err() {
+                            query.take("verbose");
+                        }
+                        handler(app, query).await.unwrap_or_else(Problem::into_response)
+                    }
                     Err(problem) => problem.into_response(),
                 }
             }
@@ -147,6 +159,35 @@ impl Routes {
             })
             .method_not_allowed_fallback(|request: Request| unwanted(request, Problem::MethodNotAllowed))
     }
+}
+
+async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response, Problem> {
+    if route.weight == Weight::Bulk {
+        let is_catalogue =
+            matches!(route.contract.takes, Takes::Catalogue) && access::allows(WRITE, &asked.identity.roles);
+        let limit = if is_catalogue { PARSED_CATALOGUE_BYTES_MAX } else { PARSED_BYTES_MAX };
+        if parsed_bytes(&asked.body) > limit {
+            return Err(Problem::invalid(
+                "",
+                format!(
+                    "has more values than fit into {} MiB of memory: send it in parts, as `proffer import` does",
+                    limit >> 20
+                ),
+            ));
+        }
+    }
+    forwarding::answer(asked, route, handler).await
+}
+
+/// Adds the catalogue revision to a success. A refusal has none, because it may go to a stranger.
+fn finish(app: &App, answered: Result<Response, Problem>) -> Response {
+    let mut response = answered.unwrap_or_else(Problem::into_response);
+    if response.status().is_success() {
+        response.headers_mut().entry(CATALOG_REVISION).or_insert_with(|| app.handle.revision().0.into());
+    } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        response.extensions_mut().insert(Pause(BUSY_PAUSE));
+    }
+    response
 }
 
 /// The answer to a request that no route takes, or is to take.
@@ -190,7 +231,13 @@ async fn pass(
     if !route.in_trouble {
         app.handle.leased(deadline).await?;
     }
-    admit(&app, route, &parts.headers)?;
+    let caller = admit(&app, route, &parts.headers)?;
+    if parts.headers.len() > parts.headers.keys_len()
+        && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
+    {
+        return Err(Problem::invalid(&format!("/headers/{name}"), "is given twice"));
+    }
+    let mut ticket = app.fairness.admit(&caller.tenant, route, &parts.headers)?;
     if !route.conditional && parts.headers.contains_key(header::IF_MATCH) {
         let message = "is for PUT of entities and settings: without it this would do what it was to prevent";
         return Err(Problem::invalid("/headers/If-Match", message));
@@ -209,9 +256,9 @@ async fn pass(
     if let Some(revision) = least_revision {
         app.handle.wait_for_revision(revision, deadline).await?;
     }
-    let (limit, room) = match route.weight {
-        Weight::Ordinary => (BODY_BYTES_MAX, None),
-        Weight::Bulk => (BULK_BODY_BYTES_MAX, Some(Arc::new(bulk_room(&app)?))),
+    let limit = match route.weight {
+        Weight::Ordinary => BODY_BYTES_MAX,
+        Weight::Bulk => BULK_BODY_BYTES_MAX,
     };
     let body = read_body(&parts.headers, body, limit).await?;
     // Once more: while the caller took its time the key may have been revoked.
@@ -225,7 +272,7 @@ async fn pass(
     let Parts { method, uri, headers, .. } = parts;
     let about = OnceLock::new();
     let moved = came.as_ref().and_then(|came| came.moved.clone());
-    Ok(Asked {
+    let mut asked = Asked {
         app,
         identity,
         view,
@@ -241,8 +288,15 @@ async fn pass(
         moved,
         about,
         keyed: OnceLock::new(),
-        _room: room,
-    })
+        ticket: None,
+    };
+    asked.app.fairness.schedule(&mut ticket, route, &asked).await?;
+    if ticket.is_background {
+        // It may have waited. Its key and its catalogue have to be those of now.
+        asked.view = tenant_view(&asked.app, &*admit(&asked.app, route, &asked.headers)?)?;
+    }
+    asked.ticket = Some(Arc::new(ticket));
+    Ok(asked)
 }
 
 /// Whether a write is to be answered when it is in force on every node.
@@ -273,21 +327,14 @@ pub async fn wait_everywhere(app: &App, revision: Revision, deadline: Instant) -
     })
 }
 
-fn bulk_room(app: &App) -> Result<OwnedSemaphorePermit, Problem> {
-    Arc::clone(&app.bulk).try_acquire_owned().map_err(|_full| {
-        app.meters.bulk_shed.add(1);
-        Problem::Busy {
-            message: format!("{BULK_REQUESTS_MAX} bulk requests are under way"),
-            retry_after_ms: BULK_RETRY_AFTER_MS,
-        }
-    })
-}
-
 /// Who calls, if that is allowed.
 pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
     let identity = authenticate(app, route, headers)?;
     if !access::allows(route.access, &identity.roles) {
         return Err(Problem::Forbidden(format!("{:?} has no role that allows this", identity.name)));
+    }
+    if route.reads_customers {
+        access::check_reads_customers(&identity.roles)?;
     }
     Ok(identity)
 }
@@ -341,7 +388,6 @@ fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use axum::http::StatusCode;
     use axum::middleware::from_fn_with_state;
     use proffer_cluster::log::Durability;
     use proffer_cluster::ports::clock::ManualClock;
@@ -361,6 +407,7 @@ pub(crate) mod tests {
     use crate::config::Config;
     use crate::key::Pepper;
     use crate::layers;
+    use crate::limits::UPLOADS_PER_TENANT;
     use crate::recommendation::{TokenKey, TokenKeys};
 
     pub(crate) async fn app(request_timeout: Duration) -> Arc<App> {
@@ -433,20 +480,26 @@ pub(crate) mod tests {
         let app = app(Duration::from_secs(3)).await;
         let answer = |length: usize| {
             let routes = Routes::new().on(bulk("POST", "/api/v1/import", LOAD), |asked| async move {
-                assert!(asked._room.is_some());
+                assert!(asked.ticket.is_some());
                 Ok(StatusCode::NO_CONTENT.into_response())
             });
             let router = routes.router.with_state(Arc::clone(&app));
             let request = Request::builder().method("POST").uri("/api/v1/import").header("X-API-Key", "key");
             router.oneshot(request.header("Content-Length", length).body(Body::empty()).unwrap())
         };
-        let under_way: Vec<_> = (0..BULK_REQUESTS_MAX).map(|_| bulk_room(&app).unwrap()).collect();
+        let under_way: Vec<_> = (0..UPLOADS_PER_TENANT)
+            .map(|_| {
+                app.fairness
+                    .admit(&TenantId::new("default"), &bulk("POST", "/api/v1/import", LOAD), &HeaderMap::new())
+                    .unwrap()
+            })
+            .collect();
         let too_large = BULK_BODY_BYTES_MAX + 1;
         let refused = answer(too_large).await.unwrap();
         assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
         assert_eq!(refused.headers()["retry-after"], "1");
         drop(under_way);
-        for _ in 0..2 * BULK_REQUESTS_MAX {
+        for _ in 0..2 * UPLOADS_PER_TENANT {
             assert_eq!(answer(0).await.unwrap().status(), StatusCode::NO_CONTENT);
             assert_eq!(answer(too_large).await.unwrap().status(), StatusCode::PAYLOAD_TOO_LARGE);
         }

@@ -3,14 +3,16 @@
 use std::sync::OnceLock;
 
 use axum::extract::Request;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::ports::entropy::Entropy;
 use proffer_cluster::{Handle, Outcome};
 
+use crate::access::{MONITOR, allows};
 use crate::asked::Queried;
 use crate::ids::RequestIds;
-use crate::layers::{CATALOG_REVISION, REQUEST_ID};
+use crate::key::Pepper;
+use crate::layers::{REQUEST_ID, label};
 use crate::limits::STARTING_RETRY_AFTER_MS;
 use crate::problem::Problem;
 use crate::v1::probes;
@@ -43,20 +45,23 @@ impl Starting {
             "/readyz" if is_read => self.not_ready(request).unwrap_or_else(Problem::into_response),
             _ => recovering().into_response(),
         };
-        let headers = response.headers_mut();
-        headers.insert(REQUEST_ID, self.request_ids.take_or_make(request.headers().get(REQUEST_ID)));
-        headers.insert(CATALOG_REVISION, HeaderValue::from(0));
+        label(self.request_ids.take_or_make(request.headers().get(REQUEST_ID)), &mut response);
         response
     }
 
     fn not_ready(&self, request: &Request) -> Result<Response, Problem> {
         let verbose = Queried::read(request.uri())?.flag("verbose")?;
         let details = verbose.then(|| {
-            let status = self.handle.get().map(Handle::status);
+            let status = self.handle.get().filter(|handle| is_monitor(handle, request)).map(Handle::status);
             probes::Details::unready(REASON, status)
         });
         Ok(probes::health(StatusCode::SERVICE_UNAVAILABLE, "notReady", details))
     }
+}
+
+fn is_monitor(handle: &Handle, request: &Request) -> bool {
+    let mac = request.headers().get("x-api-key").map(|key| Pepper::of_cluster(&handle.secret()).mac(key.as_bytes()));
+    mac.and_then(|mac| handle.last_known_api_key(&mac)).is_some_and(|holder| allows(MONITOR, &holder.roles))
 }
 
 const REASON: &str = "the node is recovering";
@@ -102,7 +107,7 @@ mod tests {
             let headers = response.headers();
             assert_eq!(headers["content-type"], "application/problem+json");
             assert_eq!(headers["retry-after"], "1");
-            assert!(headers.contains_key("x-request-id") && headers.contains_key("x-catalog-revision"));
+            assert!(headers.contains_key("x-request-id") && !headers.contains_key("x-catalog-revision"));
         }
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! Layout before base64url: format (1 byte), [`Trace`] by `engine`, MAC: a trace is replayed only where it is known to be one.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{CustomerId, Revision, TenantId};
+use proffer_engine::model::quotas::TableUse;
 use proffer_engine::time::Timestamp;
 
 use crate::limits::{TRACE_BYTES_KEPT, TRACES_KEPT};
@@ -50,34 +51,58 @@ pub struct Kept {
 /// The traces of a node, oldest first. Gone when it stops.
 #[derive(Debug, Default)]
 pub struct Traces {
-    kept: Mutex<(VecDeque<Kept>, usize)>,
+    by_tenant: Mutex<BTreeMap<TenantId, Ring>>,
+}
+
+#[derive(Debug, Default)]
+struct Ring {
+    kept: VecDeque<Kept>,
+    bytes: usize,
 }
 
 impl Traces {
-    /// Keeps one more, in place of the oldest ones if there is no room.
+    /// Keeps one more. Where there is no room, the tenant that has most loses its oldest. O(tenants with traces).
     pub fn keep(&self, trace: Kept) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let (list, bytes) = &mut *kept;
-        *bytes += trace.text.len();
-        list.push_back(trace);
-        while list.len() > TRACES_KEPT || *bytes > TRACE_BYTES_KEPT {
-            let Some(oldest) = list.pop_front() else { break };
-            *bytes -= oldest.text.len();
+        let mut rings = self.lock();
+        let own = rings.entry(trace.tenant.clone()).or_default();
+        own.bytes += trace.text.len();
+        own.kept.push_back(trace);
+        let limits: [(fn(&Ring) -> usize, usize); 2] =
+            [(|ring| ring.bytes, TRACE_BYTES_KEPT), (|ring| ring.kept.len(), TRACES_KEPT)];
+        for (size, most) in limits {
+            while rings.values().map(size).sum::<usize>() > most
+                && let Some(largest) = rings.values_mut().max_by_key(|ring| size(ring))
+            {
+                largest.bytes -= largest.kept.pop_front().map_or(0, |oldest| oldest.text.len());
+            }
         }
+        rings.retain(|_, ring| !ring.kept.is_empty());
     }
 
     /// Forgets those about a customer.
     pub fn forget(&self, tenant: &TenantId, customer: &CustomerId) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let (list, bytes) = &mut *kept;
-        list.retain(|trace| trace.tenant != *tenant || trace.customer != *customer);
-        *bytes = list.iter().map(|trace| trace.text.len()).sum();
+        if let Some(ring) = self.lock().get_mut(tenant) {
+            ring.kept.retain(|trace| trace.customer != *customer);
+            ring.bytes = ring.kept.iter().map(|trace| trace.text.len()).sum();
+        }
     }
 
     /// Those of a tenant, newest first.
     pub fn of(&self, tenant: &TenantId) -> Vec<Kept> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.0.iter().rev().filter(|trace| trace.tenant == *tenant).cloned().collect()
+        self.lock().get(tenant).into_iter().flat_map(|ring| ring.kept.iter().rev().cloned()).collect()
+    }
+
+    /// Returns the number that a tenant has.
+    pub fn usage(&self, tenant: &TenantId) -> TableUse {
+        TableUse {
+            table: "traces",
+            used: self.lock().get(tenant).map_or(0, |ring| ring.kept.len() as u64),
+            limit: TRACES_KEPT as u64,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, Ring>> {
+        self.by_tenant.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -105,7 +130,11 @@ mod tests {
         assert_eq!(even.last().map(|oldest| oldest.id.as_str()), Some("10"));
         assert!(even.is_sorted_by(|newer, older| newer.at > older.at));
         (0..3).for_each(|id| traces.keep(kept(2 * id, TRACE_BYTES_KEPT / 2 - 10)));
-        assert_eq!(traces.of(&TenantId::new("even")).len() + traces.of(&TenantId::new("odd")).len(), 2);
+        assert_eq!(
+            ["even", "odd"].map(|tenant| traces.of(&TenantId::new(tenant)).len()),
+            [1, TRACES_KEPT / 2],
+            "each loses only its own"
+        );
         traces.keep(kept(1, TRACE_BYTES_KEPT + 1));
         assert!(traces.of(&TenantId::new("odd")).is_empty(), "one that is larger than all there is room for");
     }

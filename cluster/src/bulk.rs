@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::Encode;
@@ -11,14 +12,18 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use proffer_engine::profile::patch::ProfilePatch;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::calls::{CustomerRow, Listing};
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX};
-use crate::post::{Answer, Post, ToShard};
+use crate::limits::{BULK_WAIT_MS, CONTENDED_PART_BYTES, ENTRY_BYTES_MAX};
+use crate::post::{Answer, ToShard};
 use crate::task;
+
+/// Bytes of a bulk write in one command, or in one turn of a shard.
+const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 impl Handle {
     /// Changes many profiles of one tenant, in bulk. Later ones of the same customer win.
@@ -79,7 +84,7 @@ impl Handle {
         let (mut counts, mut commands) = (Vec::new(), Vec::new());
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
-            let rows = next_part(&mut rows);
+            let rows = next_part(&mut rows, PART_BYTES);
             counts.push(rows.len());
             commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
         }
@@ -139,10 +144,16 @@ impl Handle {
         for (index, (customer, op)) in ops.into_iter().enumerate() {
             by_shard.entry(self.inner.router.shard(tenant, &customer)).or_default().push((index, op));
         }
-        let mut tasks = Vec::new();
+        let (mut tasks, turn) = (Vec::new(), Arc::new(Mutex::new(())));
         for (shard, ops) in by_shard {
-            let post = self.inner.post.clone();
-            tasks.push(task::spawn(write_chunks(post, shard, tenant.clone(), ops, deadline)));
+            tasks.push(task::spawn(write_chunks(
+                self.clone(),
+                Arc::clone(&turn),
+                shard,
+                tenant.clone(),
+                ops,
+                deadline,
+            )));
         }
         let mut whole = Written::default();
         for task in tasks {
@@ -198,13 +209,13 @@ impl Written {
     }
 }
 
-/// The next of `items` that take a quarter of an entry together, or the next one if it takes more.
-fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>) -> Vec<T> {
+/// The next of `items` that take `bytes_max` together, or the next one if it takes more.
+fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
     let mut bytes = 0;
     let next = || {
         items.next_if(|item| {
             let size = codec::encode(item).len();
-            let fits = bytes == 0 || bytes + size <= ENTRY_BYTES_MAX / 4;
+            let fits = bytes == 0 || bytes + size <= bytes_max;
             bytes += if fits { size } else { 0 };
             fits
         })
@@ -214,7 +225,8 @@ fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>) -> Vec<T>
 
 /// Sends one shard's share of a bulk write, waiting its turn while the shard is busy.
 async fn write_chunks(
-    post: Post,
+    handle: Handle,
+    turn: Arc<Mutex<()>>,
     shard: ShardId,
     tenant: TenantId,
     ops: Vec<(usize, ShardOp)>,
@@ -223,10 +235,14 @@ async fn write_chunks(
     let mut written = Written::default();
     let mut ops = ops.into_iter().peekable();
     while ops.peek().is_some() {
-        let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops).into_iter().unzip();
+        // Beside another tenant, parts are small and go to one shard at a time.
+        let is_contended = handle.tenant(&tenant).is_some_and(|view| handle.activity().is_contended(view.number));
+        let (bytes, _turn) =
+            if is_contended { (CONTENDED_PART_BYTES, Some(turn.lock().await)) } else { (PART_BYTES, None) };
+        let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
         let result = loop {
             let ask = ToShard::Write { tenant: tenant.clone(), ops: chunk.clone() };
-            match post.shard(shard, ask, deadline).await {
+            match handle.inner.post.shard(shard, ask, deadline).await {
                 Ok(Answer::Applied(applied)) => break Ok(usize::try_from(applied).unwrap_or(usize::MAX)),
                 Ok(_) => break Err(Error::Unknown),
                 Err(Error::Overloaded { .. }) => {}

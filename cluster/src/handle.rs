@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::accounts::Sides;
+use crate::activity::Activity;
 use crate::background::Background;
 use crate::calls::{BudgetReport, Changed, Examined, Forwarded, Identity, Place, Status};
 use crate::error::Error;
@@ -47,6 +48,7 @@ pub(crate) struct Inner {
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) activity: Activity,
     pub(crate) background: Arc<Background>,
     pub(crate) tenure: Arc<Tenure>,
     pub(crate) shards: Vec<Arc<ShardDoor>>,

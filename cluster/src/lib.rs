@@ -11,6 +11,7 @@
 //! the engine's `apply`, of entries that came out of a log.
 
 mod accounts;
+pub mod activity;
 mod actors;
 mod attributes;
 mod background;

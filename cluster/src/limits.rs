@@ -94,6 +94,10 @@ pub const ERASURE_SLACK_MS: i64 = 5_000;
 pub const TURN_STEPS_MAX: u32 = 20_000;
 /// Rules of one tenant that the metric of exceeded budgets names. Further ones count as `other`.
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
+/// Seconds for which a tenant counts as active after a call.
+pub const ACTIVE_S: u64 = 2;
+/// Bytes of a bulk write in one turn of a shard, while another tenant is active.
+pub const CONTENDED_PART_BYTES: usize = 4 * 1024;
 /// Erasures in one message between nodes.
 pub const ERASURES_PAGE: usize = 4_096;
 /// Default time after which erased data has left logs and snapshots, in seconds.
@@ -243,6 +247,8 @@ pub const PEER_NODES_SEEN_MAX: usize = 1_024;
 pub const PEER_STRANGER_BYTES_MAX: usize = 64 * 1024;
 /// How long it is listened to, in milliseconds.
 pub const PEER_STRANGER_MS: u64 = 500;
+/// Time between two warnings about refused connections, in milliseconds.
+pub const PEER_WARNING_MS: u64 = 60_000;
 /// Wait after a connection could not be accepted, in milliseconds.
 pub const PEER_ACCEPT_PAUSE_MS: u64 = 20;
 /// How long a start waits for groups to be led while nothing can be written, in milliseconds; then it says what is missing.

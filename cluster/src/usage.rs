@@ -10,6 +10,7 @@ use proffer_engine::profile::cells::Look;
 use proffer_engine::profile::usage::Usage;
 use tokio::time::Instant;
 
+use crate::activity::Activity;
 use crate::error::Error;
 use crate::handle::Handle;
 use crate::limits::{HOLDINGS_WAIT_MS, MEMORY_LOW_PERCENT};
@@ -42,6 +43,11 @@ impl Memory {
 }
 
 impl Handle {
+    /// Returns the record of which tenants are active on this node.
+    pub fn activity(&self) -> &Activity {
+        &self.inner.activity
+    }
+
     /// Returns the node's memory gauge.
     pub fn memory(&self) -> &Memory {
         &self.inner.memory

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::first_key::DEV_KEY;
 use crate::limits::ANSWER_MAX;
+use crate::secrets::read_key;
 use crate::tls::trusting;
 
 /// Where a node listens and how to be let in.
@@ -26,7 +27,7 @@ pub struct Target {
     /// Base URL of any node.
     #[arg(long, env = "PROFFER_URL", default_value = "http://127.0.0.1:7070", global = true)]
     pub url: String,
-    /// API key.
+    /// API key. Other local users see a command line: prefer PROFFER_KEY or --key-file.
     #[arg(
         long,
         env = "PROFFER_KEY",
@@ -36,6 +37,9 @@ pub struct Target {
         global = true
     )]
     pub key: String,
+    /// File with the API key. It goes before --key.
+    #[arg(long, env = "PROFFER_KEY_FILE", value_name = "FILE", global = true)]
+    pub key_file: Option<PathBuf>,
     /// Tenant that the key is to be of: a node refuses one of another. By default the key says it.
     #[arg(long, env = "PROFFER_TENANT", global = true)]
     pub tenant: Option<String>,
@@ -47,7 +51,7 @@ pub struct Target {
 impl Target {
     /// A node that was started with `--dev`.
     pub fn dev(url: String) -> Self {
-        Target { url, key: DEV_KEY.to_owned(), tenant: None, ca: None }
+        Target { url, key: DEV_KEY.to_owned(), key_file: None, tenant: None, ca: None }
     }
 }
 
@@ -152,7 +156,10 @@ impl Client {
     ///
     /// # Errors
     /// The authority's file has no certificate.
-    pub fn new(target: Target) -> anyhow::Result<Self> {
+    pub fn new(mut target: Target) -> anyhow::Result<Self> {
+        if let Some(file) = target.key_file.take() {
+            target.key = read_key(&file)?;
+        }
         Ok(Client { http: http(target.ca.as_deref())?, target })
     }
 

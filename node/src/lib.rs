@@ -14,6 +14,7 @@ mod listen;
 pub mod log;
 mod memory;
 pub mod processes;
+mod secrets;
 #[cfg(feature = "otel")]
 pub mod spans;
 pub mod tls;

@@ -13,7 +13,7 @@ pub const CERTIFICATES_REMIND: u32 = 8_640;
 pub const CERTIFICATE_DAYS_MIN: i64 = 21;
 /// Time that a node that connects may take to show its certificate: who dials waits no longer for the whole connection.
 pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Such nodes at a time; further ones wait to be accepted.
+/// Such nodes at a time; further ones are closed. No address gets them all.
 pub const PEER_HANDSHAKES_MAX: usize = 256;
 /// Connections of clients at a time; further ones are closed.
 pub const CONNECTIONS_MAX: usize = 10_000;
@@ -79,3 +79,5 @@ pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
 pub const MEMORY_LOOK: Duration = Duration::from_millis(250);
 /// The nice value of background threads. Beside a busy ordinary thread, one gets a tenth of a processor.
 pub const BACKGROUND_NICENESS: i32 = 10;
+/// Bytes of the head of a request. A connection buffers no more before its caller is known.
+pub const HEAD_BYTES_MAX: usize = 32 * 1024;

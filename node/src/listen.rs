@@ -11,7 +11,8 @@ use arc_swap::ArcSwap;
 use axum::BoxError;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::Response;
+use axum::http::{HeaderValue, Version, header};
+use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -19,6 +20,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use proffer_api::Pause;
 use proffer_api::connections::{Connected, Connections};
+use proffer_api::problem::Problem;
 use proffer_api::rates::Client;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,7 +32,7 @@ use tokio_io_timeout::TimeoutWriter;
 use tokio_rustls::TlsAcceptor;
 use tower::Service;
 
-use crate::limits::{ACCEPT_PAUSE, CLIENT_TIMEOUT, REFUSED_REMIND};
+use crate::limits::{ACCEPT_PAUSE, CLIENT_TIMEOUT, HEAD_BYTES_MAX, REFUSED_REMIND};
 
 /// A server under way. It stops taking connections, and ends when those it has are done, once told to (or once whoever
 /// could tell it is gone).
@@ -72,7 +74,7 @@ fn serve_within(mut door: Door, certificate: Certificate, answers: impl Answer, 
     let (drain, mut drained) = oneshot::channel::<()>();
     let ended = tokio::spawn(async move {
         let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(patience);
+        http.timer(TokioTimer::new()).header_read_timeout(patience).max_buf_size(HEAD_BYTES_MAX);
         let conversations = GracefulShutdown::new();
         // Who is still shaking hands when the server ends has asked for nothing yet.
         let (serving, _) = watch::channel(());
@@ -93,7 +95,7 @@ fn serve_within(mut door: Door, certificate: Certificate, answers: impl Answer, 
                         biased;
                         _ = served.changed() => return,
                         shaken = timeout(patience, acceptor.accept(stream)) => match shaken {
-                            Ok(Ok(stream)) => converse(&http, stream, client, answers, watcher, patience).await,
+                            Ok(Ok(stream)) => converse(&http, stream, client, Secure(answers), watcher, patience).await,
                             Ok(Err(error)) => Err(error.into()),
                             Err(late) => Err(late.into()),
                         },
@@ -128,8 +130,12 @@ where
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(client);
+        let fault = ambiguity(&request);
         let (answering, paused) = (answers.clone().answer(request), Arc::clone(&paused));
         async move {
+            if let Some(problem) = fault {
+                return Ok(([(header::CONNECTION, "close")], *problem).into_response());
+            }
             let until = paused.load(Ordering::Relaxed);
             if until > 0 {
                 sleep_until(begun + Duration::from_nanos(until)).await;
@@ -146,6 +152,30 @@ where
     stream.set_timeout(Some(patience));
     let connection = http.serve_connection(TokioIo::new(Box::pin(stream)), service);
     Ok(watcher.watch(connection).await?)
+}
+
+/// Finds what a proxy might read otherwise than this node (RFC 9112, 3.2 and 6.1).
+fn ambiguity(request: &Request) -> Option<Box<Problem>> {
+    let hosts = request.headers().get_all(header::HOST).iter().count();
+    if hosts > 1 || hosts == 0 && request.version() != Version::HTTP_10 {
+        return Some(Problem::invalid("/headers/Host", "must be given once").into());
+    }
+    let mut codings = request.headers().get_all(header::TRANSFER_ENCODING).iter();
+    let is_plain = codings.next().is_none_or(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked"))
+        && codings.next().is_none();
+    (!is_plain).then(|| Problem::invalid("/headers/Transfer-Encoding", "must be chunked, once").into())
+}
+
+/// Tells browsers to keep to TLS for a year.
+#[derive(Clone)]
+struct Secure<A>(A);
+
+impl<A: Answer> Answer for Secure<A> {
+    async fn answer(self, request: Request) -> Response {
+        let mut response = self.0.answer(request).await;
+        response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000"));
+        response
+    }
 }
 
 /// Where clients come in.

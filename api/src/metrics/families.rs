@@ -11,7 +11,6 @@ use proffer_engine::model::quotas::TableUse;
 
 use super::{Meters, Pen};
 use crate::App;
-use crate::limits::{BATCHES_MAX, BULK_REQUESTS_MAX};
 use crate::v1::cluster::{META, NodeName, spare_nodes};
 use crate::wire::answer::empty_reason;
 
@@ -124,8 +123,7 @@ fn queues(pen: &mut Pen<'_>, app: &App, figures: &Figures) -> Result<(), Error> 
     let rows = by_shard(|shard| shard.profiles);
     pen.gauges("proffer_shard_profiles", "Profiles in a shard led here.", rows)?;
 
-    let bulk = BULK_REQUESTS_MAX - app.bulk.available_permits();
-    let batches = BATCHES_MAX - app.batches.available_permits();
+    let (bulk, batches) = (app.fairness.bulk.used(), app.fairness.batches.used());
     let rows = [
         ([("queue", "catalogue")], figures.catalogue_open as u64),
         ([("queue", "bulk")], bulk as u64),
@@ -136,13 +134,15 @@ fn queues(pen: &mut Pen<'_>, app: &App, figures: &Figures) -> Result<(), Error> 
     let rows = [
         ([("queue", "shards")], shards),
         ([("queue", "catalogue")], figures.catalogue_shed),
-        ([("queue", "bulk")], app.meters.bulk_shed.get()),
-        ([("queue", "batches")], app.meters.batches_shed.get()),
+        ([("queue", "bulk")], app.fairness.bulk_shed.get()),
+        ([("queue", "batches")], app.fairness.batches_shed.get()),
         ([("queue", "calls")], app.load.shed.get()),
+        ([("queue", "tenants")], app.fairness.tenant_shed.get()),
     ];
     pen.counters("proffer_shed", "Calls refused because too much was waiting.", rows)?;
     let connections = &app.config.connections;
     pen.gauge("proffer_http_connections", "Connections of clients.", connections.count() as u64)?;
+    pen.gauge("proffer_http_connections_limit", "The most that there may be.", connections.limit() as u64)?;
     let refused = connections.refused.get();
     pen.counter("proffer_http_connections_refused", "Connections for which there was no place.", refused)?;
     let rows = app.throttle.refused().map(|(by, count)| ([("by", by)], count));

@@ -27,10 +27,7 @@ pub use requests::{Place, Requests};
 pub struct Meters {
     /// Requests of clients.
     pub requests: Requests,
-    /// Bulk requests refused because too many were under way.
-    pub bulk_shed: Counter,
-    /// Batches refused for the same reason.
-    pub batches_shed: Counter,
+
     /// Handlers that panicked; `/readyz?verbose` shows it too.
     pub panics: Counter,
 }
@@ -50,7 +47,8 @@ impl Collector for Scrape {
 
 /// `GET /metrics`.
 pub async fn scrape(asked: Arc<Asked>) -> Answered {
-    let figures = asked.handle().figures().await;
+    let mut figures = asked.handle().figures().await;
+    figures.usage.iter_mut().for_each(|(tenant, tables)| tables.extend(asked.app.usage(tenant)));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape { app: Arc::clone(&asked.app), figures }));
     let mut text = String::new();

@@ -8,10 +8,13 @@ use std::sync::{Arc, LazyLock};
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use proffer_engine::model::Status;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use schemars::{JsonSchema, Schema};
 use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::App;
 use crate::access::{Access, Content, Home, Repeat, Route, Takes, routes};
@@ -51,7 +54,8 @@ const QUERY: &[(&str, &str)] = &[
     ("tags", "Only those with one of these tags, separated by commas."),
     ("to", "A version's number, or `draft`."),
     ("trace", "Keep what was read and decided."),
-    ("verbose", "Say why."),
+    ("verbose", "Say why, to a caller with the role monitor or operator."),
+    ("anonymous", "Decide for a customer without a profile. It needs no right to read customers."),
     ("wait", "`all`: answer when the write is in force on every node."),
 ];
 
@@ -70,13 +74,26 @@ pub async fn serve_document(_: Arc<App>, _: Queried) -> Result<Response, Problem
 
 /// `GET /api/v1/docs`: the same for people, without anything from elsewhere.
 pub async fn serve_page(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
-    Ok(page(include_str!("page.html").into(), "text/html; charset=utf-8"))
+    const PAGE: &str = include_str!("page.html");
+    let hash_of = |tag: &str| {
+        let inner = PAGE.split_once(&format!("<{tag}>")).and_then(|(_, rest)| rest.split_once(&format!("</{tag}>")));
+        STANDARD.encode(Sha256::digest(inner.unwrap_or_default().0))
+    };
+    let policy = format!(
+        "default-src 'none'; connect-src 'self'; frame-ancestors 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'",
+        hash_of("script"),
+        hash_of("style")
+    );
+    let mut response = page(PAGE.into(), "text/html; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, policy.try_into().expect("it is visible ASCII"));
+    Ok(response)
 }
 
 fn page(body: Body, content_type: &'static str) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::OK;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
@@ -190,6 +207,9 @@ fn operation(route: &Route, answer: Option<Value>, shapes: &mut Shapes) -> Value
         Access::Open => operation["security"] = json!([]),
         Access::Roles(roles) => {
             operation["x-roles"] = roles.iter().map(|role| role.as_str()).collect();
+            if route.reads_customers {
+                operation["description"] = "A viewer or editor also needs the role customer-reader.".into();
+            }
         }
     }
     for status in contract.statuses {
@@ -262,7 +282,9 @@ fn named_by(parameter: &str) -> Value {
 /// What a member of a query looks like.
 fn asked_for(name: &str) -> Value {
     match name {
-        "debug" | "dryRun" | "explain" | "force" | "replace" | "trace" | "verbose" => json!({"type": "boolean"}),
+        "anonymous" | "debug" | "dryRun" | "explain" | "force" | "replace" | "trace" | "verbose" => {
+            json!({"type": "boolean"})
+        }
         "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_MAX}),
         "consistency" => json!({"type": "string", "enum": [LINEARIZABLE]}),
         "status" => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::Response;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{ApiKey, NewApiKey, Op, Role, TenantCatalog};
@@ -188,7 +188,7 @@ fn instant(asked: &Asked, moment: &Moment) -> Timestamp {
 }
 
 fn tell(status: StatusCode, key: &KeyText, revision: Revision) -> Response {
-    let mut response = json(status, &Told { id: key.id(), key: key.as_str() });
-    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    let response = json(status, &Told { id: key.id(), key: key.as_str() });
+
     at_revision(response, revision)
 }

@@ -9,13 +9,13 @@ use proffer_cluster::backup::{Backup, ErasureList};
 use crate::asked::Asked;
 use crate::routes::Answered;
 use crate::v1::cluster::caller;
+use crate::v1::json;
 use crate::v1::lines::{Lines, stream_as};
-use crate::v1::{crowd, json};
 use crate::wire::erasures::Erasures;
 
 /// `GET /cluster/backup`. It is whole if it ends as it says: `proffer backup verify` tells.
 pub async fn take(asked: Arc<Asked>) -> Answered {
-    let place = crowd::place(&asked.app)?;
+    let place = asked.app.fairness.admit_backup()?;
     let backup = asked.handle().back_up().await?;
     tracing::warn!(by = caller(&asked), "a copy of everything is taken");
     Ok(stream_as("application/octet-stream", File(backup), place))

@@ -12,21 +12,21 @@ use crate::asked::{Asked, typed};
 use crate::idempotency;
 use crate::limits::BATCH_LINES_PROGRESS;
 use crate::routes::Answered;
-use crate::v1::crowd::{self, Crowd, Progress, Step, Walk, Wanted};
+use crate::v1::crowd::{Crowd, Progress, Step, Walk, Wanted};
 use crate::v1::lines::{self, Lines, body_of, line, line_with, stream};
 use crate::wire::batch::{BatchDecisions, Word};
 
 /// `POST /api/v1/batch-decisions`.
 pub async fn decide(asked: Arc<Asked>) -> Answered {
     let value = asked.json()?;
-    let place = crowd::place(&asked.app)?;
+    let place = asked.app.fairness.admit_batch(asked.tenant())?;
     let body: BatchDecisions = typed(&value)?;
     let id = match idempotency::header(&asked.headers)? {
         Some(key) => key.to_owned(),
         None => format!("{:016x}{:016x}", asked.app.config.entropy.u64(), asked.app.config.entropy.u64()),
     };
     let wanted = Wanted { request: &body.request, pointer: "/request", dry_run: body.dry_run };
-    let crowd = Crowd::new(asked, id.clone(), body.segment.map(|segment| segment.0), &wanted)?;
+    let crowd = Crowd::new(&asked, id.clone(), body.segment.map(|segment| segment.0), &wanted)?;
     Ok(stream(Batch { id, walk: Walk::new(crowd, BATCH_LINES_PROGRESS), begun: None }, place))
 }
 

@@ -11,36 +11,20 @@ use proffer_cluster::calls::Listing;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::fault::Fault;
 use proffer_engine::value::{Members, Value};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use crate::App;
 use crate::access::{self, Route};
 use crate::asked::{Asked, Queried, tenant_view};
 use crate::forwarding;
-use crate::limits::{
-    BATCH_COPIES_IN_FLIGHT, BATCH_IN_FLIGHT, BATCH_RETRY, BATCH_TRIES, BATCH_UNAVAILABLE_MAX, BATCHES_MAX,
-    BULK_RETRY_AFTER_MS,
-};
+use crate::limits::{BATCH_COPIES_IN_FLIGHT, BATCH_IN_FLIGHT, BATCH_RETRY, BATCH_TRIES, BATCH_UNAVAILABLE_MAX};
 use crate::problem::Problem;
 use crate::resolve::{Slots, resolve};
 use crate::routes::admit;
 use crate::v1::lines::body_of;
 use crate::v1::recommend;
 use crate::wire::value::Json;
-
-/// A place to go through a crowd: a node has few.
-///
-/// # Errors
-/// All are taken.
-pub(super) fn place(app: &App) -> Result<OwnedSemaphorePermit, Problem> {
-    Arc::clone(&app.batches).try_acquire_owned().map_err(|_full| {
-        app.meters.batches_shed.add(1);
-        Problem::Busy { message: format!("{BATCHES_MAX} batches are under way"), retry_after_ms: BULK_RETRY_AFTER_MS }
-    })
-}
 
 /// Whom it is decided for, and what is asked for each.
 pub(super) struct Crowd {
@@ -74,7 +58,7 @@ impl Crowd {
     /// # Errors
     /// It cannot, or the caller may not ask for it.
     pub(super) fn new(
-        asked: Arc<Asked>,
+        asked: &Asked,
         id: String,
         segment: Option<Arc<str>>,
         wanted: &Wanted<'_>,
@@ -100,6 +84,8 @@ impl Crowd {
         }
         let copies = dry_run || request.get("explain") == Some(&Value::Bool(true));
         let in_flight = if copies { BATCH_COPIES_IN_FLIGHT } else { BATCH_IN_FLIGHT };
+        // The places of the call and its body are not held for as long as this takes.
+        let asked = Arc::new(Asked { body: Bytes::new(), ticket: None, ..asked.clone() });
         let crowd = Crowd { id, segment, request: (**request).clone(), route, slots, in_flight, asked, most: None };
         let value = crowd.body_for(&CustomerId::new("-"));
         let readable = recommend::read(&value, slots, &crowd.asked);
@@ -313,7 +299,10 @@ impl Walk {
                 Err(problem) => return Some(self.break_off(problem)),
             }
         }
-        while self.deciding.len() < self.crowd.in_flight
+        let asked = &self.crowd.asked;
+        let in_flight =
+            if asked.handle().activity().is_contended(asked.view.number) { 1 } else { self.crowd.in_flight };
+        while self.deciding.len() < in_flight
             && self.begun < most
             && let Some(customer) = self.waiting.pop_front()
         {

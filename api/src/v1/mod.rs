@@ -11,8 +11,8 @@ use proffer_engine::value::Value;
 use serde::Serialize;
 
 use crate::access::{
-    ADMIN, Access, BATCH, CHANNEL, Content, LOAD, MONITOR, OPERATE, READ, Repeat, Route, TENANT, TRACES, Takes, WRITE,
-    bulk, customer, route, update, write,
+    ADMIN, Access, BATCH, CHANNEL, CUSTOMERS, Content, LOAD, MONITOR, OPERATE, READ, Repeat, Route, TENANT, Takes,
+    WRITE, bulk, customer, route, update, write,
 };
 use crate::layers::CATALOG_REVISION;
 use crate::openapi::looks;
@@ -283,6 +283,7 @@ pub fn routes() -> Routes {
         )
         .on(
             route("POST", "/api/v1/batch-decisions", BATCH)
+                .reading_customers()
                 .says("Decides for a segment or everybody")
                 .takes(Takes::Whole(BatchDecisions::shape))
                 .answers(&[200], Content::Lines(batch::look))
@@ -292,6 +293,7 @@ pub fn routes() -> Routes {
         .on(recommend::SIMULATE, recommend::simulate)
         .on(
             customer("GET", "/api/v1/why-not", READ, Repeat::Read)
+                .reading_customers()
                 .says("Why a customer is not offered something")
                 .query(&why_not::ASKED)
                 .needs(&["customerId", "offerId"])
@@ -300,6 +302,7 @@ pub fn routes() -> Routes {
         )
         .on(
             bulk("POST", "/api/v1/replay", READ)
+                .reading_customers()
                 .says("Decides again what a trace holds, and says whether it comes to the same")
                 .takes(Takes::Whole(traces::Replay::shape))
                 .tells::<traces::Replayed<'_>>(),
@@ -307,17 +310,18 @@ pub fn routes() -> Routes {
         )
         .on(
             bulk("POST", "/api/v1/what-if", READ)
+                .reading_customers()
                 .says("What decisions would be after changes that are not made")
                 .takes(Takes::Whole(what_if::WhatIf::shape))
                 .answers(&[200], Content::JsonOrLines(looks::<what_if::Report>, what_if::look)),
             what_if::what_if,
         )
         .on(
-            route("GET", "/api/v1/traces", TRACES).says("The last traces of this node").tells::<traces::List<'_>>(),
+            route("GET", "/api/v1/traces", CUSTOMERS).says("The last traces of this node").tells::<traces::List<'_>>(),
             traces::list,
         )
         .on(
-            route("GET", "/api/v1/traces/{id}", TRACES).says("One of them, whole").tells::<traces::Entry<'_>>(),
+            route("GET", "/api/v1/traces/{id}", CUSTOMERS).says("One of them, whole").tells::<traces::Entry<'_>>(),
             traces::get,
         )
         .on(
@@ -344,7 +348,7 @@ pub fn routes() -> Routes {
             events::event,
         )
         .on(
-            customer("GET", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Read)
+            customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS, Repeat::Read)
                 .says("What is known of a customer")
                 .tells::<profiles::Profile<'_>>(),
             profiles::get,
@@ -364,7 +368,10 @@ pub fn routes() -> Routes {
                 .tells::<profiles::Profile<'_>>(),
             profiles::patch,
         )
-        .on(preferences::route("GET", Repeat::Read).says("A customer's opt-outs"), preferences::get)
+        .on(
+            Route { access: CUSTOMERS, ..preferences::route("GET", Repeat::Read) }.says("A customer's opt-outs"),
+            preferences::get,
+        )
         .on(
             preferences::route("PUT", Repeat::Harmless)
                 .says("Replaces a customer's opt-outs")
@@ -396,11 +403,11 @@ pub fn routes() -> Routes {
             preferences::clear,
         )
         .on(
-            route("DELETE", "/api/v1/profiles/{customerId}/traces", TRACES).says("Forgets a customer's traces"),
+            route("DELETE", "/api/v1/profiles/{customerId}/traces", CHANNEL).says("Forgets a customer's traces"),
             profiles::forget_traces,
         )
         .on(
-            customer("GET", "/api/v1/profiles/{customerId}/export", CHANNEL, Repeat::Read)
+            customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS, Repeat::Read)
                 .says("Everything that is stored of a customer")
                 .tells::<export::Export<'_>>(),
             export::export,

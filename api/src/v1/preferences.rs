@@ -121,7 +121,7 @@ pub fn read_line(
     faults: &mut Faults,
 ) -> Option<(CustomerId, ProfilePatch)> {
     let OptOutLine { customer_id, scope, id, opted_out } = Field::read(line, faults)?;
-    if !opted_out && !asked.may_read_profiles() {
+    if !opted_out && !asked.may_write_profiles() {
         faults.add_at("optedOut", "lifting an opt-out needs the role channel or admin");
     }
     let mut patch = ProfilePatch::default();

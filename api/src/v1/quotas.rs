@@ -67,7 +67,9 @@ async fn put(asked: Arc<Asked>) -> Answered {
 }
 
 async fn usage(asked: Arc<Asked>) -> Answered {
-    let tables = asked.handle().usage(&*tenant(&asked)?, asked.deadline).await?;
+    let view = tenant(&asked)?;
+    let mut tables = asked.handle().usage(&view, asked.deadline).await?;
+    tables.extend(asked.app.usage(&view.tenant));
     let items = tables.into_iter().map(|TableUse { table, used, limit }| UsedTable { table, used, limit }).collect();
     Ok(json(StatusCode::OK, &Usage { items }))
 }

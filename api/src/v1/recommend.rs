@@ -15,7 +15,7 @@ use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::value::{Members, Value};
 
-use crate::access::{CHANNEL, READ, Repeat, Route, Takes, customer};
+use crate::access::{CHANNEL, READ, Repeat, Route, Takes, check_reads_customers, customer};
 use crate::asked::{Asked, typed};
 use crate::forwarding::Unanswered;
 use crate::idempotency;
@@ -40,6 +40,7 @@ pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHAN
     .says("Decides for slots that activities name, and takes units of caps");
 /// The route of [`simulate`].
 pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ, Repeat::Read))
+    .query(&["explain", "debug", "trace", "anonymous"])
     .says("Decides as the other two would, and takes and records nothing");
 
 const fn deciding(route: Route) -> Route {
@@ -68,7 +69,13 @@ async fn answer(asked: Arc<Asked>, slots: Slots, dry_run: bool) -> Answered {
     body.debug |= asked.query.flag("debug")?;
     body.trace |= asked.query.flag("trace")?;
     let named = CustomerId(body.customer_id.0.clone());
-    let customer = asked.at_home(&named)?;
+    let customer = if asked.query.flag("anonymous")? {
+        // No call can store a profile under the empty id.
+        asked.at_home(&CustomerId::new(""))?
+    } else {
+        check_reads_customers(&asked.identity.roles)?;
+        asked.at_home(&named)?
+    };
     let request = Request { customer, ..resolve(&body, slots, &asked.view)? };
     let idempotency = match idempotency::header(&asked.headers)? {
         Some(key) if !dry_run => Some(asked.key_of(&named, idempotency::call_key("decide", key, &value))),
@@ -92,7 +99,7 @@ async fn answer(asked: Arc<Asked>, slots: Slots, dry_run: bool) -> Answered {
     if decided.decision.explanation.is_some() {
         let (words, warnings) =
             (Words { catalog: &decided.view.catalog, compact: false }, warnings::of_decision(&asked, &decided).await);
-        removed = Some(RemovedList { removed: words.removed(&decided, asked.may_read_profiles()), warnings });
+        removed = Some(RemovedList { removed: words.removed(&decided), warnings });
     }
     let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);
     if decided.duplicate {

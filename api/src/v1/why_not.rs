@@ -74,7 +74,7 @@ pub async fn why_not(asked: Arc<Asked>) -> Answered {
     let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(asked.deadline) };
     let decided = asked.handle().decide(request, call).await?;
     let warnings = warnings::of_decision(&asked, &decided).await;
-    Ok(write(&asked, &decided, &body, offer, warnings))
+    Ok(write(&decided, &body, offer, warnings))
 }
 
 /// The body of the recommend that is asked about.
@@ -127,13 +127,7 @@ fn of_query(problem: Problem) -> Problem {
     Problem::Invalid(moved.collect())
 }
 
-fn write(
-    asked: &Asked,
-    decided: &Decided,
-    body: &Recommend,
-    offer: OfferKey,
-    warnings: Vec<String>,
-) -> axum::response::Response {
+fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<String>) -> axum::response::Response {
     let decision = &decided.decision;
     let catalog = &*decided.view.catalog;
     let words = Words { catalog, compact: false };
@@ -143,7 +137,7 @@ fn write(
         words.entry(index + 1, chosen, None, explanation.and_then(|explanation| explanation.factors.get(index)))
     });
     let decisions: Vec<Entry<'_>> = decisions.collect();
-    let removed = words.removed(decided, asked.may_read_profiles()).pop().or_else(|| {
+    let removed = words.removed(decided).pop().or_else(|| {
         let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| row.body.kind), offer);
         words.told(offer, stage, Cow::Borrowed(detail))
     });

@@ -426,11 +426,11 @@ impl<'a> Words<'a> {
     }
 
     /// Returns the offers that an explanation lists as removed.
-    pub fn removed(self, decided: &'a Decided, may_read_profiles: bool) -> Vec<RemovedEntry<'a>> {
+    pub fn removed(self, decided: &'a Decided) -> Vec<RemovedEntry<'a>> {
         let entries =
             decided.decision.explanation.iter().flat_map(|explanation| &explanation.removed).filter_map(|removed| {
                 let comparisons = decided.comparisons.get(&removed.offer).into_iter().flatten();
-                let compared = comparisons.map(|comparison| Compared::new(comparison, may_read_profiles)).collect();
+                let compared = comparisons.map(Compared::new).collect();
                 Some(RemovedEntry { compared, ..self.removed_entry(removed)? })
             });
         entries.collect()

@@ -2,7 +2,7 @@
 
 use proffer_engine::codec::claims;
 use proffer_engine::decide::comparisons::{Comparison, Test};
-use proffer_engine::expr::{Name, Namespace};
+use proffer_engine::expr::Name;
 use proffer_engine::profile::attributes::AttributeType;
 use proffer_engine::value::Value;
 
@@ -28,16 +28,15 @@ struct ComparedInput<'a> {
     /// One of text, date, number, boolean, list, object, missing.
     #[serde(rename = "type")]
     of_type: &'static str,
-    /// Left out if it is large, or if it is the customer's and the caller may not read profiles.
+    /// Left out if it is large.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Json<'a>>,
 }
 
 impl<'a> Compared<'a> {
-    /// Describes a comparison. A customer's values are shown only with `may_read_profiles`.
-    pub fn new(comparison: &'a Comparison, may_read_profiles: bool) -> Self {
-        let inputs: Vec<_> =
-            comparison.inputs.iter().map(|(name, value)| ComparedInput::new(name, value, may_read_profiles)).collect();
+    /// Describes a comparison.
+    pub fn new(comparison: &'a Comparison) -> Self {
+        let inputs: Vec<_> = comparison.inputs.iter().map(|(name, value)| ComparedInput::new(name, value)).collect();
         let name = inputs.first().map_or("", |input| &input.name);
         let condition = match &comparison.test {
             Test::Condition(operator, Value::Null) => format!("{name} {operator}"),
@@ -54,14 +53,12 @@ impl<'a> Compared<'a> {
 }
 
 impl<'a> ComparedInput<'a> {
-    fn new(name: &Name, value: &'a Value, may_read_profiles: bool) -> Self {
-        // An offer's field may be computed from the customer's attributes. Only the caller's own input is safe to show.
-        let is_visible = may_read_profiles || matches!(name.namespace, Namespace::Attributes | Namespace::Context);
+    fn new(name: &Name, value: &'a Value) -> Self {
         let of_type = AttributeType::of(value);
         ComparedInput {
             name: name.to_string(),
             of_type: of_type.map_or("missing", AttributeType::as_str),
-            value: (is_visible && of_type.is_some() && is_small(value)).then_some(Json(value)),
+            value: (of_type.is_some() && is_small(value)).then_some(Json(value)),
         }
     }
 }

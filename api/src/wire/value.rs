@@ -33,6 +33,27 @@ pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
     read.map_err(|error| malformed(&error))
 }
 
+/// Estimates the memory that the values in JSON take once they are parsed, beside their texts. O(bytes), without allocating.
+pub fn parsed_bytes(json: &[u8]) -> usize {
+    /// One node of a B-tree, which holds up to 11 members.
+    const OBJECT_BYTES: usize = 512;
+    let (mut bytes, mut total) = (json.iter(), 0);
+    while let Some(byte) = bytes.next() {
+        total += match byte {
+            b'{' => OBJECT_BYTES,
+            b'[' | b',' | b':' | b'"' => size_of::<Value>(),
+            _ => 0,
+        };
+        // A line break ends a text too: the next line of NDJSON is parsed whatever was wrong with this one.
+        while *byte == b'"' && bytes.find(|inner| matches!(inner, b'"' | b'\\' | b'\n')) == Some(&b'\\') {
+            if bytes.next() == Some(&b'\n') {
+                break;
+            }
+        }
+    }
+    total
+}
+
 fn malformed(error: &serde_json::Error) -> Problem {
     let (line, column) = (error.line().max(1), error.column().max(1));
     let text = error.to_string();

@@ -117,14 +117,17 @@ async fn a_dry_run_takes_nothing_and_needs_the_roles_of_simulate() {
         StatusCode::FORBIDDEN,
         "it lists customers"
     );
-    let reply = node.call_as(Role::Editor, "POST", PATH, &body).await;
+    let reply = node.call_with(&node.reader(Role::Editor).await, "POST", PATH, &body).await;
     let text = String::from_utf8(reply.bytes).unwrap();
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(decided(&lines).len(), 12);
     assert!(lines.iter().all(|line| line["answer"]["recommendationId"].is_null()));
     assert_eq!(spent(&node).await, 0);
     let wet = json!({"request": {"channel": "email"}}).to_string();
-    assert_eq!(node.call_as(Role::Editor, "POST", PATH, &wet).await.status, StatusCode::FORBIDDEN);
+    assert_eq!(
+        node.call_with(&node.reader(Role::Editor).await, "POST", PATH, &wet).await.status,
+        StatusCode::FORBIDDEN
+    );
 }
 
 #[tokio::test(start_paused = true)]

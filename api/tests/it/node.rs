@@ -118,6 +118,12 @@ impl Node {
         self.handle.change(Command::V1(command), deadline).await.unwrap();
     }
 
+    /// Makes a key with a role and the right to read customers.
+    pub async fn reader(&self, role: Role) -> String {
+        let body = serde_json::json!({"name": "reader", "roles": [role.as_str(), "customer-reader"]});
+        self.ok("POST", "/api/v1/api-keys", &body.to_string()).await["key"].as_str().unwrap().to_owned()
+    }
+
     /// Takes a role's key away.
     pub async fn revoke(&self, role: Role) {
         self.author(Op::RevokeApiKey { id: format!("key_{}", role.as_str()) }).await;

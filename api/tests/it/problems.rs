@@ -18,7 +18,7 @@ fn assert_problem(reply: &Reply, status: StatusCode, kind: &str) {
         assert!(!document[member].is_null(), "{member}: {document}");
     }
     assert!(!reply.header("x-request-id").is_empty());
-    assert!(reply.header("x-catalog-revision").parse::<u64>().is_ok());
+    assert!(!reply.headers.contains_key("x-catalog-revision"));
 }
 
 #[tokio::test]

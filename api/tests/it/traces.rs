@@ -264,12 +264,13 @@ async fn what_if_over_a_sample_of_profiles_says_how_far_it_is_and_then_what_it_f
         )
     });
     node.ok("POST", "/api/v1/import/profiles", &rows.collect::<String>()).await;
+    let reader = node.reader(Role::Viewer).await;
     let before = node.counted().await;
     let ask = async |profiles: Value| -> Vec<Value> {
         let change =
             json!({"kind": "offers", "set": {"name": "Best", "status": "active", "category": "x", "priority": 100}});
         let body = json!({"profiles": profiles, "changes": [change]});
-        let reply = node.call_as(Role::Viewer, "POST", "/api/v1/what-if", &body.to_string()).await;
+        let reply = node.call_with(&reader, "POST", "/api/v1/what-if", &body.to_string()).await;
         assert_eq!((reply.status, reply.header("content-type")), (StatusCode::OK, "application/x-ndjson"), "{reply:?}");
         String::from_utf8(reply.bytes).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };

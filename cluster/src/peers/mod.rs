@@ -19,6 +19,7 @@ mod greet;
 mod link;
 mod load;
 mod outbox;
+pub mod refusals;
 mod registry;
 mod requests;
 mod server;

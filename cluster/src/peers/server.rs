@@ -11,6 +11,7 @@ use super::connection::converse;
 use super::framing::Ended;
 use super::greet::receive;
 use super::link::Node;
+use super::refusals::RefusalLog;
 use super::serving::Serving;
 use super::{Common, Lane, Service};
 use crate::limits::{PEER_ACCEPT_PAUSE_MS, PEER_CONNECTIONS_MAX, PEER_STRANGERS_MAX};
@@ -24,6 +25,7 @@ pub(super) type Nodes = Mutex<BTreeMap<u64, Arc<Node>>>;
 pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes: Arc<Nodes>) {
     let strangers = Arc::new(Semaphore::new(PEER_STRANGERS_MAX));
     let mut connections = JoinSet::new();
+    let refusals = Arc::new(RefusalLog::default());
     loop {
         let accepted = tokio::select! {
             biased;
@@ -40,18 +42,19 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
         };
         let is_full = connections.len() >= PEER_CONNECTIONS_MAX;
         let Ok(stranger) = Arc::clone(&strangers).try_acquire_owned() else {
-            tracing::warn!(from, "too many connections that do not say who they are: this one is closed");
+            refusals.note(from, "too many connections do not say who they are");
             continue;
         };
         if is_full {
-            tracing::warn!(from, "{PEER_CONNECTIONS_MAX} connections are open: this one is closed");
+            refusals.note(from, "too many connections are open");
             continue;
         }
         let (common, service, nodes) = (Arc::clone(&common), Arc::clone(&service), Arc::clone(&nodes));
+        let refusals = Arc::clone(&refusals);
         task::spawn_in(&mut connections, async move {
             let ended = attend(&common, &service, &nodes, (stream, proof), stranger).await;
             match ended {
-                Ended::Refused(_) | Ended::Breach(_) => tracing::warn!(from, %ended, "a peer was turned away"),
+                Ended::Refused(_) | Ended::Breach(_) => refusals.note(from, ended),
                 Ended::Closed | Ended::Broken(_) | Ended::Silent(_) | Ended::Replaced => {
                     tracing::debug!(from, %ended, "a peer's connection ended");
                 }

@@ -12,7 +12,7 @@ use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
-use crate::catalog::{delete, publish, reference, tenancy, trail};
+use crate::catalog::{delete, mandatory, publish, reference, tenancy, trail};
 use crate::codec::claims;
 use crate::keys::Revision;
 use crate::model::Entity;
@@ -49,6 +49,9 @@ impl Catalog {
         let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| trail::look(tenant, op));
         if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
             self.tenant_mut(tenant_id)?.check_room()?;
+        }
+        if let Some(tenant) = self.tenants.get(tenant_id) {
+            mandatory::check_inputs(tenant, &stamp, op)?;
         }
         let changed = match op {
             Op::CreateTenant => {
@@ -120,6 +123,7 @@ fn create<T: Authored>(
     let members = writable::<T>(body)?;
     let table = T::table(tenant);
     let (body, new_category) = check::<T>(tenant, None, members, stamp.actor)?;
+    mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
     if table.len() >= T::ROWS_MAX {
         return Err(Refusal::conflict(format!("a tenant has at most {} of this kind", T::ROWS_MAX)));
@@ -159,6 +163,7 @@ fn update<T: Authored>(
     let patch = writable::<T>(patch)?;
     let members = T::merge(&before.body, &patch);
     let (body, new_category) = check::<T>(tenant, Some(&before), members, stamp.actor)?;
+    mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;
     if claims(&body) > claims(&before.body) {
         tenant.check_room()?;
     }

@@ -284,5 +284,7 @@ choice! {
         Operator => "operator",
 /// Read metrics and the status of the cluster.
 Monitor => "monitor",
+/// Read customers. Beside `viewer` or `editor`, also decide for them in dry runs.
+CustomerReader => "customer-reader",
     }
 }

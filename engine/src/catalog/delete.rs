@@ -7,6 +7,7 @@ use crate::catalog::apply::{Stamp, not_found, put};
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, for_kind};
 use crate::catalog::index::Thing;
+use crate::catalog::mandatory;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
@@ -37,6 +38,7 @@ pub(crate) fn delete<T: Authored>(
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
     let row = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| not_found::<T>(id))?);
+    mandatory::check_write(tenant, stamp, id, Some(&row.body), None)?;
     let target = Thing::new(T::KIND, row.key);
     let cascade = plan(tenant, target, wish, stamp)?;
     let mut done = Done { also: Vec::new(), effect: Vec::new() };

@@ -101,6 +101,8 @@ pub(crate) struct Index {
     /// Rules with a scope that is no offer and no creative.
     pub(crate) wide_rules: BTreeSet<RuleKey>,
     pub(crate) worths: Worths,
+    /// Mandatory offers that are not archived.
+    pub(crate) mandatory: BTreeSet<OfferKey>,
     /// Stored bytes of all bodies and flow versions.
     pub(crate) bytes: usize,
     pub(crate) placement_keys: BTreeMap<(ChannelKey, String), PlacementKey>,

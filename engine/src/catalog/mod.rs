@@ -22,6 +22,7 @@ mod entity;
 mod history;
 mod index;
 pub mod list;
+mod mandatory;
 pub mod outcomes;
 mod publish;
 mod quotas;

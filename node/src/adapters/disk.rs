@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use proffer_cluster::ports::disk::{Disk, DiskError, check_name};
+
+use crate::secrets::warn_if_public;
 
 /// Held locked while a process uses the directory. Its name is no legal file name of a [`Disk`], so it is never listed.
 const LOCK_NAME: &str = ".lock";
@@ -48,8 +50,10 @@ impl FileDisk {
         let path = path.into();
         let failed = |error| OpenDiskError::Io { path: path.clone(), error };
         make_durably(&path).map_err(failed)?;
+        warn_if_public(&path);
         let directory = File::open(&path).map_err(failed)?;
-        let lock_file = OpenOptions::new().create(true).truncate(false).write(true).open(path.join(LOCK_NAME));
+        let lock_file =
+            OpenOptions::new().create(true).truncate(false).mode(0o600).write(true).open(path.join(LOCK_NAME));
         let lock = lock_file.map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
@@ -83,7 +87,7 @@ fn make_durably(path: &Path) -> io::Result<()> {
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     make_durably(parent)?;
-    match fs::create_dir(path) {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Ok(()) => File::open(parent)?.sync_all(),
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         Err(error) => Err(error),
@@ -108,7 +112,8 @@ impl Disk for FileDisk {
     fn create(&self, name: &str) -> Result<(), DiskError> {
         check_name(name)?;
         let mut open = self.open.lock().expect("no holder panics");
-        let created = OpenOptions::new().read(true).append(true).create_new(true).open(self.path.join(name));
+        let created =
+            OpenOptions::new().read(true).append(true).create_new(true).mode(0o600).open(self.path.join(name));
         open.insert(name.to_owned(), Arc::new(created.map_err(|error| said("create", name, &error))?));
         Ok(())
     }

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use proffer_api::connections::Connections;
+use proffer_cluster::peers::refusals::RefusalLog;
 use proffer_cluster::ports::network::{Caller, Network, Proof, Stream};
 use proffer_cluster::ports::propose::Pending;
 use rustls::client::verify_server_name;
@@ -78,11 +80,12 @@ impl Network for TlsNetwork {
 /// Shakes hands with many at once, so that one that is slow does not keep the others waiting.
 async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, callers: mpsc::Sender<io::Result<Caller>>) {
     let mut shaking = JoinSet::new();
+    let (places, refusals) = (Arc::new(Connections::new(PEER_HANDSHAKES_MAX)), Arc::new(RefusalLog::default()));
     loop {
         let accepted = tokio::select! {
             biased;
             Some(_) = shaking.join_next(), if !shaking.is_empty() => continue,
-            accepted = listener.accept(), if shaking.len() < PEER_HANDSHAKES_MAX => accepted,
+            accepted = listener.accept() => accepted,
         };
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
@@ -92,14 +95,21 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
                 Err(_) => return,
             },
         };
+        let Some(place) = places.take(from.ip()) else {
+            refusals.note(from, "its address has too many handshakes under way");
+            continue;
+        };
+        let refusals = Arc::clone(&refusals);
         let (acceptor, callers) = (TlsAcceptor::from(Arc::clone(&certificates.load().accepts)), callers.clone());
         shaking.spawn(async move {
             match timeout(PEER_HANDSHAKE_TIMEOUT, greet(&acceptor, stream, from)).await {
                 // Nobody accepts any more if the node ends.
                 Ok(Ok(caller)) => drop(callers.send(Ok(caller)).await),
-                Ok(Err(error)) => tracing::warn!(%from, %error, "a peer was turned away"),
-                Err(_) => tracing::warn!(%from, "a peer was turned away: it shook no hands"),
+                Ok(Err(error)) => refusals.note(from, error),
+                // Probes of the port do so, and nodes that start on a busy machine.
+                Err(_) => tracing::debug!(%from, "a peer was turned away: it shook no hands"),
             }
+            drop(place);
         });
     }
 }
@@ -158,6 +168,26 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned(), "b".to_owned()], 9).unwrap();
         network_conformance(async || [node(directory.path(), "a").await, node(directory.path(), "b").await]).await;
+    }
+
+    #[tokio::test]
+    async fn silent_strangers_do_not_keep_a_node_from_its_handshake() {
+        let directory = tempfile::tempdir().unwrap();
+        make(directory.path(), &["a".to_owned(), "b".to_owned()], 9).unwrap();
+        let ((address, _a), (_, b)) = (node(directory.path(), "a").await, node(directory.path(), "b").await);
+        // While a blocking task runs, paused time stands still: no stranger times out.
+        tokio::time::pause();
+        let (_done, waiting) = std::sync::mpsc::channel::<()>();
+        let patience = tokio::runtime::Handle::current()
+            .spawn_blocking(move || waiting.recv_timeout(std::time::Duration::from_secs(20)));
+        let mut strangers = Vec::new();
+        for _ in 0..PEER_HANDSHAKES_MAX + 10 {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, 2], 0).into()).unwrap();
+            strangers.push(socket.connect(address.parse().unwrap()).await.unwrap());
+        }
+        b.dial(&address).await.unwrap();
+        assert!(!patience.is_finished(), "the node waited for a stranger's place");
     }
 
     #[tokio::test]

@@ -132,8 +132,8 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
         None => None,
     };
     let target = own.as_ref().map_or(args.target.clone(), |own| own.target.clone());
-    let args = BenchArgs { target, ..args };
-    let client = Client::new(args.target.clone())?;
+    let client = Client::new(target)?;
+    let args = BenchArgs { target: client.target().clone(), ..args };
     let sample = client.post(&args.path, &sample).await?;
     let answer = serde_json::to_string(&sample)?;
 

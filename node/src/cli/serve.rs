@@ -20,6 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::compose::{Composition, DEFAULT_SHARDS, Node, Storage};
 use crate::first_key::{DEV_KEY, FirstKey};
 use crate::jwks::Jwks;
+use crate::secrets::read_key;
 #[cfg(feature = "otel")]
 use crate::spans::SpansArgs;
 use crate::tls::{Pair, PeerFiles};
@@ -195,9 +196,9 @@ impl ServeArgs {
                 "--dev opens the node to everyone who knows the well-known key, an administrator key closes it: leave out --dev, or --admin-key-file (and unset PROFFER_ADMIN_KEY_FILE)"
             ),
             (Some(file), false) => {
-                let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+                let text = read_key(file)?;
                 let file = file.display();
-                let key = KeyText::read(text.trim());
+                let key = KeyText::read(&text);
                 key.map(FirstKey::Admin)
                     .with_context(|| format!("no whole key is in {file}: `proffer keys draw > {file}` makes one"))
             }

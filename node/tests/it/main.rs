@@ -24,6 +24,7 @@ mod renewal;
 mod replay;
 mod restart;
 mod rewards;
+mod security;
 mod shoppers;
 mod sockets;
 mod tls;

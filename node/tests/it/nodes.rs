@@ -90,8 +90,10 @@ impl Nodes {
 
     /// What `/readyz?verbose` of a node remarks.
     pub async fn remarks(&self, number: usize) -> Vec<String> {
-        let url = format!("http://{}/readyz?verbose", self.addresses[number][0]);
-        let said: Value = reqwest::get(url).await.expect("it runs").json().await.expect("it answers in JSON");
+        let request = reqwest::Client::new()
+            .get(format!("http://{}/readyz?verbose", self.addresses[number][0]))
+            .header("X-API-Key", "proffer-dev-key");
+        let said: Value = request.send().await.expect("it runs").json().await.expect("it answers in JSON");
         let remarks = said["details"]["remarks"].as_array().cloned().unwrap_or_default();
         remarks.iter().map(|remark| remark.as_str().unwrap_or_default().to_owned()).collect()
     }

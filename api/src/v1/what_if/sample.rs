@@ -19,7 +19,7 @@ use crate::asked::Asked;
 use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_MAX, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
 use crate::problem::Problem;
 use crate::traces;
-use crate::v1::crowd::{self, Crowd, Step, Walk, Wanted};
+use crate::v1::crowd::{Crowd, Step, Walk, Wanted};
 use crate::v1::lines::{self, Lines, body_of, line, line_with, stream};
 use crate::wire::batch::Word;
 use crate::wire::field::Name;
@@ -45,9 +45,7 @@ impl Sample {
         }
         let segment = self.segment.as_ref().map(|segment| Arc::clone(&segment.0));
         let wanted = Wanted { request: &self.request, pointer: "/profiles/request", dry_run: true };
-        // The place of a bulk request and its body are not held for as long as this takes.
-        let asked = Asked { body: Bytes::new(), _room: None, ..asked.clone() };
-        let crowd = Crowd::new(Arc::new(asked), String::new(), segment, &wanted)?;
+        let crowd = Crowd::new(asked, String::new(), segment, &wanted)?;
         Ok(crowd.sampled(u64::from(self.limit)))
     }
 }
@@ -57,7 +55,7 @@ impl Sample {
 /// # Errors
 /// Too many such calls are under way.
 pub(super) fn answer(asked: &Arc<Asked>, crowd: Crowd, trial: Trial) -> Result<Response, Problem> {
-    let place = crowd::place(&asked.app)?;
+    let place = asked.app.fairness.admit_batch(asked.tenant())?;
     let sampling = Sampling {
         app: Arc::clone(&asked.app),
         trial: Arc::new(trial),

@@ -18,6 +18,7 @@ async fn an_explanation_shows_a_customers_value_only_to_who_may_read_profiles() 
         shop.rule(config).await;
         let compared = &shop.get(WHY).await["removed"]["compared"][0];
         assert_eq!(compared["inputs"], json!([{"name": "customer.unsubscribed", "type": "text", "value": "TRUE"}]));
+        assert!(compared["detail"].to_string().contains("text compared with boolean"));
         let real = shop.post("recommend?explain=true", json!({"customerId": "ann"})).await;
         assert_eq!(real["explanation"]["removed"][0]["compared"][0], *compared);
         for (method, path) in [("GET", WHY), ("POST", "simulate?explain=true")] {
@@ -27,7 +28,7 @@ async fn an_explanation_shows_a_customers_value_only_to_who_may_read_profiles() 
                 .await
                 .json()
                 .to_string();
-            assert!(seen.contains("text compared with boolean") && !seen.contains("TRUE"), "{seen}");
+            assert!(seen.contains("customer-reader") && !seen.contains("TRUE"), "{seen}");
         }
     }
 }

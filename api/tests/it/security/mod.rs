@@ -1,5 +1,8 @@
 //! The findings of the security review (docs/security.md), over HTTP.
 
+mod fairness;
+mod headers;
+mod rights;
 mod tables;
 mod work;
 

@@ -3,8 +3,10 @@
 use axum::body::Body;
 use axum::http::Request;
 use proffer_cluster::group::Group;
+use proffer_engine::catalog::Role;
 use proffer_engine::keys::ShardId;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 use super::{ADMIN, assert_refused};
 use crate::node::Reply;
@@ -163,4 +165,34 @@ async fn an_erased_customer_leaves_no_id_and_no_name_in_a_shard() {
     shop.call("DELETE", "profiles/private-id", Value::Null).await;
     assert_eq!(mentions().await, 0);
     assert_eq!(shop.operate("GET", "erasures", Value::Null).await["items"][0]["at"], "2026-06-01T12:00:02Z");
+}
+
+/// Reads a row such as "| `profileBytes` | 8 GiB | …".
+fn documented_limit(row: &str) -> Option<(&str, u64)> {
+    let (name, rest) = row.strip_prefix("| `")?.split_once("` | ")?;
+    let mut words = rest.split(' ');
+    let number: u64 = words.next()?.replace(',', "").parse().unwrap();
+    let shift = match words.next()? {
+        "MiB" => 20,
+        "GiB" => 30,
+        _ => 0,
+    };
+    Some((name, number << shift))
+}
+
+#[tokio::test]
+async fn the_page_of_limits_agrees_with_a_node() {
+    let shop = Shop::open().await;
+    shop.recommend("ann").await;
+    let (quotas, usage) = (shop.get("quotas").await, shop.get("usage").await);
+    let metrics = String::from_utf8(shop.node.call_as(Role::Operator, "GET", "/metrics", "").await.bytes).unwrap();
+    let mut limits: BTreeMap<_, _> =
+        quotas.as_object().unwrap().iter().map(|(name, limit)| (name.as_str(), limit.as_u64().unwrap())).collect();
+    for item in usage["items"].as_array().unwrap() {
+        let table = item["table"].as_str().unwrap();
+        limits.insert(table, item["limit"].as_u64().unwrap());
+        let series = format!(r#"proffer_table_limit{{tenant="default",table="{table}"}}"#);
+        assert!(metrics.contains(&series), "{series}");
+    }
+    assert_eq!(limits, include_str!("../../../../docs/limits.md").lines().filter_map(documented_limit).collect());
 }

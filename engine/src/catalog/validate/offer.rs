@@ -83,7 +83,12 @@ impl Authored for Offer {
         category.into_iter().chain(sub_category).chain(placements).collect()
     }
 
-    fn reindex(tenant: &mut TenantCatalog, _key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
+    fn reindex(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
+        if after.is_some_and(|body| body.mandatory && body.status != Status::Archived) {
+            tenant.index.mandatory.insert(key);
+        } else {
+            tenant.index.mandatory.remove(&key);
+        }
         let competes = |body: &&Self| body.status == Status::Active && body.kind == OfferKind::General;
         if let Some(body) = before.filter(competes) {
             tenant.index.worths.remove(body.margin, body.revenue_value);

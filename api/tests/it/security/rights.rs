@@ -1,0 +1,134 @@
+//! Roles, and the protection of mandatory offers.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use proffer_engine::catalog::Role;
+use serde_json::{Value, json};
+
+use super::{ADMIN, assert_refused};
+use crate::node::key_of;
+use crate::real_cases::Shop;
+
+const EDITOR: &str = "editor-key";
+
+#[tokio::test]
+async fn only_a_customer_reader_gets_answers_that_depend_on_a_profile() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ann", json!({"attributes": {"age": 41}})).await;
+    let traced = json!({"customerId": "ann", "trace": true});
+    let trace = shop.post("simulate", traced.clone()).await["meta"]["trace"]["record"].clone();
+    for (method, path, body) in [
+        ("POST", "simulate", traced),
+        ("GET", "why-not?customerId=ann&offerId=A", Value::Null),
+        ("POST", "batch-decisions", json!({"dryRun": true, "request": {}})),
+        ("POST", "what-if", json!({"profiles": {"request": {}}})),
+        ("POST", "replay", json!({"trace": trace})),
+        ("GET", "profiles/ann", Value::Null),
+        ("GET", "profiles/ann/export", Value::Null),
+        ("GET", "profiles/ann/preferences", Value::Null),
+        ("GET", "traces", Value::Null),
+    ] {
+        for role in [Role::Viewer, Role::Editor, Role::Operator] {
+            assert_eq!(shop.attempt(&key_of(role), method, path, body.clone()).await.status, 403, "{role:?} {path}");
+        }
+        assert_eq!(shop.attempt(&shop.node.reader(Role::Editor).await, method, path, body).await.status, 200, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_simulation_reads_no_profile() {
+    let shop = Shop::open().await;
+    shop.rule(json!({"expression": "coalesce(customer.age, attributes.age) < 18"})).await;
+    assert!(shop.offers_for(json!({"age": 41})).await.is_empty());
+    let body = json!({"customerId": "ann", "attributes": {"age": 9}});
+    assert_eq!(shop.attempt(&key_of(Role::Viewer), "POST", "simulate?anonymous", body).await.json()["count"], 1);
+}
+
+#[tokio::test]
+async fn a_monitor_reads_metrics_and_no_backup_and_only_operators_make_one() {
+    let shop = Shop::open().await;
+    let body = json!({"name": "prometheus", "roles": ["monitor"]});
+    assert_eq!(shop.attempt(ADMIN, "POST", "api-keys", body.clone()).await.status, 403);
+    let made = shop.operate("POST", "tenants/default/api-keys", body).await;
+    for (path, status) in
+        [("/metrics", 200), ("/cluster/status", 200), ("/cluster/backup", 403), ("/api/v1/offers", 403)]
+    {
+        assert_eq!(shop.node.call_with(made["key"].as_str().unwrap(), "GET", path, "").await.status, status, "{path}");
+    }
+}
+
+/// Makes `A` mandatory until July.
+async fn with_notice(shop: &Shop) {
+    let notice = json!({"mandatory": true, "mandatoryReason": "law", "mandatoryApprovedBy": "jane",
+        "mandatoryExpiresAt": "2026-07-01T00:00:00Z", "category": "Legal"});
+    shop.put("offers/a", notice).await;
+}
+
+#[tokio::test]
+async fn an_editor_changes_nothing_that_a_mandatory_offer_depends_on() {
+    let shop = Shop::open().await;
+    shop.creative("banner", "Notice").await;
+    with_notice(&shop).await;
+    assert_refused(
+        &shop.attempt(EDITOR, "PUT", "creatives/banner", json!({"content": "x"})).await,
+        403,
+        "mandatory offer",
+    );
+    shop.activity().await;
+    shop.flow(json!([]), json!({})).await;
+    shop.creative("banner", "Dear {{ customer.name }}").await;
+    let (paused, creative) = (json!({"status": "paused"}), json!({"name": "x", "offerId": "A", "channelId": "web"}));
+    for (method, path, body) in [
+        ("POST", "creatives", creative.clone()),
+        ("POST", "import", json!({"creatives": [creative]})),
+        ("PUT", "creatives/banner", json!({"offerId": "F"})),
+        ("DELETE", "creatives/banner", Value::Null),
+        ("PUT", "categories/Legal", paused.clone()),
+        ("DELETE", "categories/Legal", Value::Null),
+        ("PUT", "channels/web", paused.clone()),
+        ("PUT", "placements/Top", paused.clone()),
+        ("PUT", "collections/All", json!({"allOf": ["other"]})),
+        ("PUT", "activities/Start", paused.clone()),
+        ("PUT", "decision-flows/main", paused),
+        ("POST", "decision-flows/main/publish", Value::Null),
+        ("POST", "contact-policies", json!({"name": "x", "ruleType": "frequency_cap", "config": {"maxPerDay": 1}})),
+    ] {
+        assert_refused(
+            &shop.attempt(EDITOR, method, path, body).await,
+            if path == "import" { 400 } else { 403 },
+            "mandatory offer",
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_editor_works_on_beside_a_mandatory_offer_and_after_it() {
+    let shop = Shop::open().await;
+    shop.activity().await;
+    shop.flow(json!([]), json!({})).await;
+    with_notice(&shop).await;
+    for (method, path, body) in [
+        ("PUT", "creatives/F", json!({"content": "x"})),
+        ("PUT", "categories/Legal", json!({"description": "x"})),
+        ("POST", "channels", json!({"name": "app"})),
+        ("POST", "decision-flows/main/publish", Value::Null),
+        (
+            "POST",
+            "contact-policies",
+            json!({"name": "x", "ruleType": "frequency_cap", "bypassable": true, "config": {"maxPerDay": 1}}),
+        ),
+    ] {
+        assert!(shop.attempt(EDITOR, method, path, body).await.status.is_success(), "{path}");
+    }
+    shop.travel_to("2026-07-02T00:00:00Z");
+    assert_eq!(shop.attempt(EDITOR, "PUT", "creatives/banner", json!({"content": "x"})).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_recommendation_id_tells_neither_tenant_nor_customer() {
+    let answer = Shop::open().await.recommend("ann").await;
+    let bytes = URL_SAFE_NO_PAD.decode(answer["recommendationId"].as_str().unwrap()).unwrap();
+    for secret in [&b"default"[..], &xxhash_rust::xxh3::xxh3_128(b"ann").to_le_bytes()] {
+        assert!(!bytes.windows(secret.len()).any(|part| part == secret));
+    }
+}
