@@ -175,6 +175,20 @@ impl Cluster {
     /// # Errors
     /// When the process cannot be started.
     pub fn start(&mut self, number: usize) -> anyhow::Result<()> {
+        self.start_with(number, &[])
+    }
+
+    /// Returns the process id of a running node.
+    pub fn pid(&self, number: usize) -> Option<u32> {
+        let Standing::Running(child) = &self.nodes[number].standing else { return None };
+        child.id()
+    }
+
+    /// Like [`Cluster::start`], with more options of `proffer serve`.
+    ///
+    /// # Errors
+    /// When the process cannot be started.
+    pub fn start_with(&mut self, number: usize, options: &[&str]) -> anyhow::Result<()> {
         let others: Vec<&str> =
             self.members().into_iter().filter(|other| *other != number).map(|other| &*self.advertised[other]).collect();
         let log = self.log(number);
@@ -184,7 +198,7 @@ impl Cluster {
         let mut command = Command::new(&self.binary);
         command.args(["serve", "--dev", "--listen", &node.http.to_string(), "--peer", &node.peer.to_string()]);
         command.args(["--advertise-peer", &self.advertised[number], "--data"]);
-        command.arg(self.directory.join(format!("node-{number}")));
+        command.arg(self.directory.join(format!("node-{number}"))).args(options);
         if others.is_empty() {
             command.args(["--shards", &self.shards.to_string()]);
         } else {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Parser;
+use proffer_chaos::endurance::{Verdict, soak, tenants};
 use proffer_chaos::nemesis::Kind;
 use proffer_chaos::run::{Settings, run};
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,7 +16,19 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Debug, Parser)]
 #[command(name = "proffer-chaos", version)]
 struct Args {
-    /// For how many minutes there are faults.
+    /// No faults: load one node steadily, and fail if its memory, open files, disk or p99 grow. Linux only.
+    #[arg(long, conflicts_with_all = ["tenants", "nemesis", "nodes", "seed", "clients"])]
+    soak: bool,
+    /// Outcomes a second in a soak.
+    #[arg(long, default_value_t = 2_000, requires = "soak", value_parser = clap::value_parser!(u32).range(4..=100_000))]
+    rate: u32,
+    /// Seconds that stand for a day in a soak.
+    #[arg(long, default_value_t = 30, requires = "soak", value_parser = clap::value_parser!(u32).range(4..=86_400))]
+    day: u32,
+    /// No faults: measure what a hostile tenant costs another on one node [default: every abuse].
+    #[arg(long, value_enum, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["nemesis", "nodes", "seed"])]
+    tenants: Option<Vec<tenants::Abuse>>,
+    /// For how many minutes there are faults, or there is measuring.
     #[arg(long, default_value_t = 3.0)]
     minutes: f64,
     /// All draws come from it [default: a fresh one].
@@ -47,8 +60,24 @@ struct Args {
 }
 
 impl Args {
-    fn settings(self) -> anyhow::Result<Settings> {
-        let binary = match self.binary {
+    async fn run(&self) -> anyhow::Result<Verdict> {
+        let settings = self.settings()?;
+        if self.soak {
+            return soak::run(&settings, self.rate, self.day).await;
+        }
+        if let Some(abuses) = &self.tenants {
+            return tenants::run(&settings, abuses).await;
+        }
+        eprintln!("seed {}", settings.seed);
+        let report = run(&settings).await?;
+        Ok(Verdict {
+            text: format!("{}\n{}", report.markdown(), settings.out.join("report.md").display()),
+            passed: report.passed,
+        })
+    }
+
+    fn settings(&self) -> anyhow::Result<Settings> {
+        let binary = match self.binary.clone() {
             Some(binary) => binary,
             None => std::env::current_exe()?.with_file_name("proffer"),
         };
@@ -59,12 +88,12 @@ impl Args {
             );
         }
         let faults = Duration::try_from_secs_f64(self.minutes * 60.0).context("--minutes cannot be waited for")?;
-        let mut kinds = self.nemesis;
+        let mut kinds = self.nemesis.clone();
         kinds.sort_unstable();
         kinds.dedup();
         let seed = self.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
         let (nodes, shards, clients) = (usize::from(self.nodes), self.shards, self.clients);
-        Ok(Settings { binary, out: self.out, seed, faults, kinds, nodes, shards, clients })
+        Ok(Settings { binary, out: self.out.clone(), seed, faults, kinds, nodes, shards, clients })
     }
 }
 
@@ -80,21 +109,18 @@ fn main() -> ExitCode {
 }
 
 fn try_main() -> anyhow::Result<bool> {
-    let settings = Args::parse().settings()?;
-    eprintln!("seed {}", settings.seed);
+    let args = Args::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let report = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         // The nodes end with what holds them.
         tokio::select! {
             biased;
-            report = run(&settings) => report,
+            report = args.run() => report,
             stopped = tokio::signal::ctrl_c() => stopped.map_err(anyhow::Error::from).and_then(|()| bail!("told to stop")),
             _ = terminate.recv() => bail!("told to stop"),
         }
     })?;
-    let mut out = std::io::stdout().lock();
-    write!(out, "{}", report.markdown())?;
-    writeln!(out, "\n{}", settings.out.join("report.md").display())?;
+    writeln!(std::io::stdout(), "{}", report.text)?;
     Ok(report.passed)
 }
