@@ -13,7 +13,7 @@
 # The second step must not be left out: a node that lost its volume would found another cluster beside the first.
 #
 # Channels and authors call https://proffer-api. Operators, Prometheus and probes have a port of their own, which that service does not show:
-#   kubectl port-forward proffer-0 7071 & proffer cluster status --url https://localhost:7071 --ca certs/ca.pem --key "$(kubectl get secret proffer-admin -o jsonpath='{.data.admin\.key}' | base64 -d)"
+#   kubectl port-forward proffer-0 7071 & proffer cluster status --url https://localhost:7071 --ca certs/ca.pem --key-file <(kubectl get secret proffer-admin -o jsonpath='{.data.admin\.key}' | base64 -d)
 apiVersion: v1
 kind: Service
 metadata: {name: proffer, labels: {app: proffer}}

@@ -330,8 +330,14 @@ pub async fn wait_everywhere(app: &App, revision: Revision, deadline: Instant) -
 /// Who calls, if that is allowed.
 pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
     let identity = authenticate(app, route, headers)?;
-    if !access::allows(route.access, &identity.roles) {
-        return Err(Problem::Forbidden(format!("{:?} has no role that allows this", identity.name)));
+    if let Access::Roles(roles) = route.access
+        && !access::allows(route.access, &identity.roles)
+    {
+        let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
+        return Err(Problem::Forbidden(format!(
+            "{:?} has no role that allows this; it needs one of: {roles}",
+            identity.name
+        )));
     }
     if route.reads_customers {
         access::check_reads_customers(&identity.roles)?;

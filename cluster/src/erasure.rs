@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::ShardOp;
-use proffer_engine::profile::erasures::Erasure;
 use tokio::time::{Instant, sleep};
 
+use crate::backup::ErasureList;
 use crate::error::Error;
 use crate::groups::RaftGroups;
 use crate::handle::Handle;
@@ -42,7 +42,7 @@ impl Handle {
     ///
     /// # Errors
     /// A shard does not answer in time.
-    pub async fn erasures(&self, deadline: Instant) -> Result<Vec<Erasure>, Error> {
+    pub async fn erasures(&self, deadline: Instant) -> Result<ErasureList, Error> {
         let mut all = Vec::new();
         for shard in self.inner.router.all() {
             let mut next = Some(0);
@@ -56,10 +56,10 @@ impl Handle {
                 next = rest;
             }
         }
-        Ok(all)
+        Ok(ErasureList { key_id: self.inner.router.key_id(), erasures: all })
     }
 
-    /// Lists `ids` in the shard of `customer`. A full list does not keep anybody from being erased.
+    /// Lists `ids` in the shard of `customer`. A full list is an error: a restore would bring an unlisted customer back.
     pub(crate) async fn list_erasures(
         &self,
         tenant: &TenantId,
@@ -72,9 +72,6 @@ impl Handle {
             return Ok(());
         }
         let op = ShardOp::ListErasures { tenant: tenant.clone(), digests };
-        match self.write_one(tenant.clone(), customer.clone(), op, deadline).await {
-            Err(Error::QuotaExceeded(_)) => Ok(()),
-            listed => listed,
-        }
+        self.write_one(tenant.clone(), customer.clone(), op, deadline).await
     }
 }

@@ -40,7 +40,7 @@ pub enum Error {
     #[error("too many idempotency keys of decisions are remembered for this customer")]
     KeysFull,
     /// The tenant's share of a table is full.
-    #[error("the quota {} is used up: see GET /api/v1/usage, and ask an operator to raise it", .0.as_str())]
+    #[error("the quota {} has no room for this: see GET /api/v1/usage, and ask an operator to raise it", .0.as_str())]
     QuotaExceeded(ShardTable),
     /// The call needs more steps than its work budget has.
     #[error("{message}")]

@@ -391,10 +391,14 @@ impl Handle {
             let revision = catalog.revision();
             reasons.push(format!("the catalogue of tenant {tenant} at revision {revision} cannot be compiled"));
         }
+        let mut remarks = self.inner.groups.remarks();
+        if self.inner.memory.is_low() {
+            remarks.push("low on memory: the shards led here take no new customers and no more data".to_owned());
+        }
         Status {
             ready: reasons.is_empty(),
             reasons,
-            remarks: self.inner.groups.remarks(),
+            remarks,
             revision: self.inner.views.revision(),
             shards: self.inner.router.shards(),
         }

@@ -39,6 +39,11 @@ impl Router {
         ShardId((self.digest(tenant, customer) % u64::from(self.shards)) as u16)
     }
 
+    /// Identifies the secret without telling it. A restored cluster keeps it.
+    pub(crate) fn key_id(&self) -> u64 {
+        self.digest(&TenantId::new(""), &CustomerId::new(""))
+    }
+
     /// Returns the keyed hash of a customer. It also stands for them in the list of erasures.
     pub(crate) fn digest(&self, tenant: &TenantId, customer: &CustomerId) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(self.key.0, self.key.1);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
-use proffer_cluster::backup::{Backup, ErasureList};
+use proffer_cluster::backup::Backup;
 
 use crate::asked::Asked;
 use crate::routes::Answered;
@@ -39,8 +39,5 @@ impl Lines for File {
 pub async fn erasures(asked: Arc<Asked>) -> Answered {
     let listed_at = asked.handle().time()?;
     let erasures = asked.handle().erasures(asked.deadline).await?;
-    Ok(json(
-        StatusCode::OK,
-        &Erasures::new(&ErasureList { cluster: asked.handle().report().cluster, erasures }, listed_at),
-    ))
+    Ok(json(StatusCode::OK, &Erasures::new(&erasures, listed_at)))
 }

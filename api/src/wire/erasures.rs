@@ -9,14 +9,14 @@ use proffer_engine::time::Timestamp;
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Erasures {
-    /// The id of the cluster.
-    cluster: String,
+    /// Identifies the key of the hashes. A restored cluster keeps it.
+    pub key_id: String,
     /// The time of the list. Later erasures are not in it.
     pub listed_at: String,
     items: Vec<ErasedCustomer>,
 }
 
-#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 struct ErasedCustomer {
     /// A hash of tenant and customer id. Only the cluster and its backups have its key.
     digest: String,
@@ -29,7 +29,14 @@ impl Erasures {
             .erasures
             .iter()
             .map(|erasure| ErasedCustomer { digest: format!("{:016x}", erasure.digest), at: iso(erasure.at) });
-        Erasures { cluster: format!("{:032x}", list.cluster), listed_at: iso(listed_at), items: items.collect() }
+        Erasures { key_id: format!("{:016x}", list.key_id), listed_at: iso(listed_at), items: items.collect() }
+    }
+
+    /// Adds the erasures of an earlier list.
+    pub fn include(&mut self, earlier: Erasures) {
+        self.items.extend(earlier.items);
+        self.items.sort_unstable();
+        self.items.dedup();
     }
 
     /// Returns the list; `None` if a hash or a time is malformed.
@@ -39,7 +46,7 @@ impl Erasures {
             Some(Erasure { digest: u64::from_str_radix(&item.digest, 16).ok()?, at })
         });
         Some(ErasureList {
-            cluster: u128::from_str_radix(&self.cluster, 16).ok()?,
+            key_id: u64::from_str_radix(&self.key_id, 16).ok()?,
             erasures: erasures.collect::<Option<_>>()?,
         })
     }

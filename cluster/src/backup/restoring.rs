@@ -24,8 +24,8 @@ use crate::start::Ports;
 /// The erasures of a cluster, as `GET /cluster/erasures` listed them.
 #[derive(Clone, Debug)]
 pub struct ErasureList {
-    /// The id of the cluster.
-    pub cluster: u128,
+    /// Identifies the key of the hashes. Clusters that descend from one another share it.
+    pub key_id: u64,
     /// All of them. A restore uses those since its backup.
     pub erasures: Vec<Erasure>,
 }
@@ -52,7 +52,8 @@ pub async fn restore(
     let opened = offload::call(&*ports.offload, Lane::Bulk, move || Reader::open(from)).await;
     let mut reader = opened.map_err(unread)?.map_err(unsound)?;
     let Manifest::V1 { founding, taken_at } = reader.manifest;
-    if erased.as_ref().is_some_and(|list| list.cluster != founding.cluster_id()) {
+    let (router, mut left_out) = (Router::new(founding.secret, founding.shards), 0);
+    if erased.as_ref().is_some_and(|list| list.key_id != router.key_id()) {
         return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
     }
     let since = erased
@@ -60,7 +61,6 @@ pub async fn restore(
         .flat_map(|list| list.erasures)
         .filter(|erasure| erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at);
     let digests: BTreeSet<u64> = since.map(|erasure| erasure.digest).collect();
-    let (router, mut left_out) = (Router::new(founding.secret, founding.shards), 0);
     let lost = Span { from: taken_at, until: ports.clock.wall().max(taken_at) };
     let founding = Founding { restored: Some(Restored { number: ports.entropy.u64(), lost }), ..founding };
     let mut checker = Checker::new(reader.manifest);

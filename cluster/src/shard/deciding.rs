@@ -30,7 +30,7 @@ use crate::metrics::Stage;
 use crate::planted::{Bug, is};
 use crate::shard::ask::{Ask, DecideAsk, Held, ReadAsk, RespondAsk, Told};
 use crate::shard::leader::ShardLeader;
-use crate::shard::plan::Plan;
+use crate::shard::plan::{Plan, guarded};
 use crate::shard::retry::first_call;
 use crate::shard::trial::{Inputs, Raw};
 use crate::shard::work::{Origin, Work};
@@ -151,7 +151,7 @@ impl ShardLeader {
         let (plan, revision) = match ask.offloaded.take() {
             Some(done) if done.is_fresh(self.pending.view(&self.state).profile(&id), now) => (done.plan, done.revision),
             Some(_) => return self.offload(ask, id, view, in_force.revision),
-            None => match self.planner(&ask, &id, &view, now, budget.min(TURN_STEPS_MAX)).plan() {
+            None => match guarded(|| self.planner(&ask, &id, &view, now, budget.min(TURN_STEPS_MAX)).plan()) {
                 Err(Error::OverBudget { .. }) if budget > TURN_STEPS_MAX => {
                     return self.offload(ask, id, view, in_force.revision);
                 }

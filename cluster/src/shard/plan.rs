@@ -102,7 +102,7 @@ impl ShardLeader {
                 return None;
             }
             let (binding, scratch) = (&mut Binding::new(), &mut Scratch::new());
-            let plan = Planner {
+            let planner = Planner {
                 ask: &ask,
                 id: &id,
                 state: &state,
@@ -113,8 +113,8 @@ impl ShardLeader {
                 seed,
                 binding,
                 scratch,
-            }
-            .plan();
+            };
+            let plan = guarded(|| planner.plan());
             let profile = pending.view(&state).profile(&id).cloned();
             ask.offloaded = Some(Box::new(Offloaded { plan, revision, profile, at: at.now }));
             Some(ask)
@@ -128,17 +128,21 @@ impl ShardLeader {
     }
 }
 
+/// Turns a panic into an error. It then costs one answer, and not the shard.
+pub(super) fn guarded(plan: impl FnOnce() -> Result<Plan, Error>) -> Result<Plan, Error> {
+    catch_unwind(AssertUnwindSafe(plan)).unwrap_or(Err(Error::Poisonous))
+}
+
 impl Planner<'_> {
     /// Repeats the first answer to the call's key, or decides.
     ///
     /// # Errors
-    /// The key came with another body, the budget is exceeded, or the engine panicked. A panic costs this answer, and not the shard.
+    /// The key came with another body, or the budget is exceeded.
     pub(super) fn plan(mut self) -> Result<Plan, Error> {
-        let plan = || match self.repeat() {
+        match self.repeat() {
             Some(raw) => Ok(Plan { raw: raw?, take: None, enrolments: Vec::new(), missed: Vec::new() }),
             None => self.decide(),
-        };
-        catch_unwind(AssertUnwindSafe(plan)).unwrap_or(Err(Error::Poisonous))
+        }
     }
 
     fn decide(self) -> Result<Plan, Error> {

@@ -42,7 +42,41 @@ pub(super) fn check_write<T: Authored>(
     let bodies = [before, after].map(|body| body.map(T::write));
     let cosmetic = Value::map(COSMETIC.map(|member| (member, Value::Null)));
     let [old, new] = bodies.each_ref().map(|body| body.as_ref().map(|body| body.merge_patch(&cosmetic)));
-    refuse(protected(tenant, stamp).find(|offer| old != new && offer.depends_on(T::KIND, id, &bodies)), T::KIND)
+    let shadowed = shadowed::<T>(tenant, id, &bodies);
+    let reaches = |offer: &Protected<'_>| {
+        offer.depends_on(T::KIND, id, &bodies)
+            || shadowed.iter().any(|(id, bodies)| offer.depends_on(T::KIND, id, bodies))
+    };
+    refuse(protected(tenant, stamp).find(|offer| old != new && reaches(offer)), T::KIND)
+}
+
+/// Returns the entities whose id, key or name a write takes, as if it deleted them: requests for them would reach the written one.
+fn shadowed<'a, T: Authored + 'a>(
+    tenant: &'a TenantCatalog,
+    id: &str,
+    bodies: &[Option<Value>; 2],
+) -> Vec<(&'a str, [Option<Value>; 2])> {
+    let [old, new] = bodies.each_ref().map(|body| body.as_ref().map(|body| aliases(id, body)).unwrap_or_default());
+    if old == new
+        || !matches!(T::KIND, EntityKind::Channel | EntityKind::Placement | EntityKind::Activity | EntityKind::Flow)
+    {
+        return Vec::new();
+    }
+    let others = T::table(tenant).iter().filter(|row| row.id != id).map(|row| (&*row.id, row.body.write()));
+    others
+        .filter(|(id, body)| aliases(id, body).iter().any(|alias| new.contains(alias)))
+        .map(|(id, body)| (id, [Some(body), None]))
+        .collect()
+}
+
+/// Returns the words by which a request can name an entity.
+fn aliases(id: &str, body: &Value) -> Vec<String> {
+    ["key", "name"]
+        .into_iter()
+        .filter_map(|member| body.as_map()?.get(member)?.as_text())
+        .chain([id])
+        .map(str::to_lowercase)
+        .collect()
 }
 
 /// The same for flow versions and shared rows, which bring the values of placeholders and computed fields.

@@ -52,7 +52,7 @@ enum BackupCommand {
     },
     /// Write the list of erased customers, as hashes. Run it often and keep the file beside your backups.
     Erasures {
-        /// It is replaced once the new list is whole.
+        /// An earlier list in it is kept and added to.
         file: PathBuf,
     },
 }
@@ -74,13 +74,7 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
             said
         }
         BackupCommand::Restore { file, data, erasures } => restore(&file, &data, erasures.as_deref()).await?,
-        BackupCommand::Erasures { file } => {
-            let part = file.with_added_extension("part");
-            download(&Client::new(args.target)?, "/cluster/erasures", &part).await?;
-            let (list, listed_at) = read_erasures(&part)?;
-            fs::rename(&part, &file)?;
-            format!("{} erasures up to {listed_at}", list.erasures.len())
-        }
+        BackupCommand::Erasures { file } => save_erasures(&Client::new(args.target)?, &file).await?,
     };
     Ok(writeln!(std::io::stdout().lock(), "{said}")?)
 }
@@ -114,19 +108,36 @@ async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()
     Ok(to.sync_all()?)
 }
 
-/// Returns the list in a file, and its time.
-fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, String)> {
+/// Adds the cluster's erasures to a file. A restored cluster does not know all that older backups need.
+async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
+    let (earlier, part) = (file.exists().then(|| read_erasures(file)).transpose()?, file.with_added_extension("part"));
+    download(client, "/cluster/erasures", &part).await?;
+    let (list, mut document) = read_erasures(&part)?;
+    if let Some((_, earlier)) = earlier {
+        ensure!(earlier.key_id == document.key_id, "{} is the list of another cluster", file.display());
+        document.include(earlier);
+        fs::write(&part, serde_json::to_vec(&document)?)?;
+        File::open(&part)?.sync_all()?;
+    }
+    fs::rename(&part, file)?;
+    Ok(format!("{} erasures up to {}", list.erasures.len(), document.listed_at))
+}
+
+/// Returns the list in a file, parsed and as it is written.
+fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
     let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let read = serde_json::from_slice::<Erasures>(&bytes).ok().and_then(|read| Some((read.parse()?, read.listed_at)));
+    let read = serde_json::from_slice::<Erasures>(&bytes).ok().and_then(|read| Some((read.parse()?, read)));
     read.with_context(|| format!("{} is no list that `proffer backup erasures` wrote", file.display()))
 }
 
 async fn restore(file: &Path, data: &Path, erasures: Option<&Path>) -> anyhow::Result<String> {
     let backup = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let (list, listed_at) = erasures.map(read_erasures).transpose()?.unzip();
+    let (list, document) = erasures.map(read_erasures).transpose()?.unzip();
     let (contents, left_out) = compose::restore(backup, data, list).await?;
-    let erased = match listed_at {
-        Some(listed_at) => format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}."),
+    let erased = match document {
+        Some(Erasures { listed_at, .. }) => {
+            format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}.")
+        }
         None => {
             "WARNING: customers who were erased since this backup are back. --erasures FILE leaves them out.".to_owned()
         }

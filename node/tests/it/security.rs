@@ -100,6 +100,10 @@ async fn a_restore_leaves_out_the_customers_who_were_erased_since() {
     erase(&node, "ann").await;
     assert!(proffer("backup restore backup --data careless").contains("WARNING"));
     assert!(proffer("backup erasures list").starts_with("2 erasures"));
+    // Neither a wrong file name nor the restored cluster, which knows no erasure, loses anything.
+    assert!(proffer("backup erasures backup").contains("is no list"));
+    let careless = serve(&root.path().join("careless"), &[]);
+    assert!(run(root.path(), &careless.url, "backup erasures list").starts_with("0 erasures"));
     assert!(proffer("backup restore backup --data new --erasures list").contains("2 erased profiles"));
     let restored = serve(&root.path().join("new"), &[]);
     for (customer, is_there) in [("ann", false), ("visitor", false), ("ben", true)] {

@@ -87,6 +87,12 @@ async fn an_editor_changes_nothing_that_a_mandatory_offer_depends_on() {
         ("DELETE", "categories/Legal", Value::Null),
         ("PUT", "channels/web", paused.clone()),
         ("PUT", "placements/Top", paused.clone()),
+        ("POST", "placements", json!({"name": "x", "key": "Top", "channelId": "web"})),
+        (
+            "POST",
+            "activities",
+            json!({"name": "x", "key": "Start", "placementId": "Top", "collectionId": "All", "fallbackOfferId": "F"}),
+        ),
         ("PUT", "collections/All", json!({"allOf": ["other"]})),
         ("PUT", "activities/Start", paused.clone()),
         ("PUT", "decision-flows/main", paused),

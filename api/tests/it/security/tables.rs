@@ -167,6 +167,14 @@ async fn an_erased_customer_leaves_no_id_and_no_name_in_a_shard() {
     assert_eq!(shop.operate("GET", "erasures", Value::Null).await["items"][0]["at"], "2026-06-01T12:00:02Z");
 }
 
+#[tokio::test]
+async fn an_erasure_that_cannot_be_listed_is_not_acknowledged() {
+    let shop = Shop::open().await;
+    shop.recommend("ann").await;
+    shop.set_quotas(json!({"erasures": 0})).await;
+    assert_refused(&shop.attempt(ADMIN, "DELETE", "profiles/ann", Value::Null).await, 429, "erasures");
+}
+
 /// Reads a row such as "| `profileBytes` | 8 GiB | …".
 fn documented_limit(row: &str) -> Option<(&str, u64)> {
     let (name, rest) = row.strip_prefix("| `")?.split_once("` | ")?;
