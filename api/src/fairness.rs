@@ -1,14 +1,17 @@
 //! Divides a node between tenants (docs/limits.md).
 //!
 //! A tenant that is alone gets everything. Beside another, it runs a few calls at a time at full priority. The rest of its calls
-//! get the processor time that is left.
+//! get the processor time that is left, and its costly calls are throttled.
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
+use axum::body::HttpBody;
 use axum::http::{HeaderMap, header};
+use axum::response::Response;
 use proffer_cluster::metrics::Counter;
+use proffer_cluster::throttle::{Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::TableUse;
@@ -23,7 +26,7 @@ use crate::asked::Asked;
 use crate::limits::{
     BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, EDIT_PAUSE,
     FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT, OVERFLOW_CALLS_PER_PROCESSOR,
-    SMALL_BODY_BYTES, TURN_WAIT, UPLOADS_PER_TENANT,
+    SMALL_BODY_BYTES, THROTTLED_BODY_BYTES, TURN_WAIT, UPLOADS_PER_TENANT,
 };
 use crate::load;
 use crate::problem::Problem;
@@ -72,6 +75,7 @@ struct Share {
     heavy: Pool,
     /// Paces catalogue writes. Admins have their own, so that they can revoke the key of a flooding editor.
     edits: [Pool; 2],
+    throttle: OnceLock<Arc<Throttle>>,
 }
 
 /// The places of a node.
@@ -97,6 +101,8 @@ pub struct Fairness {
 #[derive(Debug)]
 pub struct Ticket {
     share: Arc<Share>,
+    /// Dropped before the places, so that the next call finds the pause.
+    _permit: Option<Permit>,
     places: Vec<OwnedSemaphorePermit>,
     _open: Option<OwnedSemaphorePermit>,
     _load: Option<load::Place>,
@@ -129,6 +135,7 @@ impl Fairness {
             foreground: Pool::new(FOREGROUND_CALLS_PER_PROCESSOR * self.processors),
             overflow: Pool::new(OVERFLOW_CALLS_PER_PROCESSOR * self.processors),
             heavy: Pool::new(HEAVY_CALLS_PER_TENANT),
+            throttle: OnceLock::new(),
             edits: [1, 1].map(Pool::new),
         };
         Arc::clone(
@@ -169,7 +176,7 @@ impl Fairness {
                 )
             }
         };
-        Ok(Ticket { share, places: Vec::new(), _open: open, _load: None, is_background: false })
+        Ok(Ticket { share, places: Vec::new(), _permit: None, _open: open, _load: None, is_background: false })
     }
 
     /// Waits until a call whose body has arrived may work, and sets its priority.
@@ -179,28 +186,37 @@ impl Fairness {
         if !route.is_of_tenant() {
             return Ok(());
         }
+        let throttle = share.throttle.get_or_init(|| asked.handle().throttle(asked.tenant()));
         if route.weight == Weight::Bulk {
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
+            ticket._permit = Some(Box::pin(Arc::clone(throttle).acquire(Work::Bulk)).await);
             ticket.places.push(self.bulk.take().await);
             return Ok(());
         }
         ticket.is_background = asked.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.authors;
+        if is_of_customer {
+            throttle.count_call();
+        }
         let is_contended =
             if is_of_customer { activity.note(asked.view.number) } else { activity.is_contended(asked.view.number) };
         // A forwarded call has waited at its first node. Two nodes that waited for each other's places would stop.
         if is_contended && asked.came.is_none() {
+            if !route.authors && (ticket.is_background || asked.body.len() > THROTTLED_BODY_BYTES) {
+                ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
+            }
             if route.authors {
                 let _turn =
-                    Box::pin(self.wait(&share.edits[usize::from(asked.identity.roles.contains(&Role::Admin))])).await?;
+                    Box::pin(self.wait(share.edits[usize::from(asked.identity.roles.contains(&Role::Admin))].take()))
+                        .await?;
                 Box::pin(sleep(EDIT_PAUSE)).await;
             } else if ticket.is_background {
-                ticket.places.push(Box::pin(self.wait(&share.heavy)).await?);
+                ticket.places.push(Box::pin(self.wait(share.heavy.take())).await?);
             } else if let Some(place) = share.foreground.try_take(1) {
                 ticket.places.push(place);
             } else {
                 ticket.is_background = true;
-                ticket.places.push(Box::pin(self.wait(&share.overflow)).await?);
+                ticket.places.push(Box::pin(self.wait(share.overflow.take())).await?);
             }
         }
         // Operators and authors get in above all when too much is asked.
@@ -208,8 +224,18 @@ impl Fairness {
         Ok(())
     }
 
-    async fn wait(&self, pool: &Pool) -> Result<OwnedSemaphorePermit, Problem> {
-        timeout(TURN_WAIT, pool.take()).await.map_err(|_late| busy(&self.tenant_shed, "calls of this tenant"))
+    /// Throttles a call whose answer is kept for retries. Pass the permit to [`settle`].
+    pub async fn throttle_kept(&self, asked: &Asked, route: &Route) -> Result<Option<Permit>, Problem> {
+        let is_kept =
+            asked.came.is_none() && route.home != Home::Anywhere && asked.headers.contains_key("idempotency-key");
+        if !is_kept || !asked.handle().activity().is_contended(asked.view.number) {
+            return Ok(None);
+        }
+        Box::pin(self.wait(asked.handle().throttle(asked.tenant()).acquire(Work::Kept))).await.map(Some)
+    }
+
+    async fn wait<T>(&self, turn: impl Future<Output = T>) -> Result<T, Problem> {
+        timeout(TURN_WAIT, turn).await.map_err(|_late| busy(&self.tenant_shed, "calls of this tenant"))
     }
 
     /// Takes the place of a backup.
@@ -224,6 +250,15 @@ impl Fairness {
             .try_take(1)
             .zip(self.batches.try_take(1))
             .ok_or_else(|| busy(&self.batches_shed, "batches"))
+    }
+}
+
+/// Ends a permit of [`Fairness::throttle_kept`]. Only a large answer earns a pause.
+pub fn settle(permit: Option<Permit>, answer: &Result<Response, Problem>) {
+    if let Some(permit) = permit
+        && !answer.as_ref().is_ok_and(|answer| answer.size_hint().lower() > THROTTLED_BODY_BYTES as u64)
+    {
+        permit.waive();
     }
 }
 

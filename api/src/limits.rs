@@ -37,6 +37,8 @@ pub const UPLOADS_PER_TENANT: usize = 4;
 pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
 /// A larger body is parsed and answered at low priority.
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
+/// A larger body is throttled beside busy tenants, and so is a larger answer that is kept for retries.
+pub const THROTTLED_BODY_BYTES: usize = 8 * 1024;
 /// Calls of a tenant that work at full priority while another tenant is active.
 pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 2;
 /// Further ones that work at low priority. Most of them wait for a commit, so a small number would cap a busy tenant's rate.

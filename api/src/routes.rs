@@ -176,7 +176,10 @@ async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response
             ));
         }
     }
-    forwarding::answer(asked, route, handler).await
+    let permit = asked.app.fairness.throttle_kept(&asked, route).await?;
+    let answer = forwarding::answer(asked, route, handler).await;
+    fairness::settle(permit, &answer);
+    answer
 }
 
 /// Adds the catalogue revision to a success. A refusal has none, because it may go to a stranger.

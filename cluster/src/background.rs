@@ -1,6 +1,7 @@
 //! Runs long decisions, dry runs and explanations outside the shards' turns, and counts those that exceed their work budget.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use proffer_engine::keys::TenantId;
@@ -9,23 +10,31 @@ use tokio::sync::Semaphore;
 use crate::error::Error;
 use crate::limits::OVER_BUDGET_RULES_MAX;
 use crate::ports::offload::{self, Lane, Offload};
+use crate::throttle::{Throttle, Work};
 
 /// The background work of one node.
 pub(crate) struct Background {
     offload: Arc<dyn Offload>,
     tenants: Mutex<BTreeMap<TenantId, Share>>,
+    /// Shared by all throttles.
+    calls: Arc<AtomicU64>,
 }
 
 struct Share {
     /// One for each of half the processors.
     threads: Arc<Semaphore>,
+    throttle: Arc<Throttle>,
     /// Refusals, by the id of the rule.
     over_budget: BTreeMap<String, u64>,
 }
 
 impl Background {
     pub(crate) fn new(offload: Arc<dyn Offload>) -> Self {
-        Background { offload, tenants: Mutex::default() }
+        Background { offload, tenants: Mutex::default(), calls: Arc::default() }
+    }
+
+    pub(crate) fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
+        self.with_share(tenant, |share| Arc::clone(&share.throttle))
     }
 
     /// Runs `work` once the tenant has a free thread.
@@ -38,11 +47,10 @@ impl Background {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
         let thread = self.with_share(tenant, |share| Arc::clone(&share.threads)).acquire_owned().await;
-        let job = move || {
-            let _thread = thread;
-            work()
-        };
-        offload::call(&*self.offload, Lane::Background, job).await.map_err(|_lost| Error::Poisonous)
+        let permit = self.throttle(tenant).acquire(Work::Background).await;
+        // The places come back with the result, so the pause begins before the next job does.
+        let done = offload::call(&*self.offload, Lane::Background, move || (work(), permit, thread)).await;
+        done.map(|(result, ..)| result).map_err(|_lost| Error::Poisonous)
     }
 
     /// Counts `error` if it is an exceeded budget.
@@ -69,6 +77,7 @@ impl Background {
         let fresh = || Share {
             threads: Arc::new(Semaphore::new(self.offload.processors().div_ceil(2))),
             over_budget: BTreeMap::new(),
+            throttle: Throttle::new(Arc::clone(&self.calls)),
         };
         act(self.lock().entry(tenant.clone()).or_insert_with(fresh))
     }

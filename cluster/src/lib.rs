@@ -63,6 +63,7 @@ pub mod snapshots;
 mod start;
 mod surrender;
 mod task;
+pub mod throttle;
 mod timing;
 mod transfer;
 pub mod usage;

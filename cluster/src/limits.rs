@@ -1,5 +1,7 @@
 //! Every maximum of this crate, in one place. Bytes and counts unless the name says otherwise.
 
+use std::time::Duration;
+
 /// Largest payload of one log record. Entries are at most 256 KiB (architecture.md §2); the rest is headroom.
 pub const LOG_RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Most bytes written and synced together.
@@ -96,6 +98,12 @@ pub const TURN_STEPS_MAX: u32 = 20_000;
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
 /// Seconds for which a tenant counts as active after a call.
 pub const ACTIVE_S: u64 = 2;
+/// The pause that costly work earns for each call of another tenant meanwhile.
+pub const PAUSE_PER_FOREIGN_CALL: Duration = Duration::from_millis(20);
+/// The longest such pause. It fits into the deadline of a call.
+pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The same between bulk calls.
+pub const BULK_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Bytes of a bulk write in one turn of a shard, while another tenant is active.
 pub const CONTENDED_PART_BYTES: usize = 4 * 1024;
 /// Erasures in one message between nodes.

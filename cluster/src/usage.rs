@@ -1,5 +1,6 @@
 //! The tenants' use of their quotas, and the node's use of its memory (docs/limits.md).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::error::Error;
 use crate::handle::Handle;
 use crate::limits::{HOLDINGS_WAIT_MS, MEMORY_LOW_PERCENT};
 use crate::post::{Answer, ToShard};
+use crate::throttle::Throttle;
 use crate::view::TenantView;
 
 /// The memory of the process, as its composition root measures it. Both numbers are 0 until then.
@@ -46,6 +48,11 @@ impl Handle {
     /// Returns the record of which tenants are active on this node.
     pub fn activity(&self) -> &Activity {
         &self.inner.activity
+    }
+
+    /// Returns the throttle of a tenant on this node.
+    pub fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
+        self.inner.background.throttle(tenant)
     }
 
     /// Returns the node's memory gauge.

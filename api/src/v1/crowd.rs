@@ -8,6 +8,7 @@ use axum::body::Bytes;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::calls::Listing;
+use proffer_cluster::throttle::Work;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::fault::Fault;
 use proffer_engine::value::{Members, Value};
@@ -143,6 +144,7 @@ impl Crowd {
 
     /// Decides for one customer; again, if that may help.
     async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
+        let _permit = self.asked.handle().throttle(self.asked.tenant()).acquire(Work::Batch).await;
         let mut tries = 1;
         loop {
             let call = match self.call(&customer) {

@@ -30,7 +30,7 @@ pub enum Abuse {
     Imports,
     /// An editor rewrites 1,000 offers a call.
     Catalogue,
-    /// A channel sends the longest text to a rule that searches it for each offer.
+    /// A channel sends 8,000 bytes of text to a rule that searches it for each offer.
     Expressions,
     /// A channel begins imports and never ends them.
     Uploads,
@@ -42,6 +42,8 @@ pub enum Abuse {
     Batch,
     /// An editor compares two catalogues over all customers.
     WhatIf,
+    /// A channel asks for ordinary decisions. It takes its share like any busy tenant, so it is tried only by name.
+    Flood,
 }
 
 fn profiles(caller: &Caller, edition: usize) -> RequestBuilder {
@@ -81,8 +83,9 @@ impl Abuse {
             Abuse::Imports | Abuse::Uploads => profiles(caller, number),
             Abuse::Catalogue => post("import", offers(1_000, number)),
             Abuse::Expressions => {
-                post("recommend", json!({"customerId": customer, "attributes": {"seen": "o".repeat(8_192)}}))
+                post("recommend", json!({"customerId": customer, "attributes": {"seen": "o".repeat(8_000)}}))
             }
+            Abuse::Flood => post("recommend", json!({"customerId": customer, "limit": 3})),
             Abuse::Keys => post("recommend", json!({"customerId": customer, "limit": 50})),
             Abuse::Names => {
                 let names: Map<_, _> = (0..1_000).map(|name| (format!("n{number}_{name}"), json!(1))).collect();
@@ -172,12 +175,12 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
     Ok(([alone.0, alone.1, beside.0 / alone.0, beside.1 / alone.1], statuses))
 }
 
-/// Tries `abuses`, or all if there are none. It passes if the other tenant keeps four fifths of its rate, and its p99 doubles at most.
+/// Tries `abuses`, or all but the flood if there are none. It passes if the other tenant keeps four fifths of its rate, and its p99 doubles at most.
 ///
 /// # Errors
 /// When a node cannot be started or set up.
 pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdict> {
-    let abuses = if abuses.is_empty() { Abuse::value_variants() } else { abuses };
+    let abuses = if abuses.is_empty() { &Abuse::value_variants()[..Abuse::Flood as usize] } else { abuses };
     let (window, mut passed) = (settings.faults / (2 * ROUNDS * abuses.len()) as u32, true);
     let mut text =
         "| Abuse | Its answers | Other tenant alone | Rate kept | p99 | Holds |\n|---|---|--:|--:|--:|---|".to_owned();
