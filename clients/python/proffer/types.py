@@ -345,7 +345,17 @@ class Count(TypedDict):
 class Create(TypedDict, closed=True):
     expiresAt: NotRequired[str | None]
     name: str
-    roles: list[Literal["channel", "viewer", "editor", "admin", "operator"]]
+    roles: list[
+        Literal[
+            "channel",
+            "viewer",
+            "editor",
+            "admin",
+            "operator",
+            "monitor",
+            "customer-reader",
+        ]
+    ]
 
 
 class Created(TypedDict):
@@ -505,6 +515,17 @@ class EligibilityInput(TypedDict, closed=True):
 class Ends(TypedDict):
     lower: float
     upper: float
+
+
+class ErasedCustomer(TypedDict):
+    at: str
+    digest: str
+
+
+class Erasures(TypedDict):
+    items: list[ErasedCustomer]
+    keyId: str
+    listedAt: str
 
 
 class Event(TypedDict, closed=True):
@@ -757,9 +778,8 @@ class KeptTraces(TypedDict):
 
 class Key(TypedDict):
     bodyHash: str
-    call: str
     keyHash: str
-    offerIds: NotRequired[list[str | None] | None]
+    offerIds: list[str | None]
     until: str
 
 
@@ -994,6 +1014,38 @@ class PutProfile(TypedDict, closed=True):
     attributes: NotRequired[dict[str, Any] | None]
     customerId: NotRequired[str | None]
     segments: NotRequired[list[str] | None]
+
+
+class Quotas(TypedDict):
+    catalogBytes: int
+    decisionKeyBytes: int
+    decisionKeySeconds: int
+    decisionSteps: int
+    erasures: int
+    eventKeys: int
+    historySeconds: int
+    names: int
+    outcomeKeySeconds: int
+    outcomeKeys: int
+    profileBytes: int
+    profiles: int
+    tags: int
+
+
+class QuotasUpdate(TypedDict, closed=True):
+    catalogBytes: NotRequired[int | None]
+    decisionKeyBytes: NotRequired[int | None]
+    decisionKeySeconds: NotRequired[int | None]
+    decisionSteps: NotRequired[int | None]
+    erasures: NotRequired[int | None]
+    eventKeys: NotRequired[int | None]
+    historySeconds: NotRequired[int | None]
+    names: NotRequired[int | None]
+    outcomeKeySeconds: NotRequired[int | None]
+    outcomeKeys: NotRequired[int | None]
+    profileBytes: NotRequired[int | None]
+    profiles: NotRequired[int | None]
+    tags: NotRequired[int | None]
 
 
 class Reaction(TypedDict):
@@ -1489,6 +1541,12 @@ class UpliftEstimate(TypedDict):
     interval: UpliftEnds | None
     tau: float | None
     treatment: UpliftArm
+
+
+class UsedTable(TypedDict):
+    limit: int
+    table: str
+    used: int
 
 
 class Versions(TypedDict):
@@ -2239,6 +2297,10 @@ class UpliftOffer(TypedDict):
     strata: list[OfStratum]
     tau: float | None
     treatment: UpliftArm
+
+
+class Usage(TypedDict):
+    items: list[UsedTable]
 
 
 AdobeAnswer = TypedDict(

@@ -1067,6 +1067,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/quotas": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The tenant's quotas */
+        get: operations["getQuotas"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/recommend": {
         parameters: {
             query?: never;
@@ -1296,6 +1313,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/usage": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The tenant's use of each table */
+        get: operations["getUsage"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/what-if": {
         parameters: {
             query?: never;
@@ -1356,6 +1390,23 @@ export interface paths {
         };
         /** Whether the cluster is well: compares replicas, looks at clocks, disks and units that nobody can take */
         get: operations["getClusterDoctor"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/cluster/erasures": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Erased customers, as hashes: a restore leaves them out */
+        get: operations["getClusterErasures"];
         put?: never;
         post?: never;
         delete?: never;
@@ -1546,6 +1597,41 @@ export interface paths {
         put?: never;
         /** Makes an operator's key, or the first administrator's of a tenant, and tells it, once */
         post: operations["postClusterTenantsTenantApiKeys"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/cluster/tenants/{tenant}/quotas": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** A tenant's quotas */
+        get: operations["getClusterTenantsTenantQuotas"];
+        /** Replaces the quotas given; null puts back a default */
+        put: operations["putClusterTenantsTenantQuotas"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/cluster/tenants/{tenant}/usage": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** A tenant's use of each table */
+        get: operations["getClusterTenantsTenantUsage"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -2200,7 +2286,7 @@ export interface components {
             /** @default null */
             expiresAt?: string | null;
             name: string;
-            roles: ("channel" | "viewer" | "editor" | "admin" | "operator")[];
+            roles: ("channel" | "viewer" | "editor" | "admin" | "operator" | "monitor" | "customer-reader")[];
         };
         Created: {
             tenant: string;
@@ -2391,6 +2477,15 @@ export interface components {
         Entry: components["schemas"]["CompactEntry"] | components["schemas"]["StandardEntry"];
         EntryExplanation: {
             rankingScores: components["schemas"]["RankingScores"];
+        };
+        ErasedCustomer: {
+            at: string;
+            digest: string;
+        };
+        Erasures: {
+            items: components["schemas"]["ErasedCustomer"][];
+            keyId: string;
+            listedAt: string;
         };
         Estimate: {
             category?: components["schemas"]["Evidence"] | null;
@@ -2667,9 +2762,8 @@ export interface components {
         };
         Key: {
             bodyHash: string;
-            call: string;
             keyHash: string;
-            offerIds?: (string | null)[] | null;
+            offerIds: (string | null)[];
             until: string;
         };
         Last: {
@@ -3182,6 +3276,36 @@ export interface components {
             scopes?: components["schemas"]["ScopeInput"][] | null;
             stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        Quotas: {
+            catalogBytes: number;
+            decisionKeyBytes: number;
+            decisionKeySeconds: number;
+            decisionSteps: number;
+            erasures: number;
+            eventKeys: number;
+            historySeconds: number;
+            names: number;
+            outcomeKeySeconds: number;
+            outcomeKeys: number;
+            profileBytes: number;
+            profiles: number;
+            tags: number;
+        };
+        QuotasUpdate: {
+            catalogBytes?: number | null;
+            decisionKeyBytes?: number | null;
+            decisionKeySeconds?: number | null;
+            decisionSteps?: number | null;
+            erasures?: number | null;
+            eventKeys?: number | null;
+            historySeconds?: number | null;
+            names?: number | null;
+            outcomeKeySeconds?: number | null;
+            outcomeKeys?: number | null;
+            profileBytes?: number | null;
+            profiles?: number | null;
+            tags?: number | null;
         };
         RankingScores: {
             boost: number;
@@ -3793,6 +3917,14 @@ export interface components {
             strata: components["schemas"]["OfStratum"][];
             tau: number | null;
             treatment: components["schemas"]["UpliftArm"];
+        };
+        Usage: {
+            items: components["schemas"]["UsedTable"][];
+        };
+        UsedTable: {
+            limit: number;
+            table: string;
+            used: number;
         };
         Versions: {
             items: unknown;
@@ -7319,6 +7451,26 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getQuotas: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Quotas"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     postRecommend: {
         parameters: {
             query?: {
@@ -7756,6 +7908,7 @@ export interface operations {
                 explain?: boolean;
                 debug?: boolean;
                 trace?: boolean;
+                anonymous?: boolean;
             };
             header?: never;
             path?: never;
@@ -7838,6 +7991,26 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["KeptTrace"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getUsage: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Usage"];
                 };
             };
             default: components["responses"]["problem"];
@@ -7940,6 +8113,26 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Diagnosis"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getClusterErasures: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Erasures"];
                 };
             };
             default: components["responses"]["problem"];
@@ -8218,6 +8411,78 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Told"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getClusterTenantsTenantQuotas: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Quotas"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putClusterTenantsTenantQuotas: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["QuotasUpdate"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Quotas"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getClusterTenantsTenantUsage: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Usage"];
                 };
             };
             default: components["responses"]["problem"];
