@@ -441,7 +441,7 @@ pub(crate) mod tests {
         let key = Op::CreateApiKey(NewApiKey {
             id: "key".to_owned(),
             name: "key".to_owned(),
-            roles: vec![Role::Viewer, Role::Editor],
+            roles: vec![Role::Viewer, Role::Editor, Role::CustomerReader],
             mac: Pepper::of_cluster(&handle.secret()).mac(b"key"),
             expires_at: Timestamp::FOREVER,
             is_from_file: false,
