@@ -32,6 +32,7 @@ use crate::limits::{
 };
 use crate::metrics::Place;
 use crate::problem::Problem;
+use crate::starting::knows_no_keys;
 use crate::wire::value::parsed_bytes;
 use crate::{App, Pause, fairness, resolve, v1};
 
@@ -137,7 +138,10 @@ impl Routes {
                     Ok(mut query) => {
                         // Reasons name tenants and nodes.
                         let monitoring = Route { access: MONITOR, in_trouble: true, ..route };
-                        if query.flag("verbose") == Ok(true) && admit(&app, &monitoring, request.headers()).is_err() {
+                        if query.flag("verbose") == Ok(true)
+                            && !knows_no_keys(&app.handle)
+                            && admit(&app, &monitoring, request.headers()).is_err()
+                        {
                             query.take("verbose");
                         }
                         handler(app, query).await.unwrap_or_else(Problem::into_response)

@@ -52,11 +52,21 @@ impl Starting {
     fn not_ready(&self, request: &Request) -> Result<Response, Problem> {
         let verbose = Queried::read(request.uri())?.flag("verbose")?;
         let details = verbose.then(|| {
-            let status = self.handle.get().filter(|handle| is_monitor(handle, request)).map(Handle::status);
+            let status = self
+                .handle
+                .get()
+                .filter(|handle| knows_no_keys(handle) || is_monitor(handle, request))
+                .map(Handle::status);
             probes::Details::unready(REASON, status)
         });
         Ok(probes::health(StatusCode::SERVICE_UNAVAILABLE, "notReady", details))
     }
+}
+
+/// Returns true before the node has any catalogue, as after a restart without a majority.
+/// It can check no key then, and its reasons name no tenant, so it tells them to anybody.
+pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
+    handle.revision().0 == 0
 }
 
 fn is_monitor(handle: &Handle, request: &Request) -> bool {
