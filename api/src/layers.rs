@@ -1,4 +1,4 @@
-//! What surrounds every response, also those that no route made: the request id, a ban on caching, and a problem
+//! Middleware for every response, also those that no route made. It adds the request id, a ban on caching, and a problem
 //! document in place of a panic.
 
 use std::future::poll_fn;

@@ -28,7 +28,7 @@ use crate::meta::roster::NodeStanding;
 use crate::ports::propose::Pending;
 use crate::view::TenantView;
 
-/// What makes a retried call recognisable: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
+/// Identifies a retried call: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallKey {
     /// Hash of the key.

@@ -62,7 +62,7 @@ fn tag(&[.., high, low]: &Packed) -> u16 {
 /// Sorted pages, by the first byte of the digest.
 type Bucket = BTreeMap<u8, Arc<Vec<Packed>>>;
 
-/// See the module. A clone shares all pages.
+/// A table of hashed keys that expire in buckets of time. A clone shares all pages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyTable {
     buckets: BTreeMap<Timestamp, Arc<Bucket>>,
