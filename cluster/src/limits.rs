@@ -96,6 +96,8 @@ pub const ERASURE_SLACK_MS: i64 = 5_000;
 pub const TURN_STEPS_MAX: u32 = 20_000;
 /// Rules of one tenant that the metric of exceeded budgets names. Further ones count as `other`.
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
+/// Shortest time between two commands of a shard that drop evidence. The first commits meanwhile.
+pub const EVIDENCE_TRIM_PAUSE: Duration = Duration::from_secs(1);
 /// Seconds for which a tenant counts as active after a call.
 pub const ACTIVE_S: u64 = 2;
 /// The pause that costly work earns for each call of another tenant meanwhile.

@@ -60,6 +60,10 @@ pub const REACTIONS_PER_EXPERIMENT: usize = 512;
 pub const STRATA_PER_TENANT: usize = 8_192;
 /// Places (model, offer, group) that a shard counts apart for online learners, of one tenant. All of them are sent from node to node.
 pub const RECEPTIONS_PER_TENANT: usize = 8_192;
+/// Counters of deleted offers and categories that a shard may keep, however small the catalogue is.
+pub const EVIDENCE_SLACK: usize = 64;
+/// Counters of offers, and as many of categories, that one command drops.
+pub const EVIDENCE_FORGOTTEN_MAX: usize = 8_192;
 /// Days for which such a place is kept where others want its room and the offer was not shown there.
 pub const RECEPTION_DAYS: i64 = 30;
 /// Most that one customer's revenue counts for in an experiment, either side of 0, in micro-units: sums of squares over 10^8

@@ -208,7 +208,7 @@ impl ShardLeader {
             }
             Err(error) => self.fail(Origin::Decide(ask, raw), &error),
         }
-        self.trim_history(id, &view, leader);
+        self.trim(id, &view, leader);
     }
 
     /// What deciding keeps between decisions may be half written.
@@ -252,11 +252,7 @@ impl ShardLeader {
             ask.reply.send(Err(Error::Invalid("what happened needs an idempotency key".to_owned())));
             return;
         };
-        self.trim_history(
-            ProfileId { tenant: view.tenant.clone(), customer: ask.told.customer().clone() },
-            &view,
-            leader,
-        );
+        self.trim(ProfileId { tenant: view.tenant.clone(), customer: ask.told.customer().clone() }, &view, leader);
         // What makes this program panic costs its own answer, and not the shard.
         let op = match catch_unwind(AssertUnwindSafe(|| self.plan_told(&ask.told, key, &view))) {
             Ok(Ok(op)) => op,

@@ -110,7 +110,7 @@ impl Taker {
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
             }
-            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } => {}
+            ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } | ShardOp::ForgetEvidence { .. } => {}
         }
     }
 

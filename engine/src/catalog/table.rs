@@ -165,6 +165,11 @@ impl<K: TableKey, T> Table<K, T> {
         self.ids.contains_key(id) || self.retired.contains(id)
     }
 
+    /// Returns true if a row had this key. A key of a later revision is unknown here, but not deleted.
+    pub(crate) fn was_deleted(&self, key: K) -> bool {
+        self.get(key).is_none() && self.next_key().is_none_or(|next| key < next)
+    }
+
     /// The key the next new row gets; `None` when all were given.
     pub(crate) fn next_key(&self) -> Option<K> {
         K::from_index(self.next)

@@ -183,6 +183,10 @@ fn run<L: Look>(draft: &mut Draft<'_, L>, position: Position, command: &ShardCom
             draft.store_profile(id, profile);
             Ok(Outcome::Done)
         }
+        ShardOp::ForgetEvidence { tenant, deleted } => {
+            draft.writes().forgotten_evidence = Some((tenant.clone(), deleted.clone()));
+            Ok(Outcome::Done)
+        }
         ShardOp::Take(take) => draft.take(take),
         ShardOp::Respond(respond) => draft.respond(respond),
         ShardOp::Release(release) => {
@@ -225,6 +229,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Level(_)
         | ShardOp::ListErasures { .. }
         | ShardOp::TrimHistory { .. }
+        | ShardOp::ForgetEvidence { .. }
         | ShardOp::Merge(_) => false,
         ShardOp::PutProfile(_)
         | ShardOp::PutRow(_)

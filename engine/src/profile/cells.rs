@@ -9,7 +9,7 @@ use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
 use crate::profile::command::AccountId;
-use crate::profile::evidence::Observation;
+use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::state::Profile;
 use crate::profile::strata::Trialled;
@@ -96,6 +96,8 @@ pub trait Cells: Look {
     fn observe(&mut self, tenant: &TenantId, seen: &Observation);
     /// Counts a customer of an experiment; likewise.
     fn try_out(&mut self, tenant: &TenantId, seen: &Trialled);
+    /// Drops evidence; likewise.
+    fn forget_evidence(&mut self, tenant: &TenantId, deleted: &Deleted);
 }
 
 /// One tenant's escrow in a shard.

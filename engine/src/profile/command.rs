@@ -14,6 +14,7 @@ use crate::keys::{
 use crate::level::Level;
 use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
+use crate::profile::evidence::Deleted;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::merging::Merge;
 use crate::profile::metrics::Series;
@@ -131,6 +132,13 @@ pub enum ShardOp {
         /// The age from which they go.
         age_ms: i64,
     },
+    /// Drop the evidence of deleted offers and categories.
+    ForgetEvidence {
+        /// Their tenant.
+        tenant: TenantId,
+        /// Their keys.
+        deleted: Box<Deleted>,
+    },
 }
 
 impl ShardOp {
@@ -158,6 +166,7 @@ impl ShardOp {
             | ShardOp::Level(_)
             | ShardOp::ListErasures { .. }
             | ShardOp::TrimHistory { .. }
+            | ShardOp::ForgetEvidence { .. }
             | ShardOp::Merge(_)) => return other,
         };
         ShardOp::Enrolled(Box::new(Enrolled { measured, enrolments: vec![enrolment] }))

@@ -10,7 +10,7 @@ use crate::level::Level;
 use crate::profile::apply::Refusal;
 use crate::profile::cells::{Cells, Look, ProfileId};
 use crate::profile::command::{AccountId, TakeAccount};
-use crate::profile::evidence::Observation;
+use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;
 use crate::profile::state::Profile;
@@ -42,6 +42,7 @@ pub(crate) struct Writes {
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) observed: Vec<(TenantId, Observation)>,
     pub(crate) trialled: Vec<(TenantId, Trialled)>,
+    pub(crate) forgotten_evidence: Option<(TenantId, Box<Deleted>)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
 }
@@ -148,6 +149,9 @@ impl Writes {
         }
         for (tenant, seen) in &self.observed {
             cells.observe(tenant, seen);
+        }
+        if let Some((tenant, deleted)) = &self.forgotten_evidence {
+            cells.forget_evidence(tenant, deleted);
         }
         for (tenant, seen) in &self.trialled {
             cells.try_out(tenant, seen);

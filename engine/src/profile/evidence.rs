@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
+use crate::catalog::TenantCatalog;
 use crate::keys::{CategoryKey, OfferKey};
+use crate::limits::{EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SLACK};
 use crate::profile::receptions::{Audience, Reception, Receptions};
 use crate::profile::strata::{Cohorts, Place, Strata, Trialled};
 use crate::time::Timestamp;
@@ -58,7 +60,37 @@ pub struct Observation {
     pub positive: bool,
 }
 
+/// Keys of offers and categories that were deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Deleted {
+    offers: Vec<OfferKey>,
+    categories: Vec<CategoryKey>,
+}
+
 impl Evidence {
+    /// Returns deleted keys once there are over twice as many counters as `catalog` has offers and categories. O(1) until then.
+    pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Deleted> {
+        let (offers, categories) = (catalog.offers(), catalog.categories());
+        if self.offers.len() + self.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
+            return None;
+        }
+        let most = EVIDENCE_FORGOTTEN_MAX;
+        Some(Deleted {
+            offers: self.offers.keys().copied().filter(|key| offers.was_deleted(*key)).take(most).collect(),
+            categories: self.categories.keys().copied().filter(|key| categories.was_deleted(*key)).take(most).collect(),
+        })
+    }
+
+    /// Drops counters. The sum over all offers keeps what they counted.
+    pub(super) fn forget(&mut self, deleted: &Deleted) {
+        for offer in &deleted.offers {
+            self.offers.remove(offer);
+        }
+        for category in &deleted.categories {
+            self.categories.remove(category);
+        }
+    }
+
     /// Counts one observation.
     pub fn observe(&mut self, seen: &Observation) {
         self.offers.entry(seen.offer).or_default().see(seen);

@@ -13,7 +13,7 @@ use crate::model::quotas::ShardTable;
 use crate::profile::apply::{Outcome, apply_within};
 use crate::profile::cells::{Cells, Due, Look, ProfileId};
 use crate::profile::command::{AccountId, Position, ShardCommand};
-use crate::profile::evidence::Observation;
+use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::{Escrow, ShardState};
 use crate::profile::state::Profile;
@@ -385,4 +385,6 @@ impl Cells for Overlay<'_> {
     fn observe(&mut self, _: &TenantId, _: &Observation) {}
 
     fn try_out(&mut self, _: &TenantId, _: &Trialled) {}
+
+    fn forget_evidence(&mut self, _: &TenantId, _: &Deleted) {}
 }

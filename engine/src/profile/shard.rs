@@ -13,7 +13,7 @@ use crate::level::Level;
 use crate::model::quotas::ShardTable;
 use crate::profile::cells::{Cells, Due, Look, ProfileId};
 use crate::profile::command::AccountId;
-use crate::profile::evidence::{Evidence, Observation};
+use crate::profile::evidence::{Deleted, Evidence, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{Profile, Reservation};
 use crate::profile::strata::Trialled;
@@ -536,5 +536,10 @@ impl Cells for ShardState {
     fn try_out(&mut self, tenant: &TenantId, seen: &Trialled) {
         let number = self.number_of(tenant);
         Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
+    }
+
+    fn forget_evidence(&mut self, tenant: &TenantId, deleted: &Deleted) {
+        let number = self.number_of(tenant);
+        Arc::make_mut(&mut self.tenants[number as usize].evidence).forget(deleted);
     }
 }

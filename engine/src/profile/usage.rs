@@ -81,6 +81,7 @@ impl ShardOp {
             ShardOp::Enrolled(enrolled) => &enrolled.measured.op,
             ShardOp::DeleteProfile { .. }
             | ShardOp::TrimHistory { .. }
+            | ShardOp::ForgetEvidence { .. }
             | ShardOp::Release(_)
             | ShardOp::Tick
             | ShardOp::Fence(_)

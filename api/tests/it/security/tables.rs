@@ -5,6 +5,7 @@ use axum::http::Request;
 use proffer_cluster::group::Group;
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::ShardId;
+use proffer_engine::profile::shard::ShardState;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -147,6 +148,25 @@ async fn a_short_history_drops_old_impressions_and_caps_still_count_them() {
     shop.show(&shop.recommend("ann").await).await;
     assert_eq!(shop.get("profiles/ann").await["exposures"]["count"], 1);
     assert_eq!(shop.recommend("ann").await["count"], 0);
+}
+
+#[tokio::test]
+async fn a_shard_forgets_the_evidence_of_deleted_offers_and_no_other() {
+    let shop = Shop::open().await;
+    shop.show(&shop.recommend("ann").await).await;
+    for number in 0..80 {
+        let id = format!("o{number}");
+        shop.post("offers", json!({"id": id, "name": id, "status": "active", "priority": 100})).await;
+        shop.show(&shop.recommend("ann").await).await;
+        shop.call("DELETE", &format!("offers/{id}?force=true"), Value::Null).await;
+    }
+    let mut counters = Vec::new();
+    for shard in [0, 1] {
+        let state =
+            ShardState::decode_chunks(shop.node.stored(Group::Shard(ShardId(shard))).await.into_iter()).unwrap();
+        counters.extend(state.evidence_by_tenant().flat_map(|(_, evidence)| evidence.offers().map(|(key, _)| key.0)));
+    }
+    assert!(counters.len() < 20 && counters.starts_with(&[0]) && counters.ends_with(&[80]), "{counters:?}");
 }
 
 #[tokio::test]

@@ -16,7 +16,8 @@ use tokio::time::{Duration, Instant};
 use super::{Command, ShardLeader};
 use crate::error::Error;
 use crate::limits::{
-    ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, OWN_RETRY_MS, PROPOSE_TRIES, RETRY_AFTER_START_MS,
+    ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, OWN_RETRY_MS, PROPOSE_TRIES,
+    RETRY_AFTER_START_MS,
 };
 use crate::planted::{Bug, is};
 use crate::ports::propose::{Proposed, Reason};
@@ -131,12 +132,30 @@ impl ShardLeader {
         }
     }
 
+    /// Drops old data that a call about the profile `id` comes across.
+    pub(in crate::shard) fn trim(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
+        self.trim_history(id, view, leader);
+        self.trim_evidence(view, leader);
+    }
+
     /// Drops history that the tenant keeps no longer. It waits until an eighth is due, so few calls pay for it.
-    pub(in crate::shard) fn trim_history(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
+    fn trim_history(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
         let (look, age_ms) = (self.pending.view(&self.state), view.catalog.quotas().history_ms());
         let start = look.profile(&id).and_then(|profile| profile.history_start());
         if start.is_some_and(|start| self.now().since_ms(start) > age_ms + age_ms / 8) {
             self.write(ShardOp::TrimHistory { tenant: id.tenant, customer: id.customer, age_ms }, Origin::Own, leader);
+        }
+    }
+
+    /// Drops the evidence of deleted offers and categories, once there is much of it.
+    fn trim_evidence(&mut self, view: &TenantView, leader: Leader) {
+        if self.evidence_trimmed.is_none_or(|at| at.elapsed() >= EVIDENCE_TRIM_PAUSE)
+            && let Some(deleted) =
+                self.state.evidence(&view.tenant).and_then(|evidence| evidence.surplus(&view.catalog))
+        {
+            self.evidence_trimmed = Some(Instant::now());
+            let op = ShardOp::ForgetEvidence { tenant: view.tenant.clone(), deleted: Box::new(deleted) };
+            self.write(op, Origin::Own, leader);
         }
     }
 

@@ -94,6 +94,8 @@ pub(crate) struct ShardLeader {
     /// The log did not take what the cluster itself wanted: it is not asked for a tick again before.
     quiet_until: Instant,
     posting: Posting,
+    /// The last time that it proposed to drop evidence.
+    evidence_trimmed: Option<Instant>,
 }
 
 impl ShardLeader {
@@ -123,6 +125,7 @@ impl ShardLeader {
             tick_pending: false,
             quiet_until: Instant::now(),
             posting,
+            evidence_trimmed: None,
         }
     }
 
