@@ -142,7 +142,7 @@ impl Errand for ToDoctor {
                 Ok(Answer::Condition(Condition {
                     clock_ahead_ms: local.tenure.clock().own_ahead(),
                     free_bytes: local.disk.free_bytes(),
-                    trouble: local.groups.trouble().into_iter().chain(lease).collect(),
+                    trouble: local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble()).collect(),
                 }))
             }
             ToDoctor::Mark { group } => {

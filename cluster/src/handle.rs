@@ -392,9 +392,7 @@ impl Handle {
             reasons.push(format!("the catalogue of tenant {tenant} at revision {revision} cannot be compiled"));
         }
         let mut remarks = self.inner.groups.remarks();
-        if self.inner.memory.is_low() {
-            remarks.push("low on memory: the shards led here take no new customers and no more data".to_owned());
-        }
+        remarks.extend(self.inner.memory.trouble());
         Status {
             ready: reasons.is_empty(),
             reasons,

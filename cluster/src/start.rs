@@ -322,6 +322,7 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
         cuts: Cuts::default(),
         disk: Arc::clone(&ports.disk),
         tenure: Arc::clone(&tenure),
+        memory: Arc::clone(&memory),
     };
     let post = Post::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
     let (kept, grantor) = (Arc::clone(&tenure), Arc::new(NearestGrantor::new(post.clone())));

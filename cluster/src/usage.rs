@@ -42,6 +42,11 @@ impl Memory {
         let (used, limit) = self.get();
         limit > 0 && used >= limit / 100 * MEMORY_LOW_PERCENT
     }
+
+    /// Returns a sentence for operators if memory is low.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.is_low().then(|| "low on memory: the shards led here take no new customers and no more data".to_owned())
+    }
 }
 
 impl Handle {

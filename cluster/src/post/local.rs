@@ -25,6 +25,7 @@ use crate::ports::disk::Disk;
 use crate::ports::offload::{self, Offload};
 use crate::shard::ask::{Ask, Lane, Notice, ReadAsk, Reply, WriteAsk};
 use crate::shard::door::ShardDoor;
+use crate::usage::Memory;
 
 use super::failure::Failure;
 
@@ -40,6 +41,7 @@ pub(crate) struct Local {
     pub(crate) cuts: Cuts,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) tenure: Arc<Tenure>,
+    pub(crate) memory: Arc<Memory>,
 }
 
 impl Local {

@@ -123,6 +123,8 @@ async fn a_node_that_is_low_on_memory_takes_no_more_data_and_still_erases() {
     eventually("a new customer is refused", is_refused).await;
     add(&node, "ann").await.unwrap();
     erase(&node, "ann").await;
+    let said = run(data.path(), &node.url, "cluster doctor");
+    assert!(said.contains("n1: low on memory"), "{said}");
 }
 
 #[test]
