@@ -17,14 +17,14 @@ use proffer_engine::model::record::Field;
 use proffer_engine::profile::merging::key_scope;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use crate::App;
 use crate::access::{CHANNEL, allows};
 use crate::fairness::Ticket;
 use crate::forwarding::Unanswered;
 use crate::forwarding::answering::Came;
-use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT};
+use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT, PACED_DISCARD_TIMEOUT};
 use crate::problem::Problem;
 use crate::wire::value;
 
@@ -257,19 +257,27 @@ pub async fn read_body(headers: &HeaderMap, body: &mut Body, limit: usize) -> Re
 
 /// Reads what is left of a body that is not wanted, within bounds: closing a connection on a client that is still writing
 /// would take the answer from it. One that waits to be asked for its body is not asked.
-pub async fn discard(waits_to_be_asked: bool, body: &mut Body) {
+pub async fn discard(app: &App, waits_to_be_asked: bool, body: &mut Body) {
     if waits_to_be_asked || body.is_end_stream() {
         return;
     }
-    let mut left = DISCARD_BYTES_MAX;
-    let reading = async {
-        while let Some(Ok(frame)) = body.frame().await {
-            let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
-            left = rest;
+    let (mut read, begun) = (0, Instant::now());
+    let mut deadline = begun + DISCARD_TIMEOUT;
+    // A client that is too slow, or sends still more, may not get to read the answer.
+    while let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await {
+        let mib_before = read >> 20;
+        read += frame.data_ref().map_or(0, Bytes::len);
+        if read > DISCARD_BYTES_MAX {
+            break;
         }
-    };
-    // Whoever is too slow, or has still more, may not get to read the answer.
-    let _ = timeout(DISCARD_TIMEOUT, reading).await;
+        if read >> 20 > mib_before.max(1) && app.handle.activity().is_active() {
+            let paused = Instant::now();
+            if Box::pin(timeout_at(begun + PACED_DISCARD_TIMEOUT, app.fairness.pace_discard())).await.is_err() {
+                break;
+            }
+            deadline += paused.elapsed();
+        }
+    }
 }
 
 /// Reads a typed body, all faults at once.

@@ -5,31 +5,31 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
 
-use axum::body::HttpBody;
 use axum::http::{HeaderMap, header};
-use axum::response::Response;
 use proffer_cluster::metrics::Counter;
+use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::throttle::{Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::TableUse;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
 use crate::access::{ADMIN, Home, Route, Weight};
 use crate::asked::Asked;
 use crate::limits::{
-    BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, EDIT_PAUSE,
-    FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT, OVERFLOW_CALLS_PER_PROCESSOR,
-    SMALL_BODY_BYTES, THROTTLED_BODY_BYTES, TURN_WAIT, UPLOADS_PER_TENANT,
+    BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, DISCARD_TIME_PER_MIB,
+    EDIT_PAUSE, FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT,
+    OVERFLOW_CALLS_PER_PROCESSOR, SMALL_BODY_BYTES, TURN_WAIT, UPLOADS_PER_TENANT,
 };
-use crate::load;
 use crate::problem::Problem;
+use crate::{App, load};
 
 /// A number of places that calls hold.
 #[derive(Debug)]
@@ -66,6 +66,7 @@ struct Share {
     uploads: Pool,
     /// Bulk calls whose body has arrived.
     bulk: Pool,
+    throttled_bulk: Arc<Queue<()>>,
     batches: Pool,
     /// Calls at full priority, beside another tenant.
     foreground: Pool,
@@ -76,6 +77,22 @@ struct Share {
     /// Paces catalogue writes. Admins have their own, so that they can revoke the key of a flooding editor.
     edits: [Pool; 2],
     throttle: OnceLock<Arc<Throttle>>,
+    /// The calls so far fit into `callsPerSecond` at this time (the generic cell rate algorithm).
+    rate_fits_at: Mutex<Instant>,
+}
+
+impl Share {
+    /// Counts a call against the quota `callsPerSecond`. A second's worth may come at once. Returns the wait for the next if it is refused.
+    fn count_against(&self, rate: u32) -> Result<(), Duration> {
+        let (second, now) = (Duration::from_secs(1), Instant::now());
+        let mut fits_at = self.rate_fits_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = now.max(*fits_at) + second / rate;
+        if next > now + second {
+            return Err(next - now - second);
+        }
+        *fits_at = next;
+        Ok(())
+    }
 }
 
 /// The places of a node.
@@ -89,6 +106,8 @@ pub struct Fairness {
     pub batches: Pool,
     /// Long calls of operators. No tenant can take these.
     operators: Pool,
+    /// Large bodies that are read only to be dropped take turns.
+    discards: Queue<()>,
     /// Bulk calls that were refused.
     pub bulk_shed: Counter,
     /// Batches that were refused.
@@ -103,11 +122,44 @@ pub struct Ticket {
     share: Arc<Share>,
     /// Dropped before the places, so that the next call finds the pause.
     _permit: Option<Permit>,
+    /// The turn of a call that had to queue.
+    turn: Option<OwnedMutexGuard<()>>,
     places: Vec<OwnedSemaphorePermit>,
     _open: Option<OwnedSemaphorePermit>,
     _load: Option<load::Place>,
     /// The call runs at low priority.
     pub is_background: bool,
+    /// The call pays for its processor time.
+    is_metered: bool,
+}
+
+impl Ticket {
+    /// Returns true if the call may have waited in a queue.
+    pub fn may_have_waited(&self) -> bool {
+        self.is_background || self.turn.is_some()
+    }
+
+    /// Returns a meter if the call pays for its processor time.
+    pub fn meter(&self, app: &App) -> Option<Meter> {
+        let throttle = Arc::clone(self.share.throttle.get().filter(|_| self.is_metered)?);
+        Some(Meter { throttle, clock: Arc::clone(&app.config.clock) })
+    }
+}
+
+/// Charges processor time to a tenant.
+pub struct Meter {
+    throttle: Arc<Throttle>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Meter {
+    /// Runs `work` and charges its time.
+    pub fn charge<T>(&self, work: impl FnOnce() -> T) -> T {
+        let begun = self.clock.thread_time();
+        let result = work();
+        self.throttle.charge(self.clock.thread_time().saturating_sub(begun));
+        result
+    }
 }
 
 fn busy(shed: &Counter, what: &str) -> Problem {
@@ -118,9 +170,9 @@ fn busy(shed: &Counter, what: &str) -> Problem {
 impl Fairness {
     /// The places of a node with so many processors.
     pub fn new(processors: usize) -> Self {
-        let (shares, bulk_shed, batches_shed, tenant_shed) = Default::default();
+        let (shares, discards, bulk_shed, batches_shed, tenant_shed) = Default::default();
         let [bulk, batches, operators] = [BULK_REQUESTS_MAX, BATCHES_MAX, BULK_REQUESTS_MAX].map(Pool::new);
-        Fairness { shares, processors, bulk, batches, operators, bulk_shed, batches_shed, tenant_shed }
+        Fairness { shares, processors, bulk, batches, operators, discards, bulk_shed, batches_shed, tenant_shed }
     }
 
     fn share(&self, tenant: &TenantId) -> Arc<Share> {
@@ -131,11 +183,13 @@ impl Fairness {
             open: Pool::new(OPEN_CALLS_PER_TENANT),
             uploads: Pool::new(UPLOADS_PER_TENANT),
             bulk: Pool::new(BULK_REQUESTS_MAX / 2),
+            throttled_bulk: Arc::default(),
             batches: Pool::new(BATCHES_PER_TENANT),
             foreground: Pool::new(FOREGROUND_CALLS_PER_PROCESSOR * self.processors),
             overflow: Pool::new(OVERFLOW_CALLS_PER_PROCESSOR * self.processors),
             heavy: Pool::new(HEAVY_CALLS_PER_TENANT),
             throttle: OnceLock::new(),
+            rate_fits_at: Mutex::new(Instant::now()),
             edits: [1, 1].map(Pool::new),
         };
         Arc::clone(
@@ -176,7 +230,16 @@ impl Fairness {
                 )
             }
         };
-        Ok(Ticket { share, places: Vec::new(), _permit: None, _open: open, _load: None, is_background: false })
+        Ok(Ticket {
+            share,
+            places: Vec::new(),
+            _permit: None,
+            turn: None,
+            _open: open,
+            _load: None,
+            is_background: false,
+            is_metered: false,
+        })
     }
 
     /// Waits until a call whose body has arrived may work, and sets its priority.
@@ -187,22 +250,38 @@ impl Fairness {
             return Ok(());
         }
         let throttle = share.throttle.get_or_init(|| asked.handle().throttle(asked.tenant()));
+        let quotas = asked.view.catalog.quotas();
+        throttle.switch(quotas.throttled);
         if route.weight == Weight::Bulk {
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
+            if activity.is_contended(asked.view.number) && quotas.throttled {
+                // A throttled import takes long. One at a time leaves the node's other places to other tenants.
+                ticket.turn = Some(Arc::clone(&share.throttled_bulk).lock_owned().await);
+            }
             ticket._permit = Some(Box::pin(Arc::clone(throttle).acquire(Work::Bulk)).await);
             ticket.places.push(self.bulk.take().await);
             return Ok(());
         }
         ticket.is_background = asked.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.authors;
+        // A forwarded call was counted and has waited at its first node. Two nodes that waited for each other's places would stop.
+        let is_forwarded = asked.came.is_some();
+        if is_of_customer && !is_forwarded && quotas.calls_per_second > 0 {
+            share
+                .count_against(quotas.calls_per_second)
+                .map_err(|wait| self.over_rate(quotas.calls_per_second, wait))?;
+        }
         if is_of_customer {
             throttle.count_call();
         }
         let is_contended =
             if is_of_customer { activity.note(asked.view.number) } else { activity.is_contended(asked.view.number) };
-        // A forwarded call has waited at its first node. Two nodes that waited for each other's places would stop.
-        if is_contended && asked.came.is_none() {
-            if !route.authors && (ticket.is_background || asked.body.len() > THROTTLED_BODY_BYTES) {
+        if is_contended && is_of_customer && !ticket.is_background {
+            ticket.is_metered = true;
+            ticket.turn = Box::pin(self.wait(throttle.admit_call(is_forwarded))).await?;
+        }
+        if is_contended && !is_forwarded {
+            if !route.authors && ticket.is_background {
                 ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
             }
             if route.authors {
@@ -224,18 +303,25 @@ impl Fairness {
         Ok(())
     }
 
-    /// Throttles a call whose answer is kept for retries. Pass the permit to [`settle`].
-    pub async fn throttle_kept(&self, asked: &Asked, route: &Route) -> Result<Option<Permit>, Problem> {
-        let is_kept =
-            asked.came.is_none() && route.home != Home::Anywhere && asked.headers.contains_key("idempotency-key");
-        if !is_kept || !asked.handle().activity().is_contended(asked.view.number) {
-            return Ok(None);
-        }
-        Box::pin(self.wait(asked.handle().throttle(asked.tenant()).acquire(Work::Kept))).await.map(Some)
+    fn over_rate(&self, rate: u32, wait: Duration) -> Problem {
+        self.tenant_shed.add(1);
+        let message = format!("the tenant's quota callsPerSecond allows {rate} calls a second at this node");
+        Problem::Busy { message, retry_after_ms: u64::from(wait.subsec_millis()) + 1_000 * wait.as_secs() + 1 }
+    }
+
+    /// Waits for the time of one MiB of an unwanted body. Refused uploads thus cost little, however many there are.
+    pub async fn pace_discard(&self) {
+        let _turn = self.discards.lock().await;
+        sleep(DISCARD_TIME_PER_MIB).await;
     }
 
     async fn wait<T>(&self, turn: impl Future<Output = T>) -> Result<T, Problem> {
-        timeout(TURN_WAIT, turn).await.map_err(|_late| busy(&self.tenant_shed, "calls of this tenant"))
+        timeout(TURN_WAIT, turn).await.map_err(|_late| {
+            self.tenant_shed.add(1);
+            let message =
+                "other tenants are busy, and the calls of this tenant exceed its share of the node".to_owned();
+            Problem::Busy { message, retry_after_ms: BULK_RETRY_AFTER_MS }
+        })
     }
 
     /// Takes the place of a backup.
@@ -250,15 +336,6 @@ impl Fairness {
             .try_take(1)
             .zip(self.batches.try_take(1))
             .ok_or_else(|| busy(&self.batches_shed, "batches"))
-    }
-}
-
-/// Ends a permit of [`Fairness::throttle_kept`]. Only a large answer earns a pause.
-pub fn settle(permit: Option<Permit>, answer: &Result<Response, Problem>) {
-    if let Some(permit) = permit
-        && !answer.as_ref().is_ok_and(|answer| answer.size_hint().lower() > THROTTLED_BODY_BYTES as u64)
-    {
-        permit.waive();
     }
 }
 

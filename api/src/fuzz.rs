@@ -129,7 +129,7 @@ fn reads_back<T: Field + PartialEq + std::fmt::Debug>(body: &Value) {
 /// Bulk bodies: lines of one kind, and objects of lists by kind. What can be read is tried on a catalogue, as an import does.
 fn catalogue(bytes: &[u8]) {
     let mut bad = BadLines::default();
-    let read = lines::read(bytes, &mut bad);
+    let read = lines::read(bytes, &mut bad, &|| ());
     assert!(read.len() <= BULK_LINES_MAX && read.iter().all(|line| !line.members().contains_key("\n")));
     drop(bad.into_result());
     let mut choices = Choices::new(bytes);

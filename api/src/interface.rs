@@ -67,7 +67,7 @@ impl Service<Request> for Interface {
         let is_forwarded = request.extensions().get::<Came>().is_some();
         Either::Right(Box::pin(async move {
             let id = app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
-            let mut response = unwanted(request, app.load.refuse()).await.into_response();
+            let mut response = unwanted(&app, request, app.load.refuse()).await.into_response();
             label(id, &mut response);
             response.extensions_mut().insert(Pause(BUSY_PAUSE));
             if !is_forwarded {

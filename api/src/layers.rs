@@ -34,7 +34,7 @@ pub async fn surround(State(app): State<Arc<App>>, mut request: Request, next: N
     let mut answer = pin!(async {
         let mut response = match refused {
             None => next.run(request).await,
-            Some(problem) => unwanted(request, problem).await.into_response(),
+            Some(problem) => unwanted(&app, request, problem).await.into_response(),
         };
         response.headers_mut().extend(headers);
         response

@@ -8,6 +8,10 @@ pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 pub const DISCARD_BYTES_MAX: usize = 2 * BULK_BODY_BYTES_MAX;
 /// Time that this may take.
 pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same with the pauses below.
+pub const PACED_DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause for each MiB of such a body from the second on, while the node serves customers. All such bodies take turns.
+pub const DISCARD_TIME_PER_MIB: Duration = Duration::from_millis(20);
 /// Deepest nesting of a body that holds a whole catalogue: its lines lie in a list in an object.
 pub const CATALOGUE_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
 /// Largest body of a bulk request: rows of a schema, an import.
@@ -35,10 +39,8 @@ pub const BATCHES_PER_TENANT: usize = BATCHES_MAX / 2;
 pub const UPLOADS_PER_TENANT: usize = 4;
 /// Ordinary calls of one tenant on a node. Each [`SMALL_BODY_BYTES`] of a body count as one more.
 pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
-/// A larger body is parsed and answered at low priority.
+/// A larger body is parsed and answered at low priority, and throttled beside busy tenants.
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
-/// A larger body is throttled beside busy tenants, and so is a larger answer that is kept for retries.
-pub const THROTTLED_BODY_BYTES: usize = 8 * 1024;
 /// Calls of a tenant that work at full priority while another tenant is active.
 pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 2;
 /// Further ones that work at low priority. Most of them wait for a commit, so a small number would cap a busy tenant's rate.
@@ -49,6 +51,8 @@ pub const HEAVY_CALLS_PER_TENANT: usize = 2;
 pub const TURN_WAIT: Duration = Duration::from_secs(1);
 /// Time between two catalogue writes of a tenant while another tenant is active.
 pub const EDIT_PAUSE: Duration = Duration::from_millis(25);
+/// Processor time that an import may take between two pauses while another tenant is active.
+pub const COMPUTATION_SLICE: Duration = Duration::from_micros(500);
 /// Memory that the values of one bulk body may take once they are parsed.
 pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The same for a whole catalogue, which an editor or admin sends in one call.
@@ -108,8 +112,10 @@ pub const JWT_SECONDS_MAX: f64 = 86_400.0;
 pub const JWT_LEEWAY_SECONDS: f64 = 30.0;
 /// Longest time that the secrets before a rotation may go on working.
 pub const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
-/// Time a bulk request may take.
+/// Time that the body of a bulk request may take, and the whole of one that only reads.
 pub const BULK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time that an import may take. Beside busy tenants, most of it is pauses.
+pub const IMPORT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longest `customerId`, in bytes.
 pub const CUSTOMER_ID_BYTES_MAX: usize = 256;
 /// Largest `limit` of an answer or a slot.

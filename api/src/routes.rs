@@ -1,7 +1,8 @@
 //! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalogue revision
 //! and a time limit.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,9 +18,9 @@ use futures_util::future::BoxFuture;
 use proffer_cluster::Outcome;
 use proffer_cluster::calls::Identity;
 use proffer_engine::keys::Revision;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::access::{self, Access, MONITOR, Route, Takes, WRITE, Weight};
+use crate::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
 use crate::asked::{Asked, Queried, discard, read_body, tenant_view};
 use crate::forwarding::answering::Came;
 use crate::forwarding::{self, Unanswered};
@@ -27,8 +28,8 @@ use crate::jwt::{self, Issuer};
 use crate::key::is_damaged;
 use crate::layers::CATALOG_REVISION;
 use crate::limits::{
-    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_TIMEOUT, BUSY_PAUSE, LAST_WORD, LOST_RETRY_AFTER_MS,
-    PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
+    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT, LAST_WORD,
+    LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
 };
 use crate::metrics::Place;
 use crate::problem::Problem;
@@ -104,7 +105,7 @@ impl Routes {
                     Ok(answer)
                 };
                 let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
-                discard(expects, &mut body).await;
+                discard(&app, expects, &mut body).await;
                 let response = finish(&app, answered);
                 if !is_forwarded {
                     app.meters.requests.note(place, response.status(), begun.elapsed());
@@ -157,11 +158,13 @@ impl Routes {
     /// The router, with a problem for whatever else is asked.
     pub fn finish(self) -> Router<Arc<App>> {
         self.router
-            .fallback(|request: Request| async move {
+            .fallback(|State(app): State<Arc<App>>, request: Request| async move {
                 let problem = Problem::not_found(request.uri().path());
-                unwanted(request, problem).await
+                unwanted(&app, request, problem).await
             })
-            .method_not_allowed_fallback(|request: Request| unwanted(request, Problem::MethodNotAllowed))
+            .method_not_allowed_fallback(|State(app): State<Arc<App>>, request: Request| async move {
+                unwanted(&app, request, Problem::MethodNotAllowed).await
+            })
     }
 }
 
@@ -179,11 +182,39 @@ async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response
                 ),
             ));
         }
+        return Box::pin(answer_until_revoked(asked, route, handler)).await;
     }
-    let permit = asked.app.fairness.throttle_kept(&asked, route).await?;
-    let answer = forwarding::answer(asked, route, handler).await;
-    fairness::settle(permit, &answer);
-    answer
+    let meter = asked.ticket.as_ref().and_then(|ticket| ticket.meter(&asked.app));
+    let mut answer = pin!(forwarding::answer(asked, route, handler));
+    match meter {
+        Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await,
+        None => answer.await,
+    }
+}
+
+/// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
+async fn answer_until_revoked(asked: Asked, route: &Route, handler: &Handler) -> Result<Response, Problem> {
+    let (app, headers, deadline) = (Arc::clone(&asked.app), asked.headers.clone(), asked.deadline);
+    let revoked = async {
+        loop {
+            let next = Revision(app.handle.revision().0 + 1);
+            if admit(&app, route, &headers).is_err_and(|problem| !problem.retryable()) {
+                break;
+            }
+            if app.handle.wait_for_revision(next, deadline).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = revoked => Err(Problem::Unavailable {
+            message: "the key or token stopped being valid during the call; a part may be applied".to_owned(),
+            retry_after_ms: LOST_RETRY_AFTER_MS,
+            outcome: Outcome::Unknown,
+        }),
+        answer = forwarding::answer(asked, route, handler) => answer,
+    }
 }
 
 /// Adds the catalogue revision to a success. A refusal has none, because it may go to a stranger.
@@ -198,9 +229,9 @@ fn finish(app: &App, answered: Result<Response, Problem>) -> Response {
 }
 
 /// The answer to a request that no route takes, or is to take.
-pub async fn unwanted(request: Request, problem: Problem) -> Problem {
+pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem {
     let (parts, mut body) = request.into_parts();
-    discard(waits_to_be_asked(&parts), &mut body).await;
+    discard(app, waits_to_be_asked(&parts), &mut body).await;
     problem
 }
 
@@ -218,6 +249,7 @@ fn time_limit(app: &App, route: &Route) -> Duration {
     match route.weight {
         Weight::Ordinary if route.authors => app.config.request_timeout * AUTHOR_PATIENCE,
         Weight::Ordinary => app.config.request_timeout,
+        Weight::Bulk if route.access == LOAD => IMPORT_TIMEOUT,
         Weight::Bulk => BULK_TIMEOUT,
     }
 }
@@ -263,11 +295,12 @@ async fn pass(
     if let Some(revision) = least_revision {
         app.handle.wait_for_revision(revision, deadline).await?;
     }
-    let limit = match route.weight {
-        Weight::Ordinary => BODY_BYTES_MAX,
-        Weight::Bulk => BULK_BODY_BYTES_MAX,
+    let body = match route.weight {
+        Weight::Ordinary => read_body(&parts.headers, body, BODY_BYTES_MAX).await?,
+        Weight::Bulk => Box::pin(timeout(BULK_TIMEOUT, read_body(&parts.headers, body, BULK_BODY_BYTES_MAX)))
+            .await
+            .map_err(|_late| Problem::Timeout)??,
     };
-    let body = read_body(&parts.headers, body, limit).await?;
     // Once more: while the caller took its time the key may have been revoked.
     let identity = admit(&app, route, &parts.headers)?;
     let view = tenant_view(&app, &identity)?;
@@ -298,8 +331,8 @@ async fn pass(
         ticket: None,
     };
     asked.app.fairness.schedule(&mut ticket, route, &asked).await?;
-    if ticket.is_background {
-        // It may have waited. Its key and its catalogue have to be those of now.
+    if ticket.may_have_waited() {
+        // Its key and its catalogue have to be those of now.
         asked.view = tenant_view(&asked.app, &*admit(&asked.app, route, &asked.headers)?)?;
     }
     asked.ticket = Some(Arc::new(ticket));
@@ -416,7 +449,7 @@ pub(crate) mod tests {
     use tower::ServiceExt;
 
     use super::*;
-    use crate::access::{LOAD, READ, bulk, route};
+    use crate::access::{READ, bulk, route};
     use crate::config::Config;
     use crate::key::Pepper;
     use crate::layers;

@@ -33,6 +33,17 @@ impl Activity {
         now < self.other_until.load(Relaxed)
     }
 
+    /// Returns true if two or more tenants are active.
+    pub(crate) fn is_shared(&self) -> bool {
+        let until = self.other_until.load(Relaxed);
+        until > 0 && self.start.elapsed().as_secs() < until
+    }
+
+    /// Returns true if any tenant is active.
+    pub fn is_active(&self) -> bool {
+        self.start.elapsed().as_secs() < self.last_until.load(Relaxed)
+    }
+
     /// Returns true if another tenant than this one is active.
     pub fn is_contended(&self, tenant: u32) -> bool {
         let until = if self.last.load(Relaxed) == tenant { &self.other_until } else { &self.last_until };
@@ -50,8 +61,10 @@ mod tests {
     async fn a_tenant_is_alone_again_soon_after_another_has_stopped() {
         let activity = Activity::new();
         assert!(!activity.note(1) && !activity.is_contended(1) && activity.is_contended(2));
-        assert!(activity.note(2) && activity.note(2));
+        assert!(activity.is_active() && !activity.is_shared());
+        assert!(activity.note(2) && activity.note(2) && activity.is_shared());
         tokio::time::advance(Duration::from_secs(ACTIVE_S)).await;
+        assert!(!activity.is_active() && !activity.is_shared());
         assert!(!activity.note(2) && activity.is_contended(1));
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use proffer_engine::keys::TenantId;
 use tokio::sync::Semaphore;
 
+use crate::activity::Activity;
 use crate::error::Error;
 use crate::limits::OVER_BUDGET_RULES_MAX;
 use crate::ports::offload::{self, Lane, Offload};
@@ -18,6 +19,7 @@ pub(crate) struct Background {
     tenants: Mutex<BTreeMap<TenantId, Share>>,
     /// Shared by all throttles.
     calls: Arc<AtomicU64>,
+    pub(crate) activity: Activity,
 }
 
 struct Share {
@@ -30,7 +32,7 @@ struct Share {
 
 impl Background {
     pub(crate) fn new(offload: Arc<dyn Offload>) -> Self {
-        Background { offload, tenants: Mutex::default(), calls: Arc::default() }
+        Background { offload, tenants: Mutex::default(), calls: Arc::default(), activity: Activity::new() }
     }
 
     pub(crate) fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
@@ -77,7 +79,7 @@ impl Background {
         let fresh = || Share {
             threads: Arc::new(Semaphore::new(self.offload.processors().div_ceil(2))),
             over_budget: BTreeMap::new(),
-            throttle: Throttle::new(Arc::clone(&self.calls)),
+            throttle: Throttle::new(Arc::clone(&self.calls), self.offload.processors()),
         };
         act(self.lock().entry(tenant.clone()).or_insert_with(fresh))
     }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::Encode;
@@ -12,15 +11,16 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use proffer_engine::profile::patch::ProfilePatch;
-use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::calls::{CustomerRow, Listing};
 use crate::error::Error;
 use crate::handle::Handle;
-use crate::limits::{BULK_WAIT_MS, CONTENDED_PART_BYTES, ENTRY_BYTES_MAX};
+use crate::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::post::{Answer, ToShard};
 use crate::task;
+use crate::throttle::Work;
 
 /// Bytes of a bulk write in one command, or in one turn of a shard.
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
@@ -144,23 +144,19 @@ impl Handle {
         for (index, (customer, op)) in ops.into_iter().enumerate() {
             by_shard.entry(self.inner.router.shard(tenant, &customer)).or_default().push((index, op));
         }
-        let (mut tasks, turn) = (Vec::new(), Arc::new(Mutex::new(())));
+        // The writers end with this call. Otherwise a client could leave any number of them behind.
+        let mut writers = JoinSet::new();
         for (shard, ops) in by_shard {
-            tasks.push(task::spawn(write_chunks(
-                self.clone(),
-                Arc::clone(&turn),
-                shard,
-                tenant.clone(),
-                ops,
-                deadline,
-            )));
+            task::spawn_in(&mut writers, write_chunks(self.clone(), shard, tenant.clone(), ops, deadline));
         }
         let mut whole = Written::default();
-        for task in tasks {
-            let part = task.await.unwrap_or(Written { stopped: Some(Error::Unknown), ..Written::default() });
+        while let Some(part) = writers.join_next().await {
+            let part = part.unwrap_or(Written { stopped: Some(Error::Unknown), ..Written::default() });
             whole.applied += part.applied;
             whole.refused.extend(part.refused);
-            whole.stopped = whole.stopped.or(part.stopped);
+            // An unknown outcome wins, so that the caller is never told that nothing was applied.
+            whole.stopped =
+                part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
         }
         let Written { applied, mut refused, stopped } = whole;
         refused.sort_by_key(|(index, _)| *index);
@@ -210,7 +206,7 @@ impl Written {
 }
 
 /// The next of `items` that take `bytes_max` together, or the next one if it takes more.
-fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
+pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
     let mut bytes = 0;
     let next = || {
         items.next_if(|item| {
@@ -226,7 +222,6 @@ fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max
 /// Sends one shard's share of a bulk write, waiting its turn while the shard is busy.
 async fn write_chunks(
     handle: Handle,
-    turn: Arc<Mutex<()>>,
     shard: ShardId,
     tenant: TenantId,
     ops: Vec<(usize, ShardOp)>,
@@ -235,10 +230,15 @@ async fn write_chunks(
     let mut written = Written::default();
     let mut ops = ops.into_iter().peekable();
     while ops.peek().is_some() {
-        // Beside another tenant, parts are small and go to one shard at a time.
-        let is_contended = handle.tenant(&tenant).is_some_and(|view| handle.activity().is_contended(view.number));
-        let (bytes, _turn) =
-            if is_contended { (CONTENDED_PART_BYTES, Some(turn.lock().await)) } else { (PART_BYTES, None) };
+        // Beside another tenant, parts are small, go one at a time, and have pauses between them.
+        let (bytes, _permit) = match handle.throttle_in_force(&tenant) {
+            None => (PART_BYTES, None),
+            Some(throttle) => match throttle.acquire_within(Work::Part, deadline).await {
+                Ok(permit) => (THROTTLED_PART_BYTES, Some(permit)),
+                Err(error) => return Written { stopped: Some(error), ..written },
+            },
+        };
+        let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
         let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
         let result = loop {
             let ask = ToShard::Write { tenant: tenant.clone(), ops: chunk.clone() };

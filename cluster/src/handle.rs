@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use proffer_engine::catalog::{Command, TenantCatalog};
-use proffer_engine::codec;
+use proffer_engine::catalog::{Command, CommandV1, Op, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::Learned;
 use proffer_engine::time::{Span, Timestamp};
@@ -17,16 +16,20 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::accounts::Sides;
-use crate::activity::Activity;
 use crate::background::Background;
+use crate::bulk::next_part;
 use crate::calls::{BudgetReport, Changed, Examined, Forwarded, Identity, Place, Status};
 use crate::error::Error;
 use crate::groups::{Group, Groups};
 use crate::learning::Learning;
 use crate::lease::Tenure;
-use crate::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PLACE_LOOK_MS, RETRY_AFTER_START_MS};
+use crate::limits::{
+    BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, PLACE_LOOK_MS, RETRY_AFTER_START_MS,
+    THROTTLED_PART_BYTES,
+};
 use crate::meta::command::Founding;
 use crate::meta::door::MetaDoor;
+use crate::meta::job::is_exclusion;
 use crate::meta::roster::Roster;
 use crate::peers;
 use crate::ports::entropy::Entropy;
@@ -34,6 +37,7 @@ use crate::post::{Answer, Post, ToMeta, ToShard};
 use crate::routing::Router;
 use crate::shard::door::ShardDoor;
 use crate::surrender::Surrender;
+use crate::throttle::{Throttle, Work};
 use crate::usage::Memory;
 use crate::view::{CatalogueAt, TenantView, Views};
 
@@ -48,7 +52,6 @@ pub(crate) struct Inner {
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
     pub(crate) memory: Arc<Memory>,
-    pub(crate) activity: Activity,
     pub(crate) background: Arc<Background>,
     pub(crate) tenure: Arc<Tenure>,
     pub(crate) shards: Vec<Arc<ShardDoor>>,
@@ -248,16 +251,21 @@ impl Handle {
     ) -> Result<Vec<Result<Changed, Error>>, Error> {
         self.open()?;
         let mut answers = Vec::with_capacity(commands.len());
-        for commands in pieces(commands) {
-            let count = commands.len();
-            match self.inner.post.meta(ToMeta::Change(commands), deadline).await {
-                Ok(Answer::Changed(changed)) => {
-                    answers.extend(changed.into_iter().map(|changed| changed.map_err(Error::from)));
-                }
-                Ok(_) => return Err(Error::Unknown),
+        let mut commands = commands.into_iter().peekable();
+        let is_exempt = commands.len() == 1 && commands.peek().is_some_and(is_never_throttled);
+        while let Some(Command::V1(CommandV1 { tenant, .. })) = commands.peek() {
+            let throttle = self.throttle_in_force(tenant).filter(|_| !is_exempt);
+            let part =
+                next_part(&mut commands, if throttle.is_some() { THROTTLED_PART_BYTES } else { CHANGE_BYTES_MAX });
+            let count = part.len();
+            match self.change_part(part, throttle, deadline).await {
+                Ok(changed) => answers.extend(changed),
                 Err(error) if answers.is_empty() => return Err(error),
-                // Some pieces are known of: what became of this one, and that the later ones were not begun, is said of each.
-                Err(error) => answers.extend((0..count).map(|_| Err(error.clone()))),
+                // Later commands may depend on this part, so they are not sent.
+                Err(error) => {
+                    answers.extend((0..count).map(|_| Err(error.clone())));
+                    answers.extend(commands.by_ref().map(|_| Err(Error::Expired)));
+                }
             }
         }
         let newest = answers.iter().flatten().map(|changed: &Changed| changed.revision).max();
@@ -267,6 +275,23 @@ impl Handle {
             let _ = self.wait_for_revision(newest, deadline.min(patience)).await;
         }
         Ok(answers)
+    }
+
+    /// Sends commands to the catalogue's leader. Their time includes the compile, so a costly edit earns a long pause.
+    async fn change_part(
+        &self,
+        commands: Vec<Command>,
+        throttle: Option<Arc<Throttle>>,
+        deadline: Instant,
+    ) -> Result<impl Iterator<Item = Result<Changed, Error>>, Error> {
+        let _permit = match throttle {
+            Some(throttle) => Some(throttle.acquire_within(Work::Edit, deadline).await?),
+            None => None,
+        };
+        match self.inner.post.meta(ToMeta::Change(commands), deadline.min(Instant::now() + PART_TIMEOUT)).await? {
+            Answer::Changed(changed) => Ok(changed.into_iter().map(|changed| changed.map_err(Error::from))),
+            _ => Err(Error::Unknown),
+        }
     }
 
     /// Waits until revision `revision` is in force here.
@@ -445,18 +470,9 @@ pub(crate) fn of_generation(shard: &ShardDoor, founder: u64) -> Result<(), Error
     if shard.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
 }
 
-/// Commands in pieces that fit into a message, in order.
-fn pieces(commands: Vec<Command>) -> Vec<Vec<Command>> {
-    let (mut pieces, mut bytes) = (vec![Vec::new()], 0);
-    for command in commands {
-        bytes += codec::encode(&command).len();
-        if bytes > CHANGE_BYTES_MAX && pieces.last().is_some_and(|piece| !piece.is_empty()) {
-            bytes = codec::encode(&command).len();
-            pieces.push(Vec::new());
-        }
-        pieces.last_mut().expect("there is one from the beginning").push(command);
-    }
-    pieces
+/// Returns true for a change that stops something: an emergency exclusion, a change of keys, or new quotas.
+fn is_never_throttled(command: &Command) -> bool {
+    is_exclusion(command) || matches!(command, Command::V1(CommandV1 { op: Op::UpdateQuotas { .. }, .. }))
 }
 
 /// Waits for an answer. A reply port dropped unanswered, or none in time, leaves the outcome unknown.

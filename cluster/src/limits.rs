@@ -104,10 +104,26 @@ pub const ACTIVE_S: u64 = 2;
 pub const PAUSE_PER_FOREIGN_CALL: Duration = Duration::from_millis(20);
 /// The longest such pause. It fits into the deadline of a call.
 pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The same between changes of the catalogue. An edit can wait for it within its deadline.
+pub const EDIT_PAUSE_MAX: Duration = Duration::from_millis(2_500);
 /// The same between bulk calls.
 pub const BULK_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Bytes of a bulk write in one turn of a shard, while another tenant is active.
-pub const CONTENDED_PART_BYTES: usize = 4 * 1024;
+/// Processor time that a tenant's calls about customers may take on average, in handlers and shards, without earning a pause.
+pub const CALL_TIME_FREE: Duration = Duration::from_micros(100);
+/// The pause for processor time beyond that, as a multiple of it. It is divided by the number of processors.
+pub const CALL_PAUSE_FACTOR: u32 = 120;
+/// The pause for the processor time of reading and checking an import, as a multiple of it.
+pub const COMPUTATION_PAUSE_FACTOR: u32 = 12;
+/// Calls of other tenants, a second and processor, from which these two pauses have their full length. Below, they shrink in proportion.
+pub const BUSY_CALLS_PER_PROCESSOR: f64 = 2_000.0;
+/// Time over which those calls are counted.
+pub const LOAD_SAMPLE_TIME: Duration = Duration::from_millis(100);
+/// Pauses that such calls may owe before they wait. One costly call among cheap ones thus delays none.
+pub const CALL_PAUSE_CREDIT: Duration = Duration::from_millis(250);
+/// Longest wait for one part of a bulk write, its pause aside.
+pub const PART_TIMEOUT: Duration = Duration::from_secs(60);
+/// Bytes of a bulk write that are sent at a time while its tenant is throttled.
+pub const THROTTLED_PART_BYTES: usize = 16 * 1024;
 /// Erasures in one message between nodes.
 pub const ERASURES_PAGE: usize = 4_096;
 /// Default time after which erased data has left logs and snapshots, in seconds.

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::activity::Activity;
 use crate::actors::root::{self, RootStart, Supervisor};
 use crate::background::Background;
 use crate::backup::Cuts;
@@ -346,7 +345,6 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
     let inner = Inner {
-        activity: Activity::new(),
         background,
         memory,
         router,

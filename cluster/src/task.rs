@@ -12,6 +12,6 @@ pub(crate) fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 
 }
 
 /// Runs `future` as a task of `tasks`. Dropping `tasks` aborts it.
-pub(crate) fn spawn_in(tasks: &mut JoinSet<()>, future: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn spawn_in<T: Send + 'static>(tasks: &mut JoinSet<T>, future: impl Future<Output = T> + Send + 'static) {
     tasks.spawn(future.boxed());
 }

@@ -52,12 +52,18 @@ impl Memory {
 impl Handle {
     /// Returns the record of which tenants are active on this node.
     pub fn activity(&self) -> &Activity {
-        &self.inner.activity
+        &self.inner.background.activity
     }
 
     /// Returns the throttle of a tenant on this node.
     pub fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
         self.inner.background.throttle(tenant)
+    }
+
+    /// Returns the throttle of a tenant, if it has to give way to others now.
+    pub fn throttle_in_force(&self, tenant: &TenantId) -> Option<Arc<Throttle>> {
+        let view = self.tenant(tenant)?;
+        (view.catalog.quotas().throttled && self.activity().is_contended(view.number)).then(|| self.throttle(tenant))
     }
 
     /// Returns the node's memory gauge.

@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::first_key::DEV_KEY;
-use crate::limits::ANSWER_MAX;
+use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
 use crate::tls::trusting;
 
@@ -276,8 +276,9 @@ impl Client {
             let bytes = response.into_body().collect().await.with_context(|| format!("connection to {url} broke"))?;
             anyhow::Ok((status, bytes.to_bytes()))
         };
-        let answered = timeout(ANSWER_MAX, answering).await;
-        let (status, bytes) = answered.with_context(|| format!("{url} has not answered within {ANSWER_MAX:?}"))??;
+        let patience = if path.contains("/import") || path.contains("/rows") { IMPORT_ANSWER_MAX } else { ANSWER_MAX };
+        let answered = timeout(patience, answering).await;
+        let (status, bytes) = answered.with_context(|| format!("{url} has not answered within {patience:?}"))??;
         if !status.is_success() {
             return Err(Problem::read(status, &bytes).into());
         }

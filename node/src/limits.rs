@@ -41,6 +41,8 @@ pub const BACKUP_TRIES: usize = 5;
 pub const BACKUP_PAUSE: Duration = Duration::from_secs(2);
 /// Longest wait of the command line for an answer: a node takes a minute at most, and then says what became of the call.
 pub const ANSWER_MAX: Duration = Duration::from_secs(65);
+/// The same for an import, which a node may throttle for ten minutes.
+pub const IMPORT_ANSWER_MAX: Duration = Duration::from_secs(605);
 /// Nodes of a cluster on one machine.
 pub const CLUSTER_NODES_MAX: u16 = 9;
 /// Longest time for such a node to start, and for all of them to be whole.

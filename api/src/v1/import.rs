@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::ports::offload::{self, Lane};
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
@@ -22,6 +21,7 @@ use crate::limits::{BULK_LINES_MAX, CATALOGUE_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
 use crate::routes::Answered;
 use crate::v1::matching::{Spellings, existing};
+use crate::v1::paced::run_paced;
 use crate::v1::profiles::Replaces;
 use crate::v1::{at_revision, json, preferences, profiles, rows, warnings};
 use crate::wire::lines::{self, BadLines, Line};
@@ -129,10 +129,10 @@ pub async fn import(asked: Arc<Asked>) -> Answered {
     let name = asked.param("kind").to_owned();
     let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("kind {name:?}")))?;
     check_role(&asked, std::slice::from_ref(&kind))?;
-    let (asked, plan) = apart(asked, move |asked| {
+    let plan = run_paced(&asked, move |asked, pace| {
         let mut bad = BadLines::default();
-        let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad);
-        Plan::of(asked, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run)
+        let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad, pace);
+        Plan::of(asked, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
     })
     .await?;
     let (mut imported, revision) = plan.carry_out(&asked).await?;
@@ -143,32 +143,15 @@ pub async fn import(asked: Arc<Asked>) -> Answered {
 /// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
 pub async fn import_catalogue(asked: Arc<Asked>) -> Answered {
     let dry_run = asked.query.flag("dryRun")?;
-    let (asked, plan) = apart(asked, move |asked| {
+    let plan = run_paced(&asked, move |asked, pace| {
         let mut bad = BadLines::default();
         let batches = read_catalogue(asked.bytes(Accepted::Json)?, &mut bad)?;
         check_role(asked, batches.iter().map(|batch| &batch.kind))?;
-        Plan::of(asked, batches, Naming::KindsAndLines, bad, dry_run)
+        Plan::of(asked, batches, Naming::KindsAndLines, bad, dry_run, pace)
     })
     .await?;
     let (kinds, revision) = plan.carry_out(&asked).await?;
     Ok(at_revision(json(StatusCode::OK, &ImportedCatalogue { dry_run, kinds }), revision))
-}
-
-/// Runs long work apart from the threads that answer requests.
-async fn apart<T: Send + 'static>(
-    asked: Arc<Asked>,
-    work: impl FnOnce(&Asked) -> Result<T, Problem> + Send + 'static,
-) -> Result<(Arc<Asked>, T), Problem> {
-    let offload = Arc::clone(&asked.app.config.offload);
-    let working = offload::call(&*offload, Lane::Background, move || {
-        let result = work(&asked);
-        (asked, result)
-    });
-    let (asked, result) = working.await.map_err(|lost| {
-        tracing::error!(%lost, "an import could not be tried");
-        Problem::Internal
-    })?;
-    Ok((asked, result?))
 }
 
 fn check_role<'a>(asked: &Asked, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
@@ -256,8 +239,10 @@ impl Plan {
         naming: Naming,
         mut bad: BadLines,
         dry_run: bool,
+        pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
-        let mut trial = Trial::of(asked, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, asked.query.flag("replace")?);
+        let mut trial =
+            Trial::of(asked, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, asked.query.flag("replace")?, pace);
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
         for mut batch in batches {
             if naming == Naming::KindsAndLines {
@@ -373,7 +358,7 @@ async fn write_entities(
 
 async fn write_opt_outs(asked: &Asked, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     let mut bad = BadLines::default();
-    let mut patches = plan_opt_outs(asked, &asked.renewed()?.view.catalog, lines, &mut bad);
+    let mut patches = plan_opt_outs(asked, &asked.renewed()?.view.catalog, lines, &mut bad, &|| ());
     bad.into_result()?;
     let write = |patches| asked.handle().patch_profiles(asked.tenant(), patches, asked.deadline);
     let mut written = write(patches.clone()).await;
@@ -394,7 +379,7 @@ async fn write_rows(asked: &Asked, schema: &str, kind: Option<&str>, lines: &[Li
     let catalog = &view.as_ref().unwrap_or(&asked.view).catalog;
     let schema = rows::schema(asked, catalog, schema)?;
     let mut bad = BadLines::default();
-    let rows = rows::check(catalog, &schema, lines, asked.query.flag("replace")?, &mut bad)?;
+    let rows = rows::check(catalog, &schema, lines, asked.query.flag("replace")?, &mut bad, &|| ())?;
     bad.into_result()?;
     rows::write(asked, rows, kind, lines).await
 }
@@ -426,13 +411,14 @@ struct Trial<'a> {
     told: usize,
     /// Parts that a line gives are replaced, not merged.
     replace: bool,
+    pace: &'a dyn Fn(),
 }
 
 impl<'a> Trial<'a> {
-    fn of(asked: &'a Asked, told: usize, replace: bool) -> Self {
+    fn of(asked: &'a Asked, told: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
         let view = &asked.view;
         let catalog = Catalog::trial(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        Trial { asked, catalog, revision: Revision(view.revision.0 + 1), told, replace }
+        Trial { asked, catalog, revision: Revision(view.revision.0 + 1), told, replace, pace }
     }
 
     fn tenant(&self) -> &TenantCatalog {
@@ -457,19 +443,20 @@ impl<'a> Trial<'a> {
                 let (commands, tried) = self.plan_entities(*kind, &mut batch.lines, bad);
                 (Writes::Entities(commands), tried)
             }
-            Kind::Profiles => {
-                (Writes::Profiles(plan_profiles(self.asked, &batch.lines, self.replace, bad)), Tried::default())
-            }
+            Kind::Profiles => (
+                Writes::Profiles(plan_profiles(self.asked, &batch.lines, self.replace, bad, self.pace)),
+                Tried::default(),
+            ),
             Kind::OptOuts if self.replace => {
                 return Err(Problem::invalid("/query/replace", "is not for opt-outs: lift one with optedOut false"));
             }
             Kind::OptOuts => {
-                plan_opt_outs(self.asked, self.tenant(), &batch.lines, bad);
+                plan_opt_outs(self.asked, self.tenant(), &batch.lines, bad, self.pace);
                 (Writes::OptOuts, Tried::default())
             }
             Kind::Rows(schema) => {
                 let found = rows::schema(self.asked, self.tenant(), schema)?;
-                rows::check(self.tenant(), &found, &batch.lines, self.replace, bad)?;
+                rows::check(self.tenant(), &found, &batch.lines, self.replace, bad, self.pace)?;
                 (Writes::Rows(schema.clone()), Tried::default())
             }
         })
@@ -477,13 +464,22 @@ impl<'a> Trial<'a> {
 
     /// Returns the members that a line sets. The objects of an offer are merged: a new `schedule.endDate` keeps `schedule.startDate`.
     fn patch_of(&self, kind: EntityKind, id: &str, line: &Line) -> Value {
-        let offer = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer && !self.replace);
-        let Some(Value::Map(stored)) = offer.map(|offer| offer.body.write()) else { return line.value.clone() };
-        Value::map(
-            line.members()
-                .iter()
-                .map(|(name, patch)| (name, stored.get(name).unwrap_or(&Value::Null).merge_patch(patch))),
-        )
+        let Some(offer) = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer) else {
+            return line.value.clone();
+        };
+        // The write may come minutes later. A line that repeats "not excluded" must not lift an exclusion made meanwhile.
+        let is_news = |name: &str, value: &Value| {
+            name != "emergencyExcluded"
+                || offer.body.emergency_excluded
+                || !matches!(value, Value::Bool(false) | Value::Null)
+        };
+        let stored = (!self.replace).then(|| offer.body.write());
+        let merged = |name: &str, patch: &Value| match stored.as_ref().and_then(Value::as_map) {
+            Some(stored) => stored.get(name).unwrap_or(&Value::Null).merge_patch(patch),
+            None => patch.clone(),
+        };
+        let members = line.members().iter().filter(|(name, value)| is_news(name, value));
+        Value::map(members.map(|(name, patch)| (name, merged(name, patch))))
     }
 
     /// One command a line: an update of what has the line's id or name, else a create.
@@ -493,6 +489,7 @@ impl<'a> Trial<'a> {
         let mut seen = BTreeSet::new();
         let [mut names, mut categories] = [kind, EntityKind::Category].map(|kind| Spellings::of(self.tenant(), kind));
         for line in std::mem::take(lines) {
+            (self.pace)();
             let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
             let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
             if let Some(identity) = id.or(name)
@@ -561,7 +558,13 @@ fn tells_news(members: &Value) -> bool {
     members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
 }
 
-fn plan_profiles(asked: &Asked, lines: &[Line], replace: bool, bad: &mut BadLines) -> Vec<(CustomerId, ProfilePatch)> {
+fn plan_profiles(
+    asked: &Asked,
+    lines: &[Line],
+    replace: bool,
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Vec<(CustomerId, ProfilePatch)> {
     let replaces = if replace { Replaces::Both } else { Replaces::Nothing };
     let read = |line: &Line, faults: &mut Faults| {
         if line.members().get("customerId").is_none_or(Value::is_null) {
@@ -570,7 +573,7 @@ fn plan_profiles(asked: &Asked, lines: &[Line], replace: bool, bad: &mut BadLine
         let (customer, patch) = profiles::read_patch(asked, &line.value, replaces, faults)?;
         Some((customer?, patch))
     };
-    lines.iter().filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
+    lines.iter().inspect(|_| pace()).filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
 }
 
 fn plan_opt_outs(
@@ -578,9 +581,11 @@ fn plan_opt_outs(
     catalog: &TenantCatalog,
     lines: &[Line],
     bad: &mut BadLines,
+    pace: &dyn Fn(),
 ) -> Vec<(CustomerId, ProfilePatch)> {
     lines
         .iter()
+        .inspect(|_| pace())
         .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(asked, catalog, &line.value, faults)))
         .collect()
 }

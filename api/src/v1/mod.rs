@@ -48,6 +48,7 @@ pub(crate) mod import;
 mod learned;
 mod lines;
 mod matching;
+mod paced;
 mod pages;
 mod preferences;
 pub mod probes;

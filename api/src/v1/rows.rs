@@ -18,6 +18,7 @@ use crate::asked::{Accepted, Asked};
 use crate::problem::Problem;
 use crate::routes::{Answered, wait_everywhere};
 use crate::v1::import::{part_written, whole};
+use crate::v1::paced::run_paced;
 use crate::v1::profiles::TOO_LARGE;
 use crate::v1::{at_revision, entities, json, no_content};
 use crate::wire::lines::{self, BadLines, Line};
@@ -54,10 +55,13 @@ pub struct SharedRows {
 pub async fn put(asked: Arc<Asked>) -> Answered {
     let dry_run = asked.query.flag("dryRun")?;
     let schema = schema(&asked, &asked.view.catalog, asked.param("id"))?;
-    let mut bad = BadLines::default();
-    let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad);
-    let rows = check(&asked.view.catalog, &schema, &lines, asked.query.flag("replace")?, &mut bad)?;
-    bad.into_result()?;
+    let (lines, rows) = run_paced(&asked, move |asked, pace| {
+        let mut bad = BadLines::default();
+        let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad, pace);
+        let rows = check(&asked.view.catalog, &schema, &lines, asked.query.flag("replace")?, &mut bad, pace)?;
+        bad.into_result().map(|()| (lines, rows))
+    })
+    .await?;
     if !dry_run {
         write(&asked, rows, None, &lines).await?;
     }
@@ -118,10 +122,12 @@ pub fn check(
     lines: &[Line],
     replace: bool,
     bad: &mut BadLines,
+    pace: &dyn Fn(),
 ) -> Result<Rows, Problem> {
     let mut rows = Vec::with_capacity(lines.len());
     let (is_shared, mut earlier) = (schema.body.entity_type == SchemaEntity::Reference, BTreeMap::new());
     for line in lines {
+        pace();
         let value =
             if is_shared && !replace { completed(catalog, schema, line, &mut earlier) } else { line.value.clone() };
         match catalog.check_row(schema.key, &value) {

@@ -73,8 +73,8 @@ impl BadLines {
     }
 }
 
-/// Reads all lines; those that are no JSON objects are added to `bad`. O(bytes).
-pub fn read(body: &[u8], bad: &mut BadLines) -> Vec<Line> {
+/// Reads all lines; those that are no JSON objects are added to `bad`. It calls `pace` for each. O(bytes).
+pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
     let mut lines = Vec::new();
     for (index, text) in body.split(|byte| *byte == b'\n').enumerate() {
         let number = index + 1;
@@ -85,6 +85,7 @@ pub fn read(body: &[u8], bad: &mut BadLines) -> Vec<Line> {
             bad.add(number, vec![whole_line(format!("more than {BULK_LINES_MAX} lines"))]);
             break;
         }
+        pace();
         match value::read(text) {
             Ok(value @ Value::Map(_)) => lines.push(Line { number, value }),
             Ok(other) => bad.add(number, vec![whole_line(format!("must be an object, not {}", other.kind()))]),
@@ -105,7 +106,7 @@ mod tests {
     #[test]
     fn bad_lines_are_listed_by_number_and_good_ones_kept() {
         let mut bad = BadLines::default();
-        let lines = read(b"{\"a\": 1}\n\n[1]\n{\"b\": }\r\n{\"c\": 2}\n", &mut bad);
+        let lines = read(b"{\"a\": 1}\n\n[1]\n{\"b\": }\r\n{\"c\": 2}\n", &mut bad, &|| ());
         assert_eq!(lines.iter().map(|line| line.number).collect::<Vec<_>>(), [1, 5]);
         let Err(Problem::InvalidLines { lines, count }) = bad.into_result() else { panic!("two lines are bad") };
         assert_eq!((lines.iter().map(|line| line.line).collect::<Vec<_>>(), count), (vec![3, 4], 2));
@@ -114,7 +115,7 @@ mod tests {
     #[test]
     fn no_more_bad_lines_are_listed_than_the_limit() {
         let mut bad = BadLines::default();
-        read("1\n".repeat(BAD_LINES_MAX + 5).as_bytes(), &mut bad);
+        read("1\n".repeat(BAD_LINES_MAX + 5).as_bytes(), &mut bad, &|| ());
         let Err(Problem::InvalidLines { lines, count }) = bad.into_result() else { panic!("all lines are bad") };
         assert_eq!((lines.len(), count), (BAD_LINES_MAX, BAD_LINES_MAX + 5));
     }

@@ -44,7 +44,7 @@ pub const NOON: Timestamp = Timestamp(1_780_315_200_000);
 pub struct Node {
     pub interface: Interface,
     pub clock: Arc<ManualClock>,
-    handle: Handle,
+    pub handle: Handle,
     issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 

@@ -82,6 +82,10 @@ impl Clock for ClusterClock {
     fn boottime(&self) -> Duration {
         self.own.boottime()
     }
+
+    fn thread_time(&self) -> Duration {
+        self.own.thread_time()
+    }
 }
 
 fn millis(time: Duration) -> i64 {

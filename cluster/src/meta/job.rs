@@ -130,7 +130,7 @@ pub(super) fn told_of(outcome: &MetaOutcome) -> &[(ShardId, EscrowMessage)] {
 
 /// Whether a change may exclude an offer, or take a key away: then no node may decide or let anybody in under an older
 /// catalogue, and no shard take, once it is acknowledged.
-pub(super) fn is_exclusion(command: &catalog::Command) -> bool {
+pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
     let catalog::Command::V1(CommandV1 { op, .. }) = command;
     match op {
         Op::Update { kind: EntityKind::Offer, patch, .. } => {

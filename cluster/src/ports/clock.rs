@@ -1,4 +1,4 @@
-//! Time, read in two ways and nowhere else.
+//! The clocks of a machine. No other code reads them.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,6 +15,11 @@ pub trait Clock: Send + Sync + 'static {
 
     /// Time since the machine was started, with the time it slept. Only differences mean anything.
     fn boottime(&self) -> Duration;
+
+    /// Processor time that the calling thread has used. Only differences mean anything. On a simulated clock, work takes no time.
+    fn thread_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// A clock that moves only when told to.
@@ -22,12 +27,14 @@ pub trait Clock: Send + Sync + 'static {
 pub struct ManualClock {
     // One lock for both readings, so that a reader never sees one moved without the other.
     now: Mutex<(Timestamp, Duration)>,
+    /// The thread time, and its step at each reading.
+    thread: Mutex<(Duration, Duration)>,
 }
 
 impl ManualClock {
     /// A clock at `wall`, just booted.
     pub fn new(wall: Timestamp) -> Self {
-        ManualClock { now: Mutex::new((wall, Duration::ZERO)) }
+        ManualClock { now: Mutex::new((wall, Duration::ZERO)), thread: Mutex::default() }
     }
 
     /// Moves both readings on.
@@ -35,6 +42,11 @@ impl ManualClock {
         let mut now = self.now.lock().expect("no holder panics");
         now.0 = now.0.plus_ms(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));
         now.1 += by;
+    }
+
+    /// Makes all work from now on seem to take `step` of processor time between two readings.
+    pub fn set_thread_step(&self, step: Duration) {
+        self.thread.lock().expect("no holder panics").1 = step;
     }
 
     /// Makes the wall clock jump; the time since boot is not touched.
@@ -50,6 +62,12 @@ impl Clock for ManualClock {
 
     fn boottime(&self) -> Duration {
         self.now.lock().expect("no holder panics").1
+    }
+
+    fn thread_time(&self) -> Duration {
+        let (time, step) = &mut *self.thread.lock().expect("no holder panics");
+        *time += *step;
+        *time
     }
 }
 

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Where a job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +46,10 @@ pub trait Offload: Send + Sync + 'static {
     fn processors(&self) -> usize {
         1
     }
+
+    /// Blocks the calling step, to leave its processor to others. Only steps on [`Lane::Background`] may call it.
+    /// An adapter that runs steps inline returns at once.
+    fn pause(&self, _time: Duration) {}
 }
 
 /// The job did not run to its end: it panicked, or its thread is gone.

@@ -81,6 +81,23 @@ impl Ask {
         }
     }
 
+    /// Returns the tenant that pays for its processor time. The cluster's own calls have none, and bulk writes have their own pauses.
+    pub(crate) fn payer(&self) -> Option<&TenantId> {
+        match self {
+            Ask::Decide(ask) => Some(&ask.request.tenant),
+            Ask::Respond(ask) => Some(ask.told.tenant()),
+            Ask::Read(ReadAsk::Profile { tenant, .. }) => Some(tenant),
+            Ask::Read(ReadAsk::Inputs { request, .. }) => Some(&request.tenant),
+            Ask::Write(write) => match &write.ops[..] {
+                [ShardOp::PutProfile(put)] => Some(&put.tenant),
+                [ShardOp::PutRow(put)] => Some(&put.tenant),
+                [ShardOp::PatchProfile { tenant, .. } | ShardOp::DeleteProfile { tenant, .. }] => Some(tenant),
+                _ => None,
+            },
+            Ask::Read(ReadAsk::State { .. } | ReadAsk::Escrow { .. }) | Ask::Notice(_) => None,
+        }
+    }
+
     /// Holds a place until it is answered.
     pub(crate) fn hold(&mut self, place: OwnedSemaphorePermit) {
         match self {

@@ -35,6 +35,10 @@ record! {
         pub outcome_key_seconds: u32 => "outcomeKeySeconds" = 86_400,
         /// Seconds for which a profile keeps single impressions and outcomes. It also limits `outcomeWindowDays`.
         pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,
+        /// Calls about customers that one node takes in a second, over all keys and tokens. 0 means no limit.
+        pub calls_per_second: u32 => "callsPerSecond" = 0,
+        /// Costly work pauses while other tenants are busy.
+        pub throttled: bool => "throttled" = true,
     }
 }
 

@@ -6,7 +6,7 @@ use proffer_cluster::ports::clock::Clock;
 use proffer_engine::time::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
 
-/// `CLOCK_REALTIME` and `CLOCK_BOOTTIME`.
+/// `CLOCK_REALTIME`, `CLOCK_BOOTTIME` and `CLOCK_THREAD_CPUTIME_ID`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -17,10 +17,16 @@ impl Clock for SystemClock {
     }
 
     fn boottime(&self) -> Duration {
-        let now = clock_gettime(ClockId::Boottime);
-        let positive = "the time since boot is never negative";
-        Duration::new(u64::try_from(now.tv_sec).expect(positive), u32::try_from(now.tv_nsec).expect(positive))
+        elapsed(ClockId::Boottime)
     }
+
+    fn thread_time(&self) -> Duration {
+        elapsed(ClockId::ThreadCPUTime)
+    }
+}
+
+fn elapsed(clock: ClockId) -> Duration {
+    clock_gettime(clock).try_into().expect("these clocks start at zero")
 }
 
 #[cfg(test)]

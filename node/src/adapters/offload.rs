@@ -3,6 +3,7 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
+use std::time::Duration;
 
 use proffer_cluster::ports::offload::{Lane, Offload, Running, Step};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -75,6 +76,10 @@ impl Threads {
 impl Offload for Threads {
     fn processors(&self) -> usize {
         self.bulk.metrics().num_workers()
+    }
+
+    fn pause(&self, time: Duration) {
+        std::thread::sleep(time);
     }
 
     fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {

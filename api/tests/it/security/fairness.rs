@@ -3,12 +3,15 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::Request;
 use futures_util::{FutureExt, stream};
+use proffer_engine::keys::Revision;
 use serde_json::{Value, json};
 use tokio::task::unconstrained;
+use tokio::time::{Instant, sleep};
 
 use super::{ADMIN, assert_refused};
 use crate::node::Reply;
@@ -60,7 +63,7 @@ async fn calls_that_only_wait_are_no_load() {
     let _waiting = stall(&shop, "recommend", 150, 100);
     // Timers fire late, as they do on a busy node.
     for _ in 0..4 {
-        tokio::time::advance(std::time::Duration::from_millis(30)).await;
+        tokio::time::advance(Duration::from_millis(30)).await;
     }
     shop.recommend("ann").await;
 }
@@ -72,4 +75,102 @@ async fn a_bulk_body_is_refused_before_its_values_fill_memory() {
     assert_refused(&shop.node.call("POST", "/api/v1/import/profiles?dryRun", &line.repeat(300)).await, 400, "in parts");
     let text = format!("{}\n", json!({"customerId": "ann", "attributes": {"a": "\"{".repeat(1_000)}}));
     shop.node.ok("POST", "/api/v1/import/profiles?dryRun", &text.repeat(600)).await;
+}
+
+/// Returns the time that `work` takes while the tenant of `key` calls every 5 ms.
+async fn time_beside(shop: &Shop, key: &str, work: impl Future) -> Duration {
+    let call = async || {
+        let reply = shop.attempt(key, "GET", "profiles/nobody", Value::Null).await;
+        assert_eq!(reply.status, 404);
+    };
+    call().await;
+    let begun = Instant::now();
+    let traffic = async {
+        for _ in 0..10_000 {
+            call().await;
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = work => begun.elapsed(),
+        () = traffic => panic!("the work never ends"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_calls_that_take_much_processor_time_pause_unless_the_tenant_is_trusted() {
+    let shop = Shop::open().await;
+    let other = shop.neighbour().await;
+    // Only this tenant's calls are slow.
+    let calls = async || {
+        for _ in 0..16 {
+            shop.node.clock.set_thread_step(Duration::from_millis(20));
+            shop.recommend("ann").await;
+            shop.node.clock.set_thread_step(Duration::ZERO);
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let throttled = time_beside(&shop, &other, calls()).await;
+    shop.set_quotas(json!({"throttled": false})).await;
+    let trusted = time_beside(&shop, &other, calls()).await;
+    assert!(throttled > trusted * 2, "{throttled:?} and {trusted:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rate_of_a_tenant_holds_over_all_its_keys_and_for_no_other_tenant() {
+    let shop = Shop::open().await;
+    let (other, ann) = (shop.neighbour().await, json!({"customerId": "ann"}));
+    shop.set_quotas(json!({"callsPerSecond": 2})).await;
+    for key in [ADMIN, "channel-key"] {
+        assert_eq!(shop.attempt(key, "POST", "recommend", ann.clone()).await.status, 200);
+    }
+    assert_refused(&shop.attempt(ADMIN, "POST", "recommend", ann.clone()).await, 429, "callsPerSecond");
+    assert_eq!(shop.attempt(&other, "POST", "recommend", ann.clone()).await.status, 200);
+    shop.get("offers").await;
+    sleep(Duration::from_millis(500)).await;
+    shop.post("recommend", ann).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_uploads_are_read_slowly_while_customers_are_served() {
+    let shop = Shop::open().await;
+    let refuse = async || {
+        let (begun, frame) = (Instant::now(), Ok::<_, Infallible>(Bytes::from(vec![b' '; 1 << 20])));
+        let body = Body::from_stream(stream::iter(vec![frame; 10]));
+        assert_eq!(shop.node.send(Request::post("/api/v1/import").body(body).unwrap()).await.status, 401);
+        begun.elapsed()
+    };
+    assert_eq!(refuse().await, Duration::ZERO);
+    shop.recommend("ann").await;
+    let (_, second) = tokio::join!(refuse(), refuse());
+    assert!(second >= Duration::from_millis(340), "they share one rate: {second:?}");
+}
+
+/// Returns a body with 60 offers of 4 KB, which a throttled import writes in about 15 parts.
+fn many_offers(priority: u8) -> Value {
+    let offer = |number| {
+        let (id, description) = (format!("o{number}"), "x".repeat(4_000));
+        json!({"id": id, "name": id, "description": description, "priority": priority, "emergencyExcluded": false})
+    };
+    json!({"offers": (0..60).map(offer).collect::<Vec<_>>()})
+}
+
+#[tokio::test]
+async fn a_throttled_import_lifts_no_later_exclusion_and_ends_with_its_key() {
+    let shop = Shop::open().await;
+    shop.import(many_offers(1)).await;
+    let other = shop.neighbour().await;
+    for (priority, method, path, status) in [(2, "PUT", "offers/o59", 200), (3, "DELETE", "api-keys/key_editor", 503)] {
+        let next = Revision(shop.node.handle.revision().0 + 1);
+        let import = shop.attempt("editor-key", "POST", "import", many_offers(priority));
+        let stop = async {
+            shop.node.handle.wait_for_revision(next, Instant::now() + Duration::from_secs(60)).await.unwrap();
+            let body = if method == "PUT" { json!({"emergencyExcluded": true}) } else { Value::Null };
+            shop.call(method, path, body).await;
+        };
+        time_beside(&shop, &other, async { assert_eq!(tokio::join!(import, stop).0.status, status) }).await;
+        let last = shop.get("offers/o59").await;
+        assert_eq!((&last["priority"], &last["emergencyExcluded"]), (&json!(2), &json!(true)));
+    }
 }

@@ -214,8 +214,13 @@ async fn the_page_of_limits_agrees_with_a_node() {
     shop.recommend("ann").await;
     let (quotas, usage) = (shop.get("quotas").await, shop.get("usage").await);
     let metrics = String::from_utf8(shop.node.call_as(Role::Operator, "GET", "/metrics", "").await.bytes).unwrap();
-    let mut limits: BTreeMap<_, _> =
-        quotas.as_object().unwrap().iter().map(|(name, limit)| (name.as_str(), limit.as_u64().unwrap())).collect();
+    let mut limits: BTreeMap<_, _> = quotas
+        .as_object()
+        .unwrap()
+        .iter()
+        .map(|(name, limit)| (name.as_str(), limit))
+        .filter_map(|(name, limit)| Some((name, limit.as_u64()?)))
+        .collect();
     for item in usage["items"].as_array().unwrap() {
         let table = item["table"].as_str().unwrap();
         limits.insert(table, item["limit"].as_u64().unwrap());

@@ -205,7 +205,7 @@ impl ShardLeader {
                 Work::Ask(ask) => ask.deeds(),
                 Work::Op(..) | Work::Own(_) => 1,
             };
-            self.perform(work, leader);
+            self.perform_and_charge(work, leader);
             self.around.door.observe(deeds, begun.elapsed());
         }
         !self.redo.is_empty() || self.around.door.waiting() > 0
@@ -234,7 +234,7 @@ impl ShardLeader {
     pub(crate) fn work_staged(&mut self) {
         for _ in 0..self.redo.len() {
             let (Some(leader), Some(work)) = (self.leader, self.redo.pop_front()) else { return };
-            self.perform(work, leader);
+            self.perform_and_charge(work, leader);
         }
     }
 
@@ -308,6 +308,20 @@ impl ShardLeader {
     /// Cluster time, as log time has it.
     pub(super) fn now(&self) -> Timestamp {
         self.around.clock.wall().max(self.pending.view(&self.state).log_time())
+    }
+
+    /// Does `work`. While tenants share the node, its processor time goes to its tenant's throttle.
+    fn perform_and_charge(&mut self, work: Work, leader: Leader) {
+        if let Work::Ask(ask) = &work
+            && self.around.background.activity.is_shared()
+            && let Some(tenant) = ask.payer()
+        {
+            let (throttle, begun) = (self.around.background.throttle(tenant), self.around.clock.thread_time());
+            self.perform(work, leader);
+            throttle.charge(self.around.clock.thread_time().saturating_sub(begun));
+        } else {
+            self.perform(work, leader);
+        }
     }
 
     fn perform(&mut self, work: Work, leader: Leader) {
