@@ -25,7 +25,7 @@ struct Args {
     /// Seconds that stand for a day in a soak.
     #[arg(long, default_value_t = 30, requires = "soak", value_parser = clap::value_parser!(u32).range(4..=86_400))]
     day: u32,
-    /// No faults: measure what a hostile tenant costs another on one node [default: all but flood].
+    /// No faults: measure what a hostile tenant costs another on one node [default: all but unlimited-flood].
     #[arg(long, value_enum, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["nemesis", "nodes", "seed"])]
     tenants: Option<Vec<tenants::Abuse>>,
     /// For how many minutes there are faults, or there is measuring.

@@ -20,6 +20,8 @@ use crate::supervisor::Cluster;
 const OUTCOMES: [(&str, u8); 4] = [("impression", 1), ("impression", 2), ("impression", 3), ("click", 1)];
 /// Visits under way. Later ones wait, and the wait counts into their latency.
 const VISITS_MAX: usize = 64;
+/// Profiles that the back office imports in a second.
+const IMPORT_LINES: u64 = 350;
 /// The first day fills the tables, the second is the baseline.
 const DAYS_MIN: u64 = 3;
 
@@ -99,10 +101,20 @@ async fn visit(caller: Caller, number: u64, customers: u64, due: Instant) -> any
         send(caller.request(Method::PUT, &guest).json(&json!({"segments": ["guest"]}))).await?;
         send(caller.request(Method::DELETE, &guest)).await?;
     }
-    if number.is_multiple_of(500) {
-        caller.post("import", offers(1, (number / 500 % 50) as usize)).await?;
-    }
     Ok(latency)
+}
+
+/// The work of the back office in one second: it edits, makes and deletes an offer, and imports 350 of `customers` profiles of 3.5 KB.
+async fn back_office(caller: Caller, second: u64, customers: u64) -> anyhow::Result<()> {
+    caller.post("import", offers(1, (second % 50) as usize)).await?;
+    let id = format!("passing{second}");
+    caller.post("offers", json!({"id": id, "name": id, "status": "active", "priority": 1, "tags": [id]})).await?;
+    send(caller.request(Method::DELETE, &format!("offers/{id}"))).await?;
+    let note = "x".repeat(3_500);
+    let line =
+        |number| format!(r#"{{"customerId":"i{}","attributes":{{"note":"{note}{second}"}}}}"#, number % customers);
+    let lines: Vec<_> = (second * IMPORT_LINES..(second + 1) * IMPORT_LINES).map(line).collect();
+    send(caller.request(Method::POST, "import/profiles").body(lines.join("\n"))).await.map(drop)
 }
 
 /// Sends `rate` outcomes a second. `day_s` seconds stand for a day. It passes if the rate is kept, nothing is refused, and the last day is
@@ -121,6 +133,8 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
     let per_second = rate.div_ceil(OUTCOMES.len() as u32);
     let per_day = u64::from(per_second) * u64::from(day_s);
     let customers = (per_day / 40).clamp(1, 3_000) * 10;
+    let imported = (IMPORT_LINES * u64::from(day_s) / 2).min(30_000);
+    let (mut office, mut office_rounds) = (JoinSet::<anyhow::Result<()>>::new(), 0);
     let (mut ticks, mut visits) = (interval(Duration::from_secs(1) / per_second), JoinSet::new());
     let mut text = "| Day | Outcomes/s | Refused | Memory, MB | Open files | Disk, MB | p99, ms |\n|--:|--:|--:|--:|--:|--:|--:|\n".to_owned();
     let (mut history, mut faults, begun) = (Vec::new(), Vec::new(), Instant::now());
@@ -134,6 +148,14 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
             visits.spawn(visit(caller.clone(), number, customers, due));
             if number.is_multiple_of(per_second.into()) {
                 peaks.sample(&cluster)?;
+                if let Some(ended) = office.try_join_next() {
+                    faults.extend(ended?.err().map(|error| format!("day {day}: {error:#}")));
+                }
+                // It skips a second while it is late.
+                if office.is_empty() {
+                    office.spawn(back_office(caller.clone(), office_rounds, imported));
+                    office_rounds += 1;
+                }
             }
         }
         ended.extend(std::mem::take(&mut visits).join_all().await);

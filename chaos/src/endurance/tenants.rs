@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::ValueEnum;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use super::{Caller, Verdict, offers, p99_ms, send, start};
 use crate::run::Settings;
@@ -23,36 +24,78 @@ const ATTACKERS: usize = 8;
 /// Time for which load runs before it is measured.
 const WARM_UP: Duration = Duration::from_millis(400);
 
-/// One way to load a node with one role.
+/// The quota `callsPerSecond` of a tenant that floods.
+const FLOOD_QUOTA: u32 = 200;
+
+/// One way to load a node with one role. Most come in a large and a small size, because a threshold would stop only one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Abuse {
+    /// The hostile tenant does nothing. This row shows the noise of the measurement.
+    Nothing,
     /// A channel imports 2,000 profiles a call.
     Imports,
+    /// A channel imports 30 MB of profiles a call. The measurement begins with the first write.
+    LargeImports,
+    /// The same as dry runs, measured from the upload on.
+    DryImports,
     /// An editor rewrites 1,000 offers a call.
     Catalogue,
+    /// An editor rewrites 30,000 offers a call. The measurement begins with the first write.
+    LargeCatalogue,
+    /// The same as dry runs, measured from the upload on.
+    DryCatalogue,
+    /// An editor changes a rule that 30,000 offers are compiled for.
+    Edits,
     /// A channel sends 8,000 bytes of text to a rule that searches it for each offer.
     Expressions,
+    /// The same with 64 bytes, so that the decision stays in its shard's turn.
+    ShortExpressions,
     /// A channel begins imports and never ends them.
     Uploads,
     /// A channel asks for 50 offers, with a new idempotency key each time.
     Keys,
+    /// A channel asks for 50 offers.
+    Answers,
     /// A channel writes profiles with 1,000 made-up attribute names.
     Names,
+    /// The same with 200 names.
+    FewNames,
     /// A channel decides for all its customers.
     Batch,
     /// An editor compares two catalogues over all customers.
     WhatIf,
-    /// A channel asks for ordinary decisions. It takes its share like any busy tenant, so it is tried only by name.
+    /// A channel asks for ordinary decisions, and its tenant has a quota of 200 calls a second.
     Flood,
+    /// The same without a quota. Two equal tenants then divide the node, so this cannot hold, and is tried only by name.
+    UnlimitedFlood,
 }
 
-fn profiles(caller: &Caller, edition: usize) -> RequestBuilder {
-    let line = |number| json!({"customerId": format!("c{number}"), "attributes": {"note": "x".repeat(200), "edition": edition}});
-    let lines: Vec<_> = (0..2_000).map(|number| line(number).to_string()).collect();
-    caller.request(Method::POST, "import/profiles").body(lines.join("\n"))
+fn profiles(caller: &Caller, path: &str, count: usize, edition: usize) -> RequestBuilder {
+    let note = "x".repeat(230);
+    let line = |number| format!(r#"{{"customerId":"c{number}","attributes":{{"note":"{note}","edition":{edition}}}}}"#);
+    caller.request(Method::POST, path).body((0..count).map(line).collect::<Vec<_>>().join("\n"))
 }
 
 impl Abuse {
+    fn has_many_offers(self) -> bool {
+        matches!(self, Abuse::LargeCatalogue | Abuse::DryCatalogue | Abuse::Edits)
+    }
+
+    /// Waits until a large import has begun to write.
+    async fn begun(self, caller: &Caller) -> anyhow::Result<()> {
+        if !matches!(self, Abuse::LargeImports | Abuse::LargeCatalogue) {
+            return Ok(());
+        }
+        let path = if self == Abuse::LargeImports { "profiles/c2000" } else { "offers/o0" };
+        for _ in 0..3_000 {
+            if send(caller.request(Method::GET, path)).await.is_ok_and(|found| found["priority"] != 1) {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+        bail!("{self:?} writes nothing, so it proves nothing")
+    }
+
     /// Makes the hostile tenant, and returns a caller with its role.
     async fn prepare(self, operator: &Caller) -> anyhow::Result<Caller> {
         let caller_of = |made: Value| Caller::new(&operator.url, made["key"].as_str().context("no key was made")?);
@@ -60,14 +103,17 @@ impl Abuse {
         let admin = caller_of(
             operator.post("/cluster/tenants/hostile/api-keys", json!({"name": "admin", "roles": ["admin"]})).await?,
         )?;
-        admin.add_offers(1_000).await?;
-        send(profiles(&admin, 0)).await?;
-        if self == Abuse::Expressions {
-            admin
-                .post("guardrails", json!({"name": "Unseen", "expression": "!contains(attributes.seen, offer.name)"}))
-                .await?;
+        admin.add_offers(if self.has_many_offers() { 30_000 } else { 1_000 }).await?;
+        send(profiles(&admin, "import/profiles", 2_000, 0)).await?;
+        if matches!(self, Abuse::Expressions | Abuse::ShortExpressions | Abuse::Edits) {
+            let rule = json!({"name": "unseen", "expression": "!contains(attributes.seen, offer.name)"});
+            admin.post("guardrails", rule).await?;
         }
-        let roles = if matches!(self, Abuse::Catalogue | Abuse::WhatIf) {
+        if self == Abuse::Flood {
+            let quotas = json!({"callsPerSecond": FLOOD_QUOTA});
+            send(operator.request(Method::PUT, "/cluster/tenants/hostile/quotas").json(&quotas)).await?;
+        }
+        let roles = if self.has_many_offers() || matches!(self, Abuse::Catalogue | Abuse::WhatIf) {
             json!(["editor", "customer-reader"])
         } else {
             json!(["channel"])
@@ -79,18 +125,31 @@ impl Abuse {
     fn call(self, caller: &Caller, number: usize) -> RequestBuilder {
         let (post, customer) =
             (|path, body: Value| caller.request(Method::POST, path).json(&body), format!("c{number}"));
+        let seen =
+            |bytes| post("recommend", json!({"customerId": customer, "attributes": {"seen": "x".repeat(bytes)}}));
+        let names = |count| {
+            let names: Map<_, _> = (0..count).map(|name| (format!("n{number}_{name}"), json!(1))).collect();
+            caller.request(Method::PUT, &format!("profiles/c{}", number / 2)).json(&json!({"attributes": names}))
+        };
         match self {
-            Abuse::Imports | Abuse::Uploads => profiles(caller, number),
-            Abuse::Catalogue => post("import", offers(1_000, number)),
-            Abuse::Expressions => {
-                post("recommend", json!({"customerId": customer, "attributes": {"seen": "o".repeat(8_000)}}))
+            Abuse::Imports | Abuse::Uploads => profiles(caller, "import/profiles", 2_000, number),
+            Abuse::LargeImports => profiles(caller, "import/profiles", 100_000, number),
+            Abuse::DryImports => profiles(caller, "import/profiles?dryRun", 100_000, number),
+            Abuse::Catalogue => post("import", offers(1_000, number + 1)),
+            Abuse::LargeCatalogue => post("import", offers(30_000, number + 1)),
+            Abuse::DryCatalogue => post("import?dryRun", offers(30_000, number + 1)),
+            Abuse::Edits => {
+                let rule = json!({"expression": format!("offer.priority > {number}")});
+                caller.request(Method::PUT, "guardrails/unseen").json(&rule)
             }
-            Abuse::Flood => post("recommend", json!({"customerId": customer, "limit": 3})),
-            Abuse::Keys => post("recommend", json!({"customerId": customer, "limit": 50})),
-            Abuse::Names => {
-                let names: Map<_, _> = (0..1_000).map(|name| (format!("n{number}_{name}"), json!(1))).collect();
-                caller.request(Method::PUT, &format!("profiles/c{}", number / 2)).json(&json!({"attributes": names}))
+            Abuse::Expressions => seen(8_000),
+            Abuse::ShortExpressions => seen(64),
+            Abuse::Nothing | Abuse::Flood | Abuse::UnlimitedFlood => {
+                post("recommend", json!({"customerId": customer, "limit": 3}))
             }
+            Abuse::Keys | Abuse::Answers => post("recommend", json!({"customerId": customer, "limit": 50})),
+            Abuse::Names => names(1_000),
+            Abuse::FewNames => names(200),
             Abuse::Batch => post("batch-decisions", json!({"request": {}})),
             Abuse::WhatIf => {
                 let change = json!({"kind": "offers", "id": "o1", "set": {"priority": 100}});
@@ -99,8 +158,13 @@ impl Abuse {
         }
     }
 
-    /// Repeats two calls in turn until `end`. Returns the statuses of the answers.
-    async fn repeat(self, caller: Caller, calls: [RequestBuilder; 2], end: Instant) -> anyhow::Result<Vec<u16>> {
+    /// Repeats two calls in turn until the sender of `stop` is dropped. Returns the statuses of the answers.
+    async fn repeat(
+        self,
+        caller: Caller,
+        calls: [RequestBuilder; 2],
+        mut stop: watch::Receiver<()>,
+    ) -> anyhow::Result<Vec<u16>> {
         let (mut statuses, mut stalled) =
             (Vec::new(), TcpStream::connect(caller.url.trim_start_matches("http://")).await?);
         if self == Abuse::Uploads {
@@ -121,7 +185,11 @@ impl Abuse {
                 while let Ok(Some(_)) = answer.chunk().await {}
             }
         };
-        ensure!(timeout_at(end, work).await.is_err(), "the abuse ended early");
+        tokio::select! {
+            biased;
+            _ = stop.changed() => {}
+            () = work => bail!("the abuse ended early"),
+        }
         Ok(statuses)
     }
 }
@@ -149,23 +217,26 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
     let (mut cluster, victim) = start(settings, &[]).await?;
     victim.add_offers(1_000).await?;
     let hostile = abuse.prepare(&victim).await?;
+    let attackers = if abuse == Abuse::Nothing { 0 } else { ATTACKERS };
     let calls: Vec<_> =
-        (0..ATTACKERS).map(|number| [0, 1].map(|turn| abuse.call(&hostile, 2 * number + turn))).collect();
+        (0..attackers).map(|number| [0, 1].map(|turn| abuse.call(&hostile, 2 * number + turn))).collect();
     measure(&victim, settings.clients, WARM_UP).await;
     let alone = measure(&victim, settings.clients, window).await;
 
-    let end = Instant::now() + WARM_UP + window;
+    let ((attacking, stop), attacker) = (watch::channel(()), hostile.clone());
     // On a thread of its own, so that the other tenant's client does not wait for it.
     #[expect(clippy::disallowed_methods, reason = "this driver is never simulated")]
     let attack = spawn_blocking(move || {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let attackers: JoinSet<_> =
-                calls.into_iter().map(|calls| abuse.repeat(hostile.clone(), calls, end)).collect();
+                calls.into_iter().map(|calls| abuse.repeat(attacker.clone(), calls, stop.clone())).collect();
             attackers.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()
         })
     });
+    abuse.begun(&hostile).await?;
     measure(&victim, settings.clients, WARM_UP).await;
     let beside = measure(&victim, settings.clients, window).await;
+    drop(attacking);
     let statuses = attack.await??.concat();
     ensure!(
         !statuses.iter().any(|status| (400..=405).contains(status)),
@@ -175,17 +246,17 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
     Ok(([alone.0, alone.1, beside.0 / alone.0, beside.1 / alone.1], statuses))
 }
 
-/// Tries `abuses`, or all but the flood if there are none. It passes if the other tenant keeps four fifths of its rate, and its p99 doubles at most.
+/// Tries `abuses`, or all but the unlimited flood if there are none.
+/// It passes if the other tenant keeps four fifths of its rate, and its p99 doubles at most.
 ///
 /// # Errors
 /// When a node cannot be started or set up.
 pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdict> {
-    let abuses = if abuses.is_empty() { &Abuse::value_variants()[..Abuse::Flood as usize] } else { abuses };
+    let abuses = if abuses.is_empty() { &Abuse::value_variants()[..Abuse::UnlimitedFlood as usize] } else { abuses };
     let (window, mut passed) = (settings.faults / (2 * ROUNDS * abuses.len()) as u32, true);
     let mut text =
         "| Abuse | Its answers | Other tenant alone | Rate kept | p99 | Holds |\n|---|---|--:|--:|--:|---|".to_owned();
     for abuse in abuses {
-        eprintln!("{abuse:?}");
         let (mut rounds, mut answers) = (Vec::new(), BTreeMap::<u16, u32>::new());
         for _ in 0..ROUNDS {
             let (figures, statuses) = round(settings, *abuse, window).await?;
@@ -200,6 +271,7 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
         });
         let holds = kept >= 0.8 && slower <= 2.0;
         passed &= holds;
+        eprintln!("{abuse:?}: {kept:.2} of the rate, {slower:.1} times the p99");
         let answers =
             answers.iter().map(|(status, count)| format!("{count} × {status}")).collect::<Vec<_>>().join(", ");
         let (percent, holds) = (kept * 100.0, if holds { "yes" } else { "NO" });
