@@ -302,8 +302,10 @@ impl Explanation {
 
 /// Leaves the `limit` offers that came furthest, by key.
 pub(crate) fn furthest(removed: &mut Vec<Removed>, limit: usize) {
-    removed.sort_unstable_by_key(|removed| (std::cmp::Reverse(depth(&removed.reason)), removed.offer));
-    removed.truncate(limit);
+    if limit < removed.len() {
+        removed.select_nth_unstable_by_key(limit, |removed| (std::cmp::Reverse(depth(&removed.reason)), removed.offer));
+        removed.truncate(limit);
+    }
     removed.sort_unstable_by_key(|removed| removed.offer);
 }
 

@@ -167,7 +167,6 @@ fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     let numbered = |number: &u32| &segment.rules[*number as usize];
-    let own = segment.rules_of.of(position).iter().map(numbered);
     let wide =
         case.shared.wide_rules.iter().filter(|(_, scopes)| {
             track.binds(case, scopes, global, spotting.spot) || is_of_spot(scopes, spotting.spot)
@@ -175,7 +174,9 @@ fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
     let is_failing = |rule: &&Rule| {
         rule.effect == Effect::Hard && track.selects(case, rule.key) && !track.passes(case, rule, global)
     };
-    let binding = own.chain(wide.map(|(rule, _)| rule)).filter(is_failing).min_by_key(|rule| rule.order());
+    // An offer's own rules are in order, so those after the first that fails need no answer.
+    let own = segment.rules_of.of(position).iter().map(numbered).find(is_failing);
+    let wide = wide.map(|(rule, _)| rule).filter(is_failing).min_by_key(|rule| rule.order());
     // Creatives fall in rule order until none is left that fits.
     let mut of_contents: Vec<&Rule> = segment
         .contents
@@ -190,7 +191,7 @@ fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
         let fallen = &of_contents[..count];
         spotting.is_emptied_by(global, fallen).then(|| of_contents[count - 1])
     });
-    [binding, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
+    [own, wide, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
 }
 
 fn is_eligible(spotting: &Spotting<'_, '_>, global: u32) -> bool {
