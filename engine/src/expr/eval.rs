@@ -59,6 +59,15 @@ impl<'a> Operand<'a> {
         }
     }
 
+    /// A flag or a number. Anything else gives null.
+    fn scalar(value: &Value) -> Self {
+        match value {
+            Value::Bool(flag) => Operand::Bool(*flag),
+            Value::Number(number) => Operand::Number(*number),
+            Value::Null | Value::Text(_) | Value::List(_) | Value::Map(_) => Operand::Null,
+        }
+    }
+
     fn truth(self) -> Option<bool> {
         if let Operand::Bool(flag) = self { Some(flag) } else { None }
     }
@@ -109,6 +118,7 @@ impl<'a> Machine<'a> {
         self.stack.pop().expect("compiled code pushes every operand before the operation that takes it")
     }
 
+    #[inline(always)]
     fn push(&mut self, value: Value) {
         let operand = match value {
             Value::Null => Operand::Null,
@@ -138,29 +148,36 @@ impl<'a> Machine<'a> {
         self.push(result);
     }
 
+    /// Most operations are on two numbers: their result takes the place of the left one.
+    #[inline(always)]
     fn binary(&mut self, operator: BinaryOperator, calendar: &Calendar) {
         let right = self.pop();
+        if let (Some(top), Operand::Number(right)) = (self.stack.last_mut(), right)
+            && let Operand::Number(left) = *top
+        {
+            *top = Operand::scalar(&numeric(operator, left, right));
+        } else {
+            self.binary_of_others(operator, right, calendar);
+        }
+    }
+
+    fn binary_of_others(&mut self, operator: BinaryOperator, right: Operand<'a>, calendar: &Calendar) {
         let left = self.pop();
-        let result = match (left, right) {
-            (Operand::Number(left), Operand::Number(right)) => numeric(operator, left, right),
-            _ => match operator {
-                BinaryOperator::Or => either(true, left.truth(), right.truth()),
-                BinaryOperator::And => either(false, left.truth(), right.truth()),
-                BinaryOperator::Equal
-                | BinaryOperator::NotEqual
-                | BinaryOperator::Less
-                | BinaryOperator::LessOrEqual
-                | BinaryOperator::Greater
-                | BinaryOperator::GreaterOrEqual
-                | BinaryOperator::In
-                | BinaryOperator::Add
-                | BinaryOperator::Subtract
-                | BinaryOperator::Multiply
-                | BinaryOperator::Divide
-                | BinaryOperator::Remainder => {
-                    self.paid_binary(operator, &self.value(left), &self.value(right), calendar)
-                }
-            },
+        let result = match operator {
+            BinaryOperator::Or => either(true, left.truth(), right.truth()),
+            BinaryOperator::And => either(false, left.truth(), right.truth()),
+            BinaryOperator::Equal
+            | BinaryOperator::NotEqual
+            | BinaryOperator::Less
+            | BinaryOperator::LessOrEqual
+            | BinaryOperator::Greater
+            | BinaryOperator::GreaterOrEqual
+            | BinaryOperator::In
+            | BinaryOperator::Add
+            | BinaryOperator::Subtract
+            | BinaryOperator::Multiply
+            | BinaryOperator::Divide
+            | BinaryOperator::Remainder => self.paid_binary(operator, &self.value(left), &self.value(right), calendar),
         };
         self.push(result);
     }
@@ -180,6 +197,20 @@ impl<'a> Machine<'a> {
         let items = self.stack[base..].iter().map(|operand| self.value(*operand).into_owned()).collect();
         self.stack.truncate(base);
         self.push(Value::List(items));
+    }
+
+    /// The result of a program. One that is beyond the limits of expressions is null.
+    #[inline(always)]
+    fn result(&mut self) -> Value {
+        let value = match self.pop() {
+            Operand::Null => return Value::Null,
+            Operand::Bool(flag) => return Value::Bool(flag),
+            Operand::Number(number) => return Value::Number(number),
+            Operand::Lent(value) => value,
+            Operand::Kept(index) => &self.kept[index],
+        };
+        let is_paid = value.as_text().is_some() || self.pay(|| weight(value));
+        if is_paid && may_be_yielded(value) { value.clone() } else { Value::Null }
     }
 }
 
@@ -225,15 +256,7 @@ impl Program {
                 Instruction::Jump(target) => next = usize::from(target),
             }
         }
-        let result = machine.pop();
-        let result = machine.value(result);
-        if (result.as_list().is_none() && result.as_map().is_none() || machine.pay(|| weight(&result)))
-            && may_be_yielded(&result)
-        {
-            result.into_owned()
-        } else {
-            Value::Null
-        }
+        machine.result()
     }
 }
 
@@ -298,6 +321,7 @@ pub(super) fn binary(operator: BinaryOperator, left: &Value, right: &Value, cale
 }
 
 /// Applies a binary operator to numbers. Division by zero is infinite or NaN, and so null.
+#[inline(always)]
 fn numeric(operator: BinaryOperator, left: f64, right: f64) -> Value {
     match operator {
         BinaryOperator::Or | BinaryOperator::And | BinaryOperator::In => Value::Null,
