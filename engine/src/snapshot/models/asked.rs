@@ -47,13 +47,18 @@ impl<'a> Models<'a> {
     }
 
     /// Of a model in force that leaves it to two others: which of them scores this customer, and which does not.
+    #[inline]
     fn turn(&self, place: usize) -> Option<(usize, usize)> {
+        let ModelKind::Versus { champion, challenger, percent } = self.all[place].kind else { return None };
+        Some(if self.is_challenged(place, percent)? { (challenger, champion) } else { (champion, challenger) })
+    }
+
+    /// Whether the challenger scores this customer; `None` if the model is not in force. Few models have one, so it stays out of line.
+    #[inline(never)]
+    fn is_challenged(&self, place: usize, percent: f64) -> Option<bool> {
         let model = &self.all[place];
-        let ModelKind::Versus { champion, challenger, percent } = model.kind else { return None };
         let (tenant, customer) = self.customer.filter(|_| model.active)?;
-        let is_challenged =
-            self.found(place).is_challenged.get_or_init(|| is_challenged(tenant, &model.name, customer, percent));
-        Some(if *is_challenged { (challenger, champion) } else { (champion, challenger) })
+        Some(*self.found(place).is_challenged.get_or_init(|| is_challenged(tenant, &model.name, customer, percent)))
     }
 
     /// Where the model of this key stands.
