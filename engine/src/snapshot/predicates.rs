@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use multiversion::multiversion;
-use smallvec::SmallVec;
 
 use super::bitset::{self, Bits, Members};
 use super::checks::Check;
@@ -256,10 +255,12 @@ impl PredicateIndex {
         }
         // Looking up waits for memory, and many lookups can wait at once: they come before the work on what they find.
         for thresholds in self.thresholds.chunks(AT_ONCE) {
-            let failing: SmallVec<[Failing<'_>; AT_ONCE]> =
-                thresholds.iter().map(|thresholds| thresholds.failing(world.value(thresholds.slot))).collect();
+            let failing = &mut [Failing::default(); AT_ONCE][..thresholds.len()];
+            for (failing, thresholds) in failing.iter_mut().zip(thresholds) {
+                *failing = thresholds.failing(world.value(thresholds.slot));
+            }
             bitset::or_all(into, failing.iter().map(|failing| failing.row).filter(|row| !row.is_empty()));
-            fail_groups(&failing, into);
+            fail_groups(failing, into);
         }
         for memberships in &*self.memberships {
             memberships.fail_into(world.value(memberships.slot), into, spare);
