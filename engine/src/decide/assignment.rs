@@ -7,6 +7,7 @@
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::expr::Meter;
 use crate::keys::OfferKey;
 
 /// Steps between a score of nothing and the largest score of a request.
@@ -19,6 +20,8 @@ const FILLED: i128 = 1 << 15;
 const TIES: i128 = 1 << 48;
 /// Most candidates of one slot, and most propositions together, so that sums stay apart.
 pub const CHOSEN_MAX: usize = 150;
+/// Edges that one step of the work budget looks at.
+const EDGES_PER_STEP: usize = 4;
 
 /// An offer that may go to a slot.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -45,10 +48,15 @@ pub struct Place {
 /// scores is largest, the number of them is largest, they stand first in their slots. For each slot the chosen ones by index,
 /// ascending. O(most · slots · candidates · path).
 pub fn assign(places: &[Place], most: usize) -> Vec<Vec<usize>> {
+    assign_within(places, most, &Meter::new(u32::MAX))
+}
+
+/// As [`assign`], paid from a work budget. It chooses no more once that is exceeded.
+pub(crate) fn assign_within(places: &[Place], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
     let mut solving = Solving::new(places, most);
     for _ in 0..most {
-        if !solving.augment() {
+        if !solving.augment(meter) {
             break;
         }
     }
@@ -97,13 +105,16 @@ impl Solving {
         Solving { edges, room: places.iter().map(|place| place.room).collect(), taken_by: vec![None; things.len()] }
     }
 
-    /// Chooses one more along the way that gains most, unless all of them lose.
-    fn augment(&mut self) -> bool {
+    /// Chooses one more along the way that gains most, unless all of them lose or the budget is exceeded.
+    fn augment(&mut self, meter: &Meter) -> bool {
         let start = |room: &usize| (*room > 0).then_some(Reached { gain: 0, by: None });
         let mut places: Vec<Option<Reached>> = self.room.iter().map(start).collect();
         let mut things: Vec<Option<Reached>> = vec![None; self.taken_by.len()];
         // No way gains by going in circles: what is chosen is best for its number.
         loop {
+            if !meter.spend(self.edges.len().div_ceil(EDGES_PER_STEP) as u64) {
+                return false;
+            }
             let mut better = false;
             for (number, edge) in self.edges.iter().enumerate() {
                 let (from, to, gain) = if edge.taken {

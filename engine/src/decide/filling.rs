@@ -49,7 +49,7 @@ impl Filled {
 /// The state of choosing, from slot to slot.
 pub(crate) struct Filling<'a, 'b> {
     pub(super) case: &'b Case<'a>,
-    track: &'b Track<'a>,
+    pub(super) track: &'b Track<'a>,
     pub(crate) pools: Pools<'a, 'b>,
     pub(crate) mandatory: Vec<u32>,
     /// Positions of offers in the history.

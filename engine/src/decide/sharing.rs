@@ -9,6 +9,7 @@ use crate::decide::filling::{Filled, Filling};
 use crate::decide::request::Duplicates;
 use crate::decide::score;
 use crate::decide::slots::Lane;
+use crate::expr::Spender;
 use crate::snapshot::bitset;
 
 impl Filling<'_, '_> {
@@ -44,7 +45,8 @@ impl Filling<'_, '_> {
             places.push(Place { slot, room: room(filled, lane), candidates: candidates.collect() });
             ranked.push(best);
         }
-        let assigned = assignment::assign(&places, most);
+        let meter = &self.track.world.meter;
+        let assigned = meter.charge(Spender::Arbitration, || assignment::assign_within(&places, most, meter));
 
         for (number, lane) in lanes.iter().enumerate() {
             let Some(left) = &mut lefts[number] else { continue };

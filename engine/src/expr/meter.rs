@@ -23,7 +23,7 @@ const SET_ITEMS_MIN: usize = 8;
 /// Hashing a value costs this many comparisons of it.
 const HASH_FACTOR: u64 = 4;
 
-/// The authored thing that steps are spent on.
+/// The thing that steps are spent on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spender {
     /// A flow's filters, conditions or formula; `None` is the base flow.
@@ -40,6 +40,8 @@ pub enum Spender {
     Offer(OfferKey),
     /// A behavioural metric's filters.
     Metric(MetricKey),
+    /// The search for the best way to share offers between slots.
+    Arbitration,
 }
 
 /// The budget of one decision.

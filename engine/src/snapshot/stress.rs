@@ -73,7 +73,7 @@ impl<'w, 'a> Stress<'w, 'a> {
             }
             Spender::Flow(key) => shared.flows.iter().filter(|flow| flow.key == key).for_each(|flow| self.flow(flow)),
             Spender::Model(key) => self.offers().for_each(|at| _ = at.estimate(key)),
-            Spender::Policy(_) | Spender::Offer(_) | Spender::Metric(_) => {}
+            Spender::Policy(_) | Spender::Offer(_) | Spender::Metric(_) | Spender::Arbitration => {}
         }
     }
 

@@ -2,6 +2,7 @@
 
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::decide::decision::RemovalReason;
+use proffer_engine::expr::Spender;
 use proffer_engine::model::flow::Arbitration;
 use proffer_engine::value::Value;
 
@@ -85,4 +86,25 @@ fn duplicates_within_a_placement_stay_out_of_others() {
         };
         assert_eq!(scene.proposed(&within), ["a", "a", "b"], "{arbitration:?}");
     }
+}
+
+#[test]
+fn optimal_arbitration_pays_from_the_work_budget() {
+    let mut scene = Scene::new();
+    for index in 0..150 {
+        let id = format!("o{index}");
+        scene.offer(&id, &[("priority", number(f64::from(1 + index % 100)))]).creative(&format!("c{index}"), &id, None);
+    }
+    let snapshot = Snapshot::compile(&scene.made.tenant, scene.catalog(), scene.made.revision());
+    let decide = |slots: usize, arbitration| {
+        let request =
+            Request { arbitration: Some(arbitration), explain: Explain::Off, ..scene.placed(&vec![0; slots]) };
+        let mut kernel = Kernel::default();
+        kernel.scratch.steps = Some(20_000);
+        let decision = kernel.decide(&snapshot, &scene.world(), &request);
+        (decision.propositions.len(), decision.remarks.over_budget)
+    };
+    assert_eq!(decide(10, Arbitration::Optimal), (10, None));
+    assert_eq!(decide(100, Arbitration::Greedy), (100, None));
+    assert_eq!(decide(100, Arbitration::Optimal), (0, Some(Spender::Arbitration)));
 }
