@@ -1,11 +1,13 @@
 //! Small worlds with answers worked out by hand from the documents, so that both evaluations are not wrong alike.
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::decision::{EmptyReason, RemovalReason};
+use proffer_engine::decide::decision::{EmptyReason, PLACEHOLDERS, RemovalReason};
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
+use proffer_engine::expr::limits::TEXT_BYTES_MAX;
 use proffer_engine::keys::CreativeKey;
 use proffer_engine::learn::{PropensitySource, Tallies};
 use proffer_engine::limits::COMPUTED_DEPTH_MAX;
+use proffer_engine::model::template::{self, Escape};
 use proffer_engine::profile::command::{Counted, Window};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::time::{DAY_MS, HOUR_MS};
@@ -554,4 +556,30 @@ fn of_offers_that_score_alike_those_with_the_first_ids_are_proposed_however_many
     }
     let request = Request { limit: Some(3), ..scene.request() };
     assert_eq!(scene.proposed(&request), ["offer-0000", "offer-0001", "offer-0002"]);
+}
+
+#[test]
+fn a_placeholder_shows_its_fallback_for_a_text_over_1_kib() {
+    let content = text(&(0..60).map(|index| format!("{{{{attributes.t{index}|-}}}}")).collect::<String>());
+    let mut scene = Scene::new();
+    scene.offer("a", &[]);
+    let members = [
+        ("name", text("long")),
+        ("offerId", text("a")),
+        ("channelId", text("web")),
+        ("status", text("active")),
+        ("content", content.clone()),
+    ];
+    scene.create(EntityKind::Creative, "long", &members);
+    let shown = |bytes: usize| {
+        let attributes = (0..60).map(|index| (format!("t{index}").into(), text(&"x".repeat(bytes)))).collect();
+        let decision = scene.decide(&Request { attributes, ..scene.request() });
+        let [(PLACEHOLDERS, Value::Map(values))] = &decision.propositions[0].computed[..] else {
+            panic!("the creative has placeholders, and nothing else is computed");
+        };
+        template::fill(&content, Escape::None, &|source| values[source].clone())
+    };
+    assert_eq!(shown(TEXT_BYTES_MAX), text(&"x".repeat(60 * TEXT_BYTES_MAX)));
+    assert_eq!(shown(TEXT_BYTES_MAX + 1), text(&"-".repeat(60)));
+    assert_eq!(shown(8_000), text(&"-".repeat(60)));
 }
