@@ -62,15 +62,13 @@ fn or_four(into: &mut [u64], [first, second, third, fourth]: [&[u64]; 4]) {
 /// `into |= from` for all, four at once: `into` is loaded and stored a quarter as often.
 #[inline]
 pub fn or_all<'a>(into: &mut [u64], rows: impl Iterator<Item = &'a [u64]>) {
-    let mut four = smallvec::SmallVec::<[&[u64]; 4]>::new();
-    for row in rows {
-        four.push(row);
-        if let [first, second, third, fourth] = four[..] {
-            or_four(into, [first, second, third, fourth]);
-            four.clear();
+    let mut rows = rows.fuse();
+    loop {
+        match [rows.next(), rows.next(), rows.next(), rows.next()] {
+            [Some(first), Some(second), Some(third), Some(fourth)] => or_four(into, [first, second, third, fourth]),
+            rest => return rest.into_iter().flatten().for_each(|row| or(into, row)),
         }
     }
-    four.iter().for_each(|row| or(into, row));
 }
 
 /// `into &= from`.
