@@ -41,9 +41,9 @@ pub const UPLOADS_PER_TENANT: usize = 4;
 pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
 /// A larger body is parsed and answered at low priority, and throttled beside busy tenants.
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
-/// Calls of a tenant that work at full priority while another tenant is active.
-pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 2;
-/// Further ones that work at low priority. Most of them wait for a commit, so a small number would cap a busy tenant's rate.
+/// Calls of a tenant that work at full priority while another tenant is active. Most of them wait for a commit.
+pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
+/// Further ones that work at low priority.
 pub const OVERFLOW_CALLS_PER_PROCESSOR: usize = 32;
 /// Calls of a tenant with a large body, or about no customer, that work at a time while another tenant is active.
 pub const HEAVY_CALLS_PER_TENANT: usize = 2;
@@ -75,6 +75,8 @@ pub const BATCH_RETRY: Duration = Duration::from_millis(100);
 pub const BATCH_UNAVAILABLE_MAX: u32 = 16;
 /// When a node that has no room for a bulk request is worth another try.
 pub const BULK_RETRY_AFTER_MS: u64 = 1_000;
+/// Wait of the next call on the connection of a refused bulk request.
+pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS);
 /// Deepest nesting of lists and objects in a body.
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Time an ordinary request may take, unless configured.

@@ -28,8 +28,8 @@ use crate::jwt::{self, Issuer};
 use crate::key::is_damaged;
 use crate::layers::CATALOG_REVISION;
 use crate::limits::{
-    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT, LAST_WORD,
-    LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
+    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
+    LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
 };
 use crate::metrics::Place;
 use crate::problem::Problem;
@@ -106,7 +106,7 @@ impl Routes {
                 };
                 let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
                 discard(&app, expects, &mut body).await;
-                let response = finish(&app, answered);
+                let response = finish(&app, &route, answered);
                 if !is_forwarded {
                     app.meters.requests.note(place, response.status(), begun.elapsed());
                 }
@@ -218,12 +218,16 @@ async fn answer_until_revoked(asked: Asked, route: &Route, handler: &Handler) ->
 }
 
 /// Adds the catalogue revision to a success. A refusal has none, because it may go to a stranger.
-fn finish(app: &App, answered: Result<Response, Problem>) -> Response {
+fn finish(app: &App, route: &Route, answered: Result<Response, Problem>) -> Response {
     let mut response = answered.unwrap_or_else(Problem::into_response);
     if response.status().is_success() {
         response.headers_mut().entry(CATALOG_REVISION).or_insert_with(|| app.handle.revision().0.into());
     } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
-        response.extensions_mut().insert(Pause(BUSY_PAUSE));
+        response.extensions_mut().insert(Pause(if route.weight == Weight::Bulk {
+            BULK_BUSY_PAUSE
+        } else {
+            BUSY_PAUSE
+        }));
     }
     response
 }
