@@ -1,6 +1,6 @@
 //! Prints the table of docs/studies.md: what ranking by uplift is worth, and how far its intervals can be trusted.
 //!
-//! `cargo run --release -p proffer-engine --example uplift [customers] [seeds]`
+//! `cargo run --release -p proffer-studies --example uplift [customers] [seeds]`
 
 #![expect(clippy::print_stdout, reason = "it is what this is for")]
 

@@ -3,7 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a bench measures real time")]
 
-#[path = "../../engine/benches/workload.rs"]
+#[path = "../../../engine/benches/workload.rs"]
 mod workload;
 
 use std::time::{Duration, Instant as Clock};

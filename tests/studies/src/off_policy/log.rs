@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
-const RANDOM: &str = include_str!("../../../node/data/open-bandit-men/random.csv");
-const BTS: &str = include_str!("../../../node/data/open-bandit-men/bts-counts.csv");
+const RANDOM: &str = include_str!("../../../../node/data/open-bandit-men/random.csv");
+const BTS: &str = include_str!("../../../../node/data/open-bandit-men/bts-counts.csv");
 
 /// Items of the campaign.
 pub const ITEMS: usize = 34;
