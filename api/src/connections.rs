@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use proffer_cluster::metrics::Counter;
+use proffer_cluster::types::metrics::Counter;
 
 use crate::limits::CONNECTIONS_OF_ONE;
 use crate::rates::network;

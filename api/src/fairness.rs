@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
-use proffer_cluster::metrics::Counter;
 use proffer_cluster::ports::clock::Clock;
-use proffer_cluster::throttle::{Permit, Throttle, Work};
+use proffer_cluster::types::metrics::Counter;
+use proffer_cluster::types::throttle::{Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::TableUse;

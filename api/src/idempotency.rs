@@ -1,7 +1,7 @@
 //! Idempotency keys: from header or body to the two hashes that a shard remembers.
 
 use axum::http::HeaderMap;
-use proffer_cluster::calls::CallKey;
+use proffer_cluster::requests::CallKey;
 use proffer_engine::value::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

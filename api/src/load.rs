@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use proffer_cluster::metrics::Counter;
+use proffer_cluster::types::metrics::Counter;
 use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LOOK_AT_LOAD};

@@ -11,12 +11,11 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue};
-use governor::clock;
 use governor::middleware::StateInformationMiddleware;
 use governor::state::keyed::DashMapStateStore;
-use governor::{Quota, RateLimiter};
-use proffer_cluster::metrics::Counter;
+use governor::{Quota, RateLimiter, clock};
 use proffer_cluster::ports::clock::Clock;
+use proffer_cluster::types::metrics::Counter;
 
 use crate::forwarding::answering::Came;
 use crate::jwt::{self, Issuer};

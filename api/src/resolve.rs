@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proffer_cluster::view::TenantView;
+use proffer_cluster::catalogue::view::TenantView;
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};

@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use futures_util::future::BoxFuture;
 use proffer_cluster::Outcome;
-use proffer_cluster::calls::Identity;
+use proffer_cluster::catalogue::keyring::Identity;
 use proffer_engine::keys::Revision;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -439,13 +439,13 @@ fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
 #[cfg(test)]
 pub(crate) mod tests {
     use axum::middleware::from_fn_with_state;
-    use proffer_cluster::log::Durability;
     use proffer_cluster::ports::clock::ManualClock;
     use proffer_cluster::ports::entropy::SeededEntropy;
     use proffer_cluster::ports::fatal::RecordedFatal;
     use proffer_cluster::ports::memory_disk::MemoryDisk;
     use proffer_cluster::ports::memory_network::MemoryNetwork;
     use proffer_cluster::ports::offload::InlineOffload;
+    use proffer_cluster::types::config::Durability;
     use proffer_cluster::{Ports, start};
     use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Role};
     use proffer_engine::keys::TenantId;

@@ -19,8 +19,8 @@ use proffer_engine::profile::shard::ShardState;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::limits::{EVIDENCE_POST_MS, LEARN_BULK_BYTES_MAX, LEARN_MERGE_MS};
 use crate::ports::offload::{self, Offload};
+use crate::types::limits::{EVIDENCE_POST_MS, LEARN_BULK_BYTES_MAX, LEARN_MERGE_MS};
 
 /// How far a shard's tallies have come: of two, the later is the larger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]

@@ -1,80 +1,63 @@
 //! # proffer-cluster
 //!
-//! Shards, catalogue replication and escrow transfers behind ports. [`start`] recovers a node and gives its [`Handle`], the
-//! front door.
+//! Shards, catalogue replication and escrow transfers behind ports. [`start()`] recovers a node and returns its [`Handle`].
 //!
-//! Map: `handle`, `customers`, `bulk`, `experiments` and `calls` are what the api sees; `shard` and `meta` are the turns of the two kinds of group, `transfer` the
-//! units between them, `lease` how new the catalogue is that decides; `actors` runs them; `groups`, `raft` and `propose` are the ways into a log; `log` and `snapshots` keep it;
-//! `peers` is how nodes talk; `backup` is how all this is kept elsewhere, `doctor` finds out whether it is well; `metrics` is what operators watch.
+//! Each module imports only those above it in this table (`tests/it/layers.rs`).
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`types`] | configuration, errors, group ids, limits, timing, shard hashing, counters, fault-injection points |
+//! | [`ports`] | clock, disk, entropy, network, offload, propose; in-memory adapters and conformance suites |
+//! | [`storage`] | write-ahead log, snapshots, node identity file |
+//! | [`catalogue`] | the replicated catalogue state, cluster roster, placement planner, compiled views |
+//! | [`requests`] | the requests and results of the [`Handle`] |
+//! | `learning` | merged tallies |
+//! | [`raft`] | replicas, log store, state-machine adapter |
+//! | [`transport`] | connections between nodes |
+//! | `lease` | catalogue leases |
+//! | [`inbox`] | admission and queues in front of shard and catalogue leaders |
+//! | `shard` | the shard leader: decide, apply, escrow client |
+//! | `meta` | the catalogue leader: writes, membership coordinator, lease granter |
+//! | `actors` | the actors that run both kinds of leader |
+//! | [`routing`] | finding leaders, forwarding, retries |
+//! | [`membership`] | joining, peer admission, reconciliation, replica repair |
+//! | [`client`] | the [`Handle`] that `api` sees |
+//! | [`maintenance`] | backup, doctor, forced recovery |
+//! | `node` | start-up and background tasks |
 //!
 //! Invariants: nothing here opens a socket or a file but through [`ports`]; only `actors` names ractor; state changes only in
 //! the engine's `apply`, of entries that came out of a log.
 
-mod accounts;
-pub mod activity;
 mod actors;
-mod attributes;
-mod background;
-pub mod backup;
-mod bell;
-mod bulk;
-pub mod calls;
-pub mod config;
-mod customers;
-mod directory;
-pub mod doctor;
-mod erasure;
-pub mod error;
-mod experiments;
-mod format;
+pub mod catalogue;
+pub mod client;
 #[cfg(test)]
 mod fuzz;
-pub mod group;
-mod groups;
-pub mod handle;
-mod home;
-mod hosting;
-pub mod identity;
-mod keyring;
+pub mod inbox;
 mod learning;
 mod lease;
-pub mod limits;
-pub mod log;
-mod merging;
-pub mod meta;
-pub mod metrics;
-mod offline;
-mod operations;
-pub mod peers;
-pub mod placement;
-pub mod planted;
+pub mod maintenance;
+pub mod membership;
+mod meta;
+mod node;
 pub mod ports;
-mod post;
-pub mod propose;
-mod raft;
-pub mod reconcile;
-mod remnant;
+pub mod raft;
+pub mod requests;
 pub mod routing;
-mod salvage;
 #[cfg(test)]
+#[path = "../tests/scenarios/mod.rs"]
 mod scenarios;
 mod shard;
-pub mod snapshots;
-mod start;
-mod surrender;
-mod task;
-pub mod throttle;
-mod timing;
-mod transfer;
-pub mod usage;
-pub mod view;
-mod witness;
+pub mod storage;
+pub mod transport;
+pub mod types;
 
-pub use config::{Begin, Config, Reads};
-pub use error::{Error, Outcome, StartError};
-pub use handle::Handle;
+pub use catalogue::view::TenantView;
+pub use client::handle::Handle;
+pub use maintenance::force_recover::begin_alone;
+pub use node::start::{launch, start};
+pub use ports::Ports;
 pub use raft::LOG_FILTER;
-pub use remnant::begin_alone;
-pub use start::{Ports, launch, start};
-pub use timing::Timing;
-pub use view::TenantView;
+pub use types::config::{Begin, Config, Reads};
+pub use types::error::{Error, Outcome, StartError};
+pub use types::timing::Timing;

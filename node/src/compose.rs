@@ -19,16 +19,15 @@ use proffer_api::recommendation::{TokenKey, TokenKeys};
 use proffer_api::spans::Spans;
 use proffer_api::starting::Starting;
 use proffer_cluster as cluster;
-use proffer_cluster::Handle;
-use proffer_cluster::Timing;
-use proffer_cluster::backup::{Contents, ErasureList};
-use proffer_cluster::config::{Begin, Reads};
-use proffer_cluster::limits::ERASE_WITHIN_S;
-use proffer_cluster::log::Durability;
+use proffer_cluster::client::erasure::ErasureList;
+use proffer_cluster::maintenance::backup::Contents;
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::memory_network::MemoryNetwork;
 use proffer_cluster::ports::network::Network;
+use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::limits::ERASE_WITHIN_S;
+use proffer_cluster::{Handle, Timing};
 use proffer_engine::level::Level;
 use rustls::pki_types::ServerName;
 use sha2::{Digest, Sha256};
@@ -166,7 +165,7 @@ pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Resul
 /// # Errors
 /// The backup is not sound, or the directory is not empty or cannot be written.
 pub async fn restore(backup: File, directory: &Path, erased: Option<ErasureList>) -> anyhow::Result<(Contents, usize)> {
-    Ok(cluster::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased).await?)
+    Ok(cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased).await?)
 }
 
 /// The ports of a directory on which no node runs.

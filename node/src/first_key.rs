@@ -2,7 +2,7 @@
 
 use anyhow::{anyhow, bail};
 use proffer_api::key::{KeyText, Pepper};
-use proffer_cluster::calls::Changed;
+use proffer_cluster::requests::Changed;
 use proffer_cluster::{Error, Handle};
 use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Refusal, Role, WELL_KNOWN_KEY};
 use proffer_engine::keys::TenantId;

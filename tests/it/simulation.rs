@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-use proffer_cluster::planted::Bug;
+use proffer_cluster::types::fault_injection::Bug;
 use serde_json::{Value, json};
 
 /// A minute would take a debug build too long.

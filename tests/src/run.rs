@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use proffer_chaos::checker;
 use proffer_cluster::Timing;
-use proffer_cluster::calls::Examined;
-use proffer_cluster::group::Group;
+use proffer_cluster::requests::Examined;
+use proffer_cluster::types::group::Group;
 use proffer_engine::time::Timestamp;
 use serde_json::Value;
 

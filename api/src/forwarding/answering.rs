@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use proffer_cluster::calls::Forwarded;
-use proffer_cluster::peers::Lane;
 use proffer_cluster::ports::propose::Pending;
+use proffer_cluster::requests::Forwarded;
+use proffer_cluster::transport::Lane;
 use proffer_engine::keys::{CustomerId, Revision};
 use tokio::time::Instant;
 use tower::ServiceExt;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::http::{HeaderName, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use proffer_cluster::peers::Lane;
+use proffer_cluster::transport::Lane;
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::keys::{CustomerId, Revision};
 use tokio::time::{Instant, sleep_until};

@@ -1,8 +1,8 @@
 //! What forwarding needs of the cluster.
 
-use proffer_cluster::calls::Place;
-use proffer_cluster::peers::Lane;
 use proffer_cluster::ports::propose::Pending;
+use proffer_cluster::requests::Place;
+use proffer_cluster::transport::Lane;
 use proffer_cluster::{Error, Handle};
 use proffer_engine::keys::{CustomerId, TenantId};
 use tokio::time::Instant;

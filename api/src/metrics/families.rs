@@ -2,10 +2,12 @@
 
 use std::fmt::Error;
 
-use proffer_cluster::group::Group;
-use proffer_cluster::metrics::{
-    Counter, EMPTY_REASONS, Figures, ReplicaFigures, ShardFigures, ShardMeter, Spread, Stage,
-};
+use proffer_cluster::client::gauges::Figures;
+use proffer_cluster::inbox::meter::{EMPTY_REASONS, ShardMeter};
+use proffer_cluster::inbox::shard::ShardFigures;
+use proffer_cluster::raft::gauges::ReplicaFigures;
+use proffer_cluster::types::group::Group;
+use proffer_cluster::types::metrics::{Counter, Spread, Stage};
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::model::quotas::TableUse;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Error;
 
-use proffer_cluster::metrics::Spread;
+use proffer_cluster::types::metrics::Spread;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use proffer_cluster::metrics::{Counter, Histogram, Spread};
+use proffer_cluster::types::metrics::{Counter, Histogram, Spread};
 
 use crate::access::{Route, routes};
 

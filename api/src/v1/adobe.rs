@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::http::{HeaderValue, StatusCode};
-use proffer_cluster::calls::{Call, Decided};
+use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::decision::{Proposition, PropositionKind};
 use proffer_engine::decide::request::{Explain, Request, SlotRequest, SlotTarget};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
-use proffer_cluster::backup::Backup;
+use proffer_cluster::maintenance::backup::Backup;
 
 use crate::asked::Asked;
 use crate::routes::Answered;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::{AccountReport, ShardReport};
+use proffer_cluster::requests::{AccountReport, ShardReport};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::model::offer::CapScope;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use bincode::{Decode, Encode};
-use proffer_cluster::calls::{ClusterReport, GroupReport, Identity, NodeReport, Operation, RecoveryReport};
-use proffer_cluster::group::Group;
-use proffer_cluster::meta::roster::NodeStanding;
+use proffer_cluster::catalogue::keyring::Identity;
+use proffer_cluster::catalogue::roster::NodeStanding;
+use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, RecoveryReport};
+use proffer_cluster::types::group::Group;
 use proffer_engine::calendar::iso;
 use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::model::fault::Faults;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::doctor::{Comparison, Condition};
-use proffer_cluster::group::Group;
+use proffer_cluster::maintenance::doctor::Comparison;
+use proffer_cluster::routing::message::Condition;
+use proffer_cluster::types::group::Group;
 
 use crate::asked::Asked;
 use crate::limits::LAST_WORD;

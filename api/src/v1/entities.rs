@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use proffer_cluster::calls::Changed;
+use proffer_cluster::requests::Changed;
 use proffer_engine::catalog::{EntityKind, Filter, Op};
 use proffer_engine::keys::Revision;
 use proffer_engine::model::Status;

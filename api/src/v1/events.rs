@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::Call;
+use proffer_cluster::requests::Call;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::fault::Faults;
 use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::Outcome;
-use proffer_cluster::calls::ExperimentReport;
+use proffer_cluster::requests::ExperimentReport;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::catalog::table::Resolved;

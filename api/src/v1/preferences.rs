@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use proffer_cluster::calls::ProfileView;
+use proffer_cluster::requests::ProfileView;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::fault::Faults;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use proffer_cluster::calls::Status;
+use proffer_cluster::requests::Status;
 
 use crate::App;
 use crate::asked::Queried;

@@ -2,7 +2,7 @@
 
 use axum::http::{Method, StatusCode, Uri};
 use futures_util::future::join_all;
-use proffer_cluster::calls::{CallKey, ProfileView, ProfileWrite};
+use proffer_cluster::requests::{CallKey, ProfileView, ProfileWrite};
 
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::calendar::iso;

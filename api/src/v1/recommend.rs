@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
-use proffer_cluster::calls::{Call, Decided, Degraded};
+use proffer_cluster::requests::{Call, Decided, Degraded};
 use proffer_engine::calendar::iso;
 use proffer_engine::decide::decision::Funnel;
 use proffer_engine::decide::request::Request;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::{Call, ReleaseRequest, RespondRequest};
+use proffer_cluster::requests::{Call, ReleaseRequest, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::OPT_OUT;
 use proffer_engine::catalog::table::Resolved;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::CustomerRow;
+use proffer_cluster::requests::CustomerRow;
 use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, TenantCatalog};
 use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;

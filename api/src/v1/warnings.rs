@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use proffer_cluster::calls::Decided;
 use proffer_cluster::ports::offload::{self, Lane};
+use proffer_cluster::requests::Decided;
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::expr::Namespace;
 use proffer_engine::value::Value;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::{Call, Decided};
+use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};

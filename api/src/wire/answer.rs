@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use proffer_cluster::calls::Decided;
+use proffer_cluster::requests::Decided;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::decision::{

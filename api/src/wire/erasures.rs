@@ -1,6 +1,6 @@
 //! The list of erased customers: `GET /cluster/erasures` writes it, `proffer backup restore` reads it.
 
-use proffer_cluster::backup::ErasureList;
+use proffer_cluster::client::erasure::ErasureList;
 use proffer_engine::calendar::iso;
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::time::Timestamp;

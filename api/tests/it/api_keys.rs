@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 

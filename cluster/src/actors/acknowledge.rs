@@ -8,14 +8,14 @@ use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::{AccountId, EscrowMessage, ShardOp};
 use tokio::sync::oneshot;
 
-use crate::calls::Changed;
-use crate::error::Error;
-use crate::limits::{ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARDS_TOLD_MS, TELL_SHARDS_AGAIN_MS};
-use crate::meta::ask::MetaAsk;
+use crate::inbox::meta_request::MetaAsk;
+use crate::inbox::shard_request::{Ask, Lane, Reply, WriteAsk};
 use crate::meta::job::{Acknowledgement, Duties};
 use crate::meta::leader::Surroundings;
-use crate::planted::{Bug, is};
-use crate::shard::ask::{Ask, Lane, Reply, WriteAsk};
+use crate::requests::Changed;
+use crate::types::error::Error;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARDS_TOLD_MS, TELL_SHARDS_AGAIN_MS};
 
 /// Does what is left to do, then answers. Shards are waited for a little, that the next decision finds units where there are some, and what a
 /// lowered limit no longer covers is given back; one that nobody leads is told by the ledger's rounds, and of fences by
@@ -122,14 +122,14 @@ mod tests {
 
     use super::super::fences::Fences;
     use super::*;
+    use crate::catalogue::roster::NodeInfo;
+    use crate::catalogue::view::Views;
+    use crate::inbox::meta::MetaDoor;
+    use crate::inbox::shard::ShardDoor;
     use crate::lease::Tenure;
-    use crate::meta::command::Founding;
-    use crate::meta::door::MetaDoor;
-    use crate::meta::keeper::Whereabouts;
-    use crate::meta::roster::NodeInfo;
+    use crate::meta::membership_coordinator::Whereabouts;
     use crate::ports::clock::ManualClock;
-    use crate::shard::door::ShardDoor;
-    use crate::view::Views;
+    use crate::types::founding::Founding;
 
     /// A meta group's surroundings, with shards that nobody leads.
     fn around(shards: u16) -> Surroundings {

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::acknowledge::order;
-use crate::limits::TELL_SHARDS_AGAIN_MS;
 use crate::meta::leader::Surroundings;
-use crate::task;
+use crate::types::limits::TELL_SHARDS_AGAIN_MS;
+use crate::types::task;
 
 /// See the module.
 pub(super) struct Fences {

@@ -11,15 +11,15 @@ use crate::actors::acknowledge::acknowledge;
 use crate::actors::check_level;
 use crate::actors::fences::Fences;
 use crate::actors::timer::Alarm;
-use crate::groups::{Groups, ProposeMeta};
-use crate::meta::command::MetaOutcome;
-use crate::meta::compile::Compiled;
-use crate::meta::leader::{Command, MetaLeader, Surroundings};
-use crate::meta::state::MetaState;
+use crate::catalogue::command::{Command, MetaOutcome};
+use crate::catalogue::compile::Compiled;
+use crate::catalogue::state::MetaState;
+use crate::meta::leader::{MetaLeader, Surroundings};
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Lane, Offload};
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
-use crate::task;
+use crate::raft::groups::{Groups, ProposeMeta};
+use crate::types::task;
 
 /// Messages of the meta group's actor.
 pub(crate) enum MetaMsg {

@@ -10,7 +10,7 @@ mod timer;
 use proffer_engine::level::Level;
 use ractor::ActorProcessingErr;
 
-use crate::meta::roster::change::too_old;
+use crate::catalogue::roster::change::too_old;
 
 /// A replica whose group is at a feature level that this release cannot must not go on: it would apply entries otherwise than the others.
 fn check_level(at: Level, can: Level) -> Result<(), ActorProcessingErr> {

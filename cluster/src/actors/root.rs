@@ -13,17 +13,18 @@ use tokio::time::Instant;
 
 use crate::actors::meta::{MetaActor, MetaMsg, MetaStart};
 use crate::actors::shard::{ShardActor, ShardMsg, ShardStart};
-use crate::error::StartError;
-use crate::groups::{Group, Groups};
-use crate::limits::{
-    ACTOR_BACK_OFF_MS, ACTOR_DEATHS_MAX, ACTOR_DEATHS_WITHIN_MS, DRAIN_MS_MAX, DRAIN_POLL_MS, SNAPSHOT_ROUND_MS,
-};
+use crate::catalogue::state::MetaState;
 use crate::meta::leader::Surroundings as MetaSurroundings;
-use crate::meta::state::MetaState;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::Offload;
+use crate::raft::groups::Groups;
 use crate::shard::leader::Surroundings as ShardSurroundings;
-use crate::task;
+use crate::types::error::StartError;
+use crate::types::group::Group;
+use crate::types::limits::{
+    ACTOR_BACK_OFF_MS, ACTOR_DEATHS_MAX, ACTOR_DEATHS_WITHIN_MS, DRAIN_MS_MAX, DRAIN_POLL_MS, SNAPSHOT_ROUND_MS,
+};
+use crate::types::task;
 
 /// Messages of the supervisor.
 pub(crate) enum RootMsg {

@@ -13,12 +13,13 @@ use tokio::time::Instant;
 
 use crate::actors::check_level;
 use crate::actors::timer::Alarm;
-use crate::config::Reads;
-use crate::groups::{Groups, ProposeShard};
-use crate::limits::{CONFIRM_MS_MAX, LEASE_RETRY_MS};
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
-use crate::shard::leader::{Command, ShardLeader, Surroundings};
-use crate::task;
+use crate::raft::groups::{Groups, ProposeShard};
+use crate::shard::leader::{ShardLeader, Surroundings};
+use crate::types::config::Reads;
+use crate::types::limits::{CONFIRM_MS_MAX, LEASE_RETRY_MS};
+use crate::types::shard_command::Command;
+use crate::types::task;
 
 /// Messages of a shard's actor.
 pub(crate) enum ShardMsg {

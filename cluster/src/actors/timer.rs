@@ -3,7 +3,7 @@
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::task;
+use crate::types::task;
 
 /// An alarm that sends a message.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
 use super::{Grant, Renew, Report};
-use crate::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
+use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 
 /// Everything it knows is in memory: the next leader begins with nothing, and waits.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use proffer_engine::keys::Revision;
 
 use super::Grant;
-use crate::planted::{Bug, is};
 use crate::ports::clock::Clock;
+use crate::types::fault_injection::{Bug, is};
 
 /// The lease that a node holds, or does not.
 pub(crate) struct Lease {

@@ -2,12 +2,11 @@
 //! new its catalogue has to be.
 //!
 //! `holder` is every node's side, `granter` the leader's; both are pure, time comes in. `cluster_clock` tells the time that grants
-//! carry. `tenure` keeps a node's lease renewed; `local` is the way to a granter on the same node.
+//! carry. `tenure` keeps a node's lease renewed.
 
 mod cluster_clock;
 mod granter;
 mod holder;
-mod local;
 #[cfg(test)]
 mod schedules;
 mod tenure;
@@ -21,7 +20,6 @@ use crate::ports::propose::Pending;
 pub(crate) use cluster_clock::ClusterClock;
 pub(crate) use granter::{Clocks, Granter};
 pub(crate) use holder::Lease;
-pub(crate) use local::LocalGrantor;
 pub(crate) use tenure::Tenure;
 
 /// A node asks for a lease.

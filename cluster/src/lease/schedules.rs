@@ -11,9 +11,9 @@ use proffer_engine::time::Timestamp;
 use proptest::prelude::*;
 
 use super::{Grant, Granter, Lease, Renew, Report};
-use crate::limits::LEASE_MS;
 use crate::ports::clock::ManualClock;
 use crate::ports::entropy::{Entropy, SeededEntropy};
+use crate::types::limits::LEASE_MS;
 
 const NODES: u64 = 3;
 

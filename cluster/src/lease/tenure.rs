@@ -9,10 +9,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::{ClusterClock, Grantor, Lease, Renew, Report};
-use crate::error::Error;
-use crate::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
+use crate::catalogue::view::Views;
 use crate::ports::clock::Clock;
-use crate::view::Views;
+use crate::types::error::Error;
+use crate::types::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
 
 /// See the module.
 pub(crate) struct Tenure {

@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proffer_engine::budget::escrow::EscrowReport;
-use proffer_engine::catalog::{self, CommandV1, EntityKind, Op};
+use proffer_engine::catalog::{self, CommandV1, Op};
 use proffer_engine::keys::{Revision, ShardId, TenantId};
 use proffer_engine::profile::command::{AccountId, EscrowMessage};
-use proffer_engine::value::Value;
 use tokio::sync::oneshot;
 
-use crate::calls::Changed;
-use crate::error::Error;
-use crate::meta::ask::Reply;
-use crate::meta::command::MetaOutcome;
-use crate::meta::door::Room;
-use crate::meta::keeper::Errand;
+use crate::catalogue::command::MetaOutcome;
+use crate::inbox::meta::Room;
+use crate::inbox::meta_request::Reply;
+use crate::meta::membership_coordinator::Errand;
+use crate::requests::Changed;
+use crate::types::error::Error;
 
 /// What one entry may still take.
 pub(super) struct Space {
@@ -125,29 +124,5 @@ pub(super) fn told_of(outcome: &MetaOutcome) -> &[(ShardId, EscrowMessage)] {
         MetaOutcome::Refused(_) | MetaOutcome::WrongLeader | MetaOutcome::Enrolled { .. } | MetaOutcome::Barred(_) => {
             &[]
         }
-    }
-}
-
-/// Whether a change may exclude an offer, or take a key away: then no node may decide or let anybody in under an older
-/// catalogue, and no shard take, once it is acknowledged.
-pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
-    let catalog::Command::V1(CommandV1 { op, .. }) = command;
-    match op {
-        Op::Update { kind: EntityKind::Offer, patch, .. } => {
-            patch.as_map().and_then(|members| members.get("emergencyExcluded")) == Some(&Value::Bool(true))
-        }
-        // A new one is to work at every node when it is told of.
-        Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => true,
-        Op::CreateTenant
-        | Op::Create { .. }
-        | Op::Update { .. }
-        | Op::Delete { .. }
-        | Op::PublishFlow { .. }
-        | Op::RollbackFlow { .. }
-        | Op::PutRows { .. }
-        | Op::DeleteRows { .. }
-        | Op::UpdateSettings { .. }
-        | Op::UpdateQuotas { .. }
-        | Op::UpdateSettingsOf { .. } => false,
     }
 }

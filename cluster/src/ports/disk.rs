@@ -1,6 +1,6 @@
 //! A disk: one flat directory of named files.
 
-use crate::limits::FILE_NAME_BYTES_MAX;
+use crate::types::limits::FILE_NAME_BYTES_MAX;
 
 /// Files in one flat directory that is used by this process alone.
 ///

@@ -8,10 +8,44 @@ pub mod disk;
 pub mod disk_conformance;
 pub mod entropy;
 pub mod fatal;
+pub mod hostile_propose;
 pub mod memory_disk;
 pub mod memory_network;
+pub mod memory_propose;
 pub mod network;
 pub mod network_conformance;
 pub mod offload;
 pub mod propose;
 pub mod propose_conformance;
+
+use std::sync::Arc;
+
+use crate::ports::clock::Clock;
+use crate::ports::disk::Disk;
+use crate::ports::entropy::Entropy;
+use crate::ports::fatal::Fatal;
+use crate::ports::network::Network;
+use crate::ports::offload::Offload;
+
+/// What a node needs of the world.
+#[derive(Clone)]
+pub struct Ports {
+    /// Log and snapshots lie here.
+    pub disk: Arc<dyn Disk>,
+    /// Runs blocking and long work.
+    pub offload: Arc<dyn Offload>,
+    /// Tells the time.
+    pub clock: Arc<dyn Clock>,
+    /// Draws ids, secrets and seeds.
+    pub entropy: Arc<dyn Entropy>,
+    /// Reaches other nodes.
+    pub network: Arc<dyn Network>,
+    /// Ends the node.
+    pub fatal: Arc<dyn Fatal>,
+}
+
+impl std::fmt::Debug for Ports {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Ports").finish_non_exhaustive()
+    }
+}

@@ -39,7 +39,7 @@ pub struct Caller {
 /// * Both calls may be dropped before they are done: no connection that was accepted is lost by it.
 ///
 /// Who may connect at all is the business of the adapter: with certificates it dials nobody who has none for the address, and says with each caller
-/// which addresses that may name as its own. The rest is said first ([`peers`](crate::peers)).
+/// which addresses that may name as its own. The rest is said first ([`peers`](crate::transport)).
 pub trait Network: Send + Sync + 'static {
     /// Connects to `address`, which is what the adapter understands: `host:port` for real ones. May take for ever.
     ///

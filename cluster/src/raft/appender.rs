@@ -13,9 +13,9 @@ use tokio::task::JoinHandle;
 
 use super::recent::Recent;
 use super::types::Types;
-use crate::limits::{APPENDS_WAITING_MAX, LOG_BATCH_BYTES_MAX, LOG_FULL_PROBE_MS};
-use crate::log::{GroupId, Log, LogError};
-use crate::task;
+use crate::storage::log::{GroupId, Log, LogError};
+use crate::types::limits::{APPENDS_WAITING_MAX, LOG_BATCH_BYTES_MAX, LOG_FULL_PROBE_MS};
+use crate::types::task;
 
 /// One operation.
 pub(super) enum Op {

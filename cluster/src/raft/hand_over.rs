@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::replica::Replica;
 use super::types::Types;
-use crate::limits::HAND_OVER_ENTRIES_MAX;
+use crate::types::limits::HAND_OVER_ENTRIES_MAX;
 
 /// Why leadership was not handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

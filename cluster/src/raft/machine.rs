@@ -14,13 +14,12 @@ use super::marks::Marks;
 use super::store::Applied;
 use super::stored::{decode_meta, encode_meta};
 use super::types::{Commands, Kind, LogId, Payload, Results, SnapshotMeta, StoredMembership, Types, position_of};
-use crate::log::GroupId;
-use crate::meta::command::MetaOutcome;
-use crate::meta::leader::Command as MetaEntry;
+use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
 use crate::ports::offload::{self, Lane, Offload};
 use crate::ports::propose::{Gone, InstallError, Pieces, Replicated};
-use crate::shard::leader::Command as ShardEntry;
-use crate::snapshots::Snapshots;
+use crate::storage::log::GroupId;
+use crate::storage::snapshots::Snapshots;
+use crate::types::shard_command::Command as ShardEntry;
 
 /// A state machine whichever kind it is.
 #[derive(Clone)]

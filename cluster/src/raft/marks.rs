@@ -8,9 +8,9 @@ use proffer_engine::profile::command::Position;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::limits::MARK_KEPT_MS;
 use crate::ports::propose::Pieces;
-use crate::task;
+use crate::types::limits::MARK_KEPT_MS;
+use crate::types::task;
 
 /// See the module.
 #[derive(Default)]

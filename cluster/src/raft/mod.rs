@@ -8,11 +8,12 @@
 //! stands; `pace` is how fast snapshots leave a node.
 
 mod appender;
-mod figures;
+mod force_recover;
 #[cfg(test)]
 mod fuzz;
+pub mod gauges;
+pub(crate) mod groups;
 mod hand_over;
-mod legacy;
 mod machine;
 mod marks;
 mod members;
@@ -30,8 +31,8 @@ mod tests;
 mod types;
 mod wire;
 
+pub(crate) use force_recover::{Legacy, Remains, transplant};
 pub(crate) use hand_over::HandOver;
-pub(crate) use legacy::{Legacy, Remains, transplant};
 pub(crate) use machine::Erased;
 pub(crate) use members::StepError;
 pub use members::{Members, Step};

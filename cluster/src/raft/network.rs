@@ -21,9 +21,9 @@ use super::pace::Pace;
 use super::stored::{encode_meta, log_id_of};
 use super::types::{Seat, Types, Vote, position_of};
 use super::wire::{Append, Ballot, Part, RaftAnswer, RaftMessage};
-use crate::limits::SNAPSHOT_PART_BYTES_MAX;
 use crate::ports::offload::{self, Lane, Offload};
 use crate::ports::propose::Pending;
+use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 
 /// Carries messages to replicas on other nodes.
 ///

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::SNAPSHOT_SEND_BYTES_PER_S;
+use crate::types::limits::SNAPSHOT_SEND_BYTES_PER_S;
 
 /// Lets parts of snapshots go one after the other, all groups' together no faster than [`SNAPSHOT_SEND_BYTES_PER_S`]: shards that move leave
 /// the network and the other node's disk to those who decide. Time in which nothing was sent is not made up for.
@@ -40,7 +40,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::limits::SNAPSHOT_PART_BYTES_MAX;
+    use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 
     #[tokio::test(start_paused = true)]
     async fn many_groups_together_are_as_fast_as_one_and_no_credit_is_saved_up() {

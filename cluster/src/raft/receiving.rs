@@ -9,9 +9,9 @@ use super::replica::{Replica, Running};
 use super::stored::{VoteBytes, decode_meta, log_id_of};
 use super::types::{SnapshotMeta, Types, Vote};
 use super::wire::{Appended, Part, RaftAnswer, RaftMessage};
-use crate::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 use crate::ports::offload::{self, Lane};
-use crate::snapshots::Draft;
+use crate::storage::snapshots::Draft;
+use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 /// A snapshot that is coming in.
 pub(super) struct Receiving {

@@ -18,7 +18,7 @@ use tokio::sync::{Mutex as AsyncMutex, OnceCell, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::legacy::Remains;
+use super::force_recover::Remains;
 use super::machine::{Erased, RaftMachine, Shelf};
 use super::marks::Marks;
 use super::network::{Carrier, Network};
@@ -28,18 +28,19 @@ use super::store::{Applied, Store};
 use super::types::{
     Commands, Kind, Proposal, Results, Seat, SnapshotMeta, StoredMembership, Types, leader_id, leader_of, position_of,
 };
-use crate::identity::Reach;
-use crate::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
-use crate::log::{Durability, GroupId, Log};
-use crate::planted::{Bug, is};
 use crate::ports::entropy::Entropy;
 use crate::ports::offload::Offload;
 use crate::ports::propose::{Committed, Pieces, Proposed, Reason};
-use crate::snapshots::Snapshots;
+use crate::storage::identity::Reach;
+use crate::storage::log::{GroupId, Log};
+use crate::storage::snapshots::Snapshots;
+use crate::types::config::Durability;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
 
 mod compaction;
-use crate::task;
-use crate::timing::Timing;
+use crate::types::task;
+use crate::types::timing::Timing;
 
 pub(super) type Running = Raft<Types, RaftMachine>;
 

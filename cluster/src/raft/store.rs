@@ -19,10 +19,10 @@ use super::appender::{Appender, Op};
 use super::recent::Recent;
 use super::stored::{Head, decode_entry, encode_entry};
 use super::types::{Entry, LogId, Payload, Types, Vote, position_of};
-use crate::identity::Reach;
-use crate::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
-use crate::log::{GroupId, Log};
-use crate::planted::{Bug, is};
+use crate::storage::identity::Reach;
+use crate::storage::log::{GroupId, Log};
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
 
 /// What was applied is never taken back: a leader that wants that has forgotten what it committed, and this replica is not of its
 /// history any more.

@@ -6,9 +6,9 @@ use std::io;
 use super::replica::{ReplicaPorts, shelf};
 use super::stored::{Head, decode_entry};
 use super::types::{Membership, Payload, position_of};
-use crate::identity::{FIRST_REPLICAS, Reach};
-use crate::limits::SURVEY_ENTRIES;
-use crate::log::GroupId;
+use crate::storage::identity::{FIRST_REPLICAS, Reach};
+use crate::storage::log::GroupId;
+use crate::types::limits::SURVEY_ENTRIES;
 
 /// How far a replica came, as its part of the log says. Reads one entry.
 ///

@@ -11,9 +11,8 @@ use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position};
 
-use crate::meta::command::MetaOutcome;
-use crate::meta::leader::Command as MetaEntry;
-use crate::shard::leader::Command as ShardEntry;
+use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
+use crate::types::shard_command::Command as ShardEntry;
 
 openraft::declare_raft_types!(
     /// Entries are [`Proposal`]s, members are replicas; a leader is told by term *and* replica, as the engine's [`Leader`] is.

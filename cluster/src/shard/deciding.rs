@@ -1,6 +1,5 @@
 //! A turn's deeds that need the catalogue: decisions, outcomes, and what is read.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -8,14 +7,12 @@ use std::time::Duration;
 
 use proffer_engine::decide::Scratch;
 use proffer_engine::decide::decision::{Decision, Proposition};
-use proffer_engine::decide::view::{EscrowView, Free, Instant as Moment};
-use proffer_engine::keys::{CapKey, OfferKey, Revision, TenantId};
+use proffer_engine::decide::view::Instant as Moment;
+use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::cells::{Look, ProfileId};
-use proffer_engine::profile::command::{
-    AccountId, CapTake, CountEvent, DecisionId, Idempotency, Leader, Release, ShardOp, Take,
-};
+use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Leader, Release, ShardOp, Take};
 use proffer_engine::profile::measuring::{self, measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
 use proffer_engine::snapshot::Binding;
@@ -23,18 +20,19 @@ use proffer_engine::time::{CalendarFrame, Timestamp};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::calls::{Call, CallKey, ProfileView, Responded};
-use crate::error::Error;
-use crate::limits::{ESCROW_WAIT_MS, MISSES_MAX, RETRY_AFTER_START_MS, TURN_STEPS_MAX};
-use crate::metrics::Stage;
-use crate::planted::{Bug, is};
-use crate::shard::ask::{Ask, DecideAsk, Held, ReadAsk, RespondAsk, Told};
+use crate::catalogue::view::TenantView;
+use crate::inbox::dry_run::{Inputs, Raw};
+use crate::inbox::planned::Plan;
+use crate::inbox::shard_request::{Ask, DecideAsk, Held, ReadAsk, RespondAsk, Told};
+use crate::requests::{CallKey, ProfileView, Responded};
 use crate::shard::leader::ShardLeader;
-use crate::shard::plan::{Plan, guarded};
+use crate::shard::plan::guarded;
 use crate::shard::retry::first_call;
-use crate::shard::trial::{Inputs, Raw};
 use crate::shard::work::{Origin, Work};
-use crate::view::TenantView;
+use crate::types::error::Error;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{ESCROW_WAIT_MS, RETRY_AFTER_START_MS, TURN_STEPS_MAX};
+use crate::types::metrics::Stage;
 
 /// What deciding keeps between decisions to be fast: nothing that changes an answer.
 #[derive(Default)]
@@ -70,50 +68,6 @@ impl Frames {
         };
         bench.frame = Some((view.revision, frame));
         (&mut bench.binding, &mut self.scratch, frame)
-    }
-}
-
-/// The tenant's escrow, and what a decision looked for there in vain.
-pub(super) struct Searched<'a, L: ?Sized> {
-    look: &'a L,
-    tenant: u32,
-    pub(super) missed: RefCell<Vec<AccountId>>,
-    /// Nothing is free: the last resort of a decision that others keep outrunning.
-    barren: bool,
-    /// The present, in a dry run at another instant. Other periods than its own have units.
-    present: Option<Timestamp>,
-}
-
-impl<'a, L: Look + ?Sized> Searched<'a, L> {
-    pub(super) fn new(look: &'a L, tenant: u32, barren: bool) -> Self {
-        Searched { look, tenant, missed: RefCell::default(), barren, present: None }
-    }
-
-    pub(super) fn seen_from(self, present: Option<Timestamp>) -> Self {
-        Searched { present, ..self }
-    }
-}
-
-impl<L: Look + ?Sized> EscrowView for Searched<'_, L> {
-    fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
-        let escrow = self.look.escrow(self.tenant);
-        if let Some(present) = self.present {
-            let account = |at| escrow.free(cap, at).map(|free| free.account);
-            if account(present) != account(now) {
-                return Some(Free::unlimited(cap));
-            }
-        }
-        let mut free = escrow.free(cap, now)?;
-        if self.barren {
-            free.amount = 0;
-        }
-        let mut missed = self.missed.borrow_mut();
-        // Of a soft cap nothing is to be had: what is left of it is left for all.
-        if free.left.is_none() && missed.len() < MISSES_MAX {
-            let accounts = [(free.account, free.amount)].into_iter().chain(free.next);
-            missed.extend(accounts.filter(|(_, amount)| *amount == 0).map(|(account, _)| account));
-        }
-        Some(free)
     }
 }
 
@@ -440,7 +394,10 @@ pub(super) fn refused(refusal: &Refusal) -> Error {
         Refusal::IdempotencyConflict => Error::KeyReused,
         Refusal::KeyTableFull => Error::KeysFull,
         Refusal::WrongLeader | Refusal::Fenced { .. } | Refusal::CapRefused { .. } | Refusal::DecisionRepeated => {
-            Error::Unavailable { reason: refusal.to_string(), retry_after_ms: crate::limits::RETRY_AFTER_BUSY_MS }
+            Error::Unavailable {
+                reason: refusal.to_string(),
+                retry_after_ms: crate::types::limits::RETRY_AFTER_BUSY_MS,
+            }
         }
         Refusal::QuotaExceeded(table) => Error::QuotaExceeded(*table),
         Refusal::MemoryLow => Error::Unavailable { reason: refusal.to_string(), retry_after_ms: RETRY_AFTER_START_MS },
@@ -450,11 +407,6 @@ pub(super) fn refused(refusal: &Refusal) -> Error {
         Refusal::Moved { into } => Error::Moved { into: into.clone() },
         Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),
     }
-}
-
-/// Returns the offers that earlier calls with the same page key were given.
-pub(super) fn offers_on_page(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
-    call.page.and_then(|page| Some(look.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
 }
 
 pub(super) fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {

@@ -11,50 +11,22 @@ use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::Revision;
 use proffer_engine::learn::Learned;
 use proffer_engine::profile::cells::{Look, ProfileId};
-use proffer_engine::profile::command::{AccountId, Take};
 use proffer_engine::profile::pending::Pending;
 use proffer_engine::profile::shard::ShardState;
-use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::trials::Enrolment;
 use proffer_engine::snapshot::Binding;
-use proffer_engine::time::{SECOND_MS, Timestamp};
+use proffer_engine::time::Timestamp;
 
-use crate::calls::{Decided, Degraded};
-use crate::error::Error;
-use crate::limits::CONTENTION_TRIES;
-use crate::metrics::Times;
-use crate::shard::ask::{Ask, DecideAsk};
-use crate::shard::deciding::{Searched, decision_id, expiries, idempotency, offers_on_page, seed_of};
+use crate::catalogue::view::TenantView;
+use crate::inbox::dry_run::{Inputs, Raw};
+use crate::inbox::planned::{Offloaded, Plan, Searched, offers_on_page};
+use crate::inbox::shard_request::{Ask, DecideAsk};
+use crate::requests::{Decided, Degraded};
+use crate::shard::deciding::{decision_id, expiries, idempotency, seed_of};
 use crate::shard::leader::ShardLeader;
-use crate::shard::trial::{Inputs, Raw};
-use crate::task;
-use crate::view::TenantView;
-
-/// A decision that is not proposed yet.
-pub(super) struct Plan {
-    pub(super) raw: Box<Raw>,
-    pub(super) take: Option<Box<Take>>,
-    pub(super) enrolments: Vec<Enrolment>,
-    /// Accounts in which it found no unit.
-    pub(super) missed: Vec<AccountId>,
-}
-
-/// A plan that returns from a background thread.
-pub(crate) struct Offloaded {
-    pub(super) plan: Result<Plan, Error>,
-    /// The revision that it was made under. Its command carries that one, so that a later fence refuses it.
-    pub(super) revision: Revision,
-    profile: Option<Profile>,
-    at: Timestamp,
-}
-
-impl Offloaded {
-    /// Returns true if it read the profile of now, in this minute. Periods of caps and schedules change only between minutes.
-    pub(super) fn is_fresh(&self, profile: Option<&Profile>, now: Timestamp) -> bool {
-        let minute = |at: Timestamp| at.0.div_euclid(60 * SECOND_MS);
-        self.profile.as_ref() == profile && minute(self.at) == minute(now)
-    }
-}
+use crate::types::error::Error;
+use crate::types::limits::CONTENTION_TRIES;
+use crate::types::metrics::Times;
+use crate::types::task;
 
 /// The inputs and buffers of one plan.
 pub(super) struct Planner<'a> {

@@ -9,12 +9,12 @@ use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
 
-use crate::calls::{Call, Decided, Degraded};
-use crate::error::Error;
-use crate::metrics::Times;
+use crate::inbox::dry_run::Raw;
+use crate::requests::{Call, Decided, Degraded};
 use crate::shard::deciding::expiries;
 use crate::shard::plan::Planner;
-use crate::shard::trial::Raw;
+use crate::types::error::Error;
+use crate::types::metrics::Times;
 
 /// Returns the earlier call with the same key.
 pub(super) fn first_call(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::error::Error;
-use crate::shard::ask::Reply;
+use crate::inbox::shard_request::Reply;
+use crate::types::error::Error;
 
 /// One deed's part in the count of its call.
 pub(crate) struct Tally {

@@ -6,11 +6,11 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Sequence;
 
-use crate::error::Error;
-use crate::shard::ask::{Ask, DecideAsk, ReadAsk, RespondAsk};
-use crate::shard::leader::Command;
+use crate::inbox::dry_run::Raw;
+use crate::inbox::shard_request::{Ask, DecideAsk, ReadAsk, RespondAsk};
 use crate::shard::tally::Tally;
-use crate::shard::trial::Raw;
+use crate::types::error::Error;
+use crate::types::shard_command::Command;
 
 /// A command on its way into the log.
 pub(super) struct Deed {

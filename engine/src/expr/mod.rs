@@ -7,9 +7,9 @@
 //! Invariant: nothing here panics, recurses without bound or throws at decision time; what can not be computed is null.
 
 mod ast;
-mod check;
+pub mod check;
 pub mod compare;
-mod compile;
+pub mod compile;
 mod condition;
 mod eval;
 mod formatting;

@@ -57,9 +57,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use proffer_cluster::peers::{Class, Gatekeeper, Hello, Peers, PeersConfig, Request, Service};
     use proffer_cluster::ports::entropy::SeededEntropy;
     use proffer_cluster::ports::network_conformance::network_conformance;
+    use proffer_cluster::transport::{Class, Gatekeeper, Hello, Peers, PeersConfig, Request, Service};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;

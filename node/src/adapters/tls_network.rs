@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use proffer_api::connections::Connections;
-use proffer_cluster::peers::refusals::RefusalLog;
 use proffer_cluster::ports::network::{Caller, Network, Proof, Stream};
 use proffer_cluster::ports::propose::Pending;
+use proffer_cluster::transport::refusals::RefusalLog;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::Subcommand;
 use proffer_api::wire::erasures::Erasures;
-use proffer_cluster::backup::{ArchiveError, Contents, ErasureList, check};
+use proffer_cluster::client::erasure::ErasureList;
+use proffer_cluster::maintenance::backup::{ArchiveError, Contents, check};
 use proffer_engine::calendar::iso;
 use tokio::time::sleep;
 

@@ -24,7 +24,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
 use proffer_api::connections::Connections;
-use proffer_cluster::limits::SHARDS_MAX;
+use proffer_cluster::types::limits::SHARDS_MAX;
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::Value;

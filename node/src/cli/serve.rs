@@ -11,9 +11,8 @@ use anyhow::{Context, bail};
 use proffer_api::key::KeyText;
 use proffer_api::rates::Rates;
 use proffer_cluster::Timing;
-use proffer_cluster::config::{Begin, Reads};
-use proffer_cluster::limits::{ERASE_WITHIN_S, SHARDS_MAX};
-use proffer_cluster::log::Durability;
+use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
 use proffer_engine::level::Level;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use proffer_cluster::group::Group;
-use proffer_cluster::meta::state::MetaState;
+use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::types::group::Group;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::cells::Look;
 use proffer_engine::profile::shard::ShardState;

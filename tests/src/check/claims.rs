@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 
 use crate::sim::world::World;
 

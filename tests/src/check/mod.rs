@@ -7,9 +7,9 @@ pub mod invariants;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use proffer_cluster::calls::Examined;
-use proffer_cluster::group::Group;
-use proffer_cluster::meta::state::MetaState;
+use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::requests::Examined;
+use proffer_cluster::types::group::Group;
 use proffer_engine::profile::command::Position;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;

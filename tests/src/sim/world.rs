@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use proffer_cluster::Timing;
-use proffer_cluster::config::Begin;
-use proffer_cluster::log::LogSizes;
+use proffer_cluster::types::config::{Begin, LogSizes};
 
 use super::host::{Host, Stepped, address};
 use super::net::SimNetwork;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::calls::ProfileView;
+use proffer_cluster::requests::ProfileView;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};

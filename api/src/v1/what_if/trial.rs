@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proffer_cluster::view::TenantView;
+use proffer_cluster::catalogue::view::TenantView;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::{Comparison, Under};

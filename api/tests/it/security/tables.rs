@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Request;
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::shard::ShardState;

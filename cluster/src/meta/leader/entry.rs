@@ -10,18 +10,18 @@ use proffer_engine::profile::command::Leader;
 use proffer_engine::time::{Calendar, Timestamp};
 use tokio::time::Instant;
 
-use super::{Command, MetaLeader};
-use crate::error::Error;
-use crate::limits::{
+use super::MetaLeader;
+use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalogue::period_opening::to_open;
+use crate::meta::job::{Part, Space};
+use crate::meta::membership_coordinator::Errand;
+use crate::ports::propose::{Proposed, Reason};
+use crate::types::error::Error;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, OWN_RETRY_MS,
     RETRY_AFTER_START_MS,
 };
-use crate::meta::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::meta::job::{Part, Space};
-use crate::meta::keeper::Errand;
-use crate::meta::openings::to_open;
-use crate::planted::{Bug, is};
-use crate::ports::propose::{Proposed, Reason};
 
 impl MetaLeader {
     /// The next entry to propose, if none is under way and there is something to propose. Answers what only reads.

@@ -11,17 +11,19 @@ use proffer_engine::profile::command::{AccountId, Leader};
 use proffer_engine::time::{Calendar, Timestamp};
 use tokio::time::Instant;
 
-use super::{Command, MetaLeader};
-use crate::calls::Changed;
-use crate::error::Error;
-use crate::group::Group;
-use crate::limits::{ESCROW_MESSAGES_MAX, HOLDINGS_KEPT_MS, PROPOSE_TRIES, RETRY_AFTER_START_MS, UNSEEN_GRANTS_MAX};
-use crate::meta::ask::{LedgerRow, MetaAsk};
-use crate::meta::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::meta::door::Admitted;
-use crate::meta::job::{Acknowledgement, Duties, Job, Part, Space, is_exclusion};
-use crate::meta::openings::to_open;
-use crate::meta::state::touched_offers;
+use super::MetaLeader;
+use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, is_exclusion};
+use crate::catalogue::period_opening::to_open;
+use crate::catalogue::state::touched_offers;
+use crate::inbox::meta::Admitted;
+use crate::inbox::meta_request::{LedgerRow, MetaAsk};
+use crate::meta::job::{Acknowledgement, Duties, Job, Part, Space};
+use crate::requests::Changed;
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::limits::{
+    ESCROW_MESSAGES_MAX, HOLDINGS_KEPT_MS, PROPOSE_TRIES, RETRY_AFTER_START_MS, UNSEEN_GRANTS_MAX,
+};
 
 impl MetaLeader {
     /// Answers what waits to be proposed: another leads, and what was asked of this one must not be done once it leads again. What was

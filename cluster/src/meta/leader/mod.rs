@@ -19,25 +19,23 @@ use proffer_engine::profile::command::{AccountId, Leader, Position};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::error::Error;
-use crate::group::Group;
+use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use crate::catalogue::compile::{Compile, Compiled};
+use crate::catalogue::period_opening::Openings;
+use crate::catalogue::roster::Roster;
+use crate::catalogue::state::{MetaState, touched_offers};
+use crate::catalogue::view::Views;
+use crate::inbox::meta::{Admitted, MetaDoor};
+use crate::inbox::shard::ShardDoor;
 use crate::lease::{Clocks, Tenure};
-use crate::limits::LEDGER_ROUND_MS;
-use crate::meta::command::{Founding, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::meta::compile::{Compile, Compiled};
-use crate::meta::door::{Admitted, MetaDoor};
 use crate::meta::job::{Job, Part, told_of};
-use crate::meta::keeper::{Keeper, Whereabouts};
-use crate::meta::leasing::{Leasing, Sight};
-use crate::meta::openings::Openings;
-use crate::meta::roster::Roster;
-use crate::meta::state::{MetaState, touched_offers};
+use crate::meta::lease_granter::{Leasing, Sight};
+use crate::meta::membership_coordinator::{Keeper, Whereabouts};
 use crate::ports::clock::Clock;
-use crate::shard::door::ShardDoor;
-use crate::view::Views;
-
-/// A command as it travels.
-pub(crate) type Command = Arc<MetaCommand>;
+use crate::types::error::Error;
+use crate::types::founding::Founding;
+use crate::types::group::Group;
+use crate::types::limits::LEDGER_ROUND_MS;
 
 /// What the leader needs of its node.
 #[derive(Clone)]

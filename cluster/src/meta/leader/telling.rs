@@ -8,11 +8,11 @@ use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::{EscrowMessage, Leader, Position, SoftTerms};
 
 use super::MetaLeader;
-use crate::group::Group;
-use crate::limits::ESCROW_MESSAGES_MAX;
-use crate::meta::command::MetaOutcome;
-use crate::planted::{Bug, is};
-use crate::shard::ask::{Ask, Lane, Notice};
+use crate::catalogue::command::MetaOutcome;
+use crate::inbox::shard_request::{Ask, Lane, Notice};
+use crate::types::fault_injection::{Bug, is};
+use crate::types::group::Group;
+use crate::types::limits::ESCROW_MESSAGES_MAX;
 
 impl MetaLeader {
     /// Sends totals to shards, and to one that they answer which of its reports are booked. What is lost on the way is asked for again by

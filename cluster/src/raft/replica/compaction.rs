@@ -5,9 +5,9 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Replica, Running};
-use crate::limits::SNAPSHOT_WORTH_BYTES;
 use crate::ports::offload::{self, Lane};
 use crate::raft::types::LogId;
+use crate::types::limits::SNAPSHOT_WORTH_BYTES;
 
 impl Replica {
     /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.

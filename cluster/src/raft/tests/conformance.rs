@@ -12,7 +12,7 @@ use super::super::machine::{RaftMachine, Shelf};
 use super::super::store::{Applied, Store};
 use super::super::types::Types;
 use super::world::{Group, Marks};
-use crate::log::GroupId;
+use crate::storage::log::GroupId;
 
 struct Builder;
 

@@ -14,7 +14,7 @@ use super::super::{RaftAnswer, RaftMessage, Seat, Step};
 use super::world::{Group, Host};
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::propose::{Proposed, Reason};
-use crate::timing::Timing;
+use crate::types::timing::Timing;
 
 /// Proposes marks one after the other; gives those that were applied.
 async fn propose_all(group: &Group, marks: impl IntoIterator<Item = i64>) -> Vec<i64> {

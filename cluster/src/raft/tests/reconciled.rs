@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::world::{Group as World, Host};
-use crate::group::Group;
-use crate::meta::roster::{Configured, NodeInfo, Roster};
+use crate::catalogue::roster::{Configured, NodeInfo, Roster};
+use crate::membership::reconcile::{Around, OwnStart, run};
 use crate::ports::propose::Proposed;
-use crate::reconcile::{Around, OwnStart, run};
+use crate::types::group::Group;
 
 /// Replica 1 is the founder's of the meta group: the group that is reconciled here.
 const GROUP: Group = Group::Meta;

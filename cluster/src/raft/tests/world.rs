@@ -11,16 +11,16 @@ use proffer_engine::time::Timestamp;
 
 use super::super::members::StepError;
 use super::super::{Carrier, Commands, Erased, RaftAnswer, RaftMessage, Replica, ReplicaPorts, Seat, Step, Unreached};
-use crate::log::{Log, LogOptions, LogPorts};
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::offload::InlineOffload;
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
 use crate::raft::Results;
-use crate::shard::leader::Command;
-use crate::snapshots::Snapshots;
-use crate::timing::Timing;
+use crate::storage::log::{Log, LogOptions, LogPorts};
+use crate::storage::snapshots::Snapshots;
+use crate::types::shard_command::Command;
+use crate::types::timing::Timing;
 
 /// A state machine that keeps the marks of the commands it was given.
 #[derive(Clone, Default)]

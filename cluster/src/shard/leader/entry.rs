@@ -13,17 +13,18 @@ use proffer_engine::profile::pending::Sequence;
 use proffer_engine::profile::usage::Allowance;
 use tokio::time::{Duration, Instant};
 
-use super::{Command, ShardLeader};
-use crate::error::Error;
-use crate::limits::{
+use super::ShardLeader;
+use crate::catalogue::view::TenantView;
+use crate::inbox::shard_request::Ask;
+use crate::ports::propose::{Proposed, Reason};
+use crate::shard::work::{Answer, Deed, Origin, Work};
+use crate::types::error::Error;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, OWN_RETRY_MS, PROPOSE_TRIES,
     RETRY_AFTER_START_MS,
 };
-use crate::planted::{Bug, is};
-use crate::ports::propose::{Proposed, Reason};
-use crate::shard::ask::Ask;
-use crate::shard::work::{Answer, Deed, Origin, Work};
-use crate::view::TenantView;
+use crate::types::shard_command::Command;
 
 impl ShardLeader {
     /// The next entry to propose, if none is under way.

@@ -20,27 +20,25 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::{Duration, Instant};
 
-use crate::background::Background;
-use crate::config::Reads;
-use crate::error::Error;
+use crate::catalogue::view::Views;
+use crate::inbox::background::Background;
+use crate::inbox::meta::MetaDoor;
+use crate::inbox::shard::ShardDoor;
+use crate::inbox::shard_request::{Ask, DecideAsk, WriteAsk};
 use crate::learning::{Learning, Posting};
-use crate::limits::{BEHIND_MS, FORMING_BYTES_MAX, TICK_DUE_MAX, TURN_ASKS_MAX, WAITERS_SWEEP_MS};
-use crate::meta::door::MetaDoor;
-use crate::planted::{Bug, is};
 use crate::ports::clock::Clock;
 use crate::ports::entropy::Entropy;
-use crate::shard::ask::{Ask, DecideAsk, WriteAsk};
 use crate::shard::deciding::Frames;
-use crate::shard::door::ShardDoor;
+use crate::shard::escrow_client::Taker;
 use crate::shard::tally::Tally;
 use crate::shard::work::{Deed, Origin, Waiter, Work};
-use crate::timing::Timing;
-use crate::transfer::taker::Taker;
-use crate::usage::Memory;
-use crate::view::Views;
-
-/// A shard's command as it travels: shared between the leader, its log and its machine.
-pub(crate) type Command = Arc<ShardCommand>;
+use crate::types::config::Reads;
+use crate::types::error::Error;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::limits::{BEHIND_MS, FORMING_BYTES_MAX, TICK_DUE_MAX, TURN_ASKS_MAX, WAITERS_SWEEP_MS};
+use crate::types::memory::Memory;
+use crate::types::shard_command::Command;
+use crate::types::timing::Timing;
 
 /// What a leader needs of its node.
 #[derive(Clone)]

@@ -4,12 +4,12 @@ use proffer_engine::profile::pending::Sequence;
 use tokio::time::Instant;
 
 use super::ShardLeader;
-use crate::error::Error;
-use crate::metrics::Stage;
-use crate::planted::{Bug, is};
-use crate::shard::ask::{Ask, DecideAsk, ReadAsk};
-use crate::shard::trial::Raw;
+use crate::inbox::dry_run::Raw;
+use crate::inbox::shard_request::{Ask, DecideAsk, ReadAsk};
 use crate::shard::work::{Answer, Origin, Waiter, Work};
+use crate::types::error::Error;
+use crate::types::fault_injection::{Bug, is};
+use crate::types::metrics::Stage;
 
 impl ShardLeader {
     /// From when on those whose entry is under way are kept waiting no longer: cut off from the others, this replica may not learn for as

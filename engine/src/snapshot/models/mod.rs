@@ -7,7 +7,7 @@ mod estimator;
 mod learner;
 mod parting;
 mod strata;
-mod tails;
+pub(super) mod tails;
 
 use smallvec::{SmallVec, smallvec};
 

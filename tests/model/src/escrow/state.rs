@@ -5,10 +5,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use proffer_cluster::group::Group;
-use proffer_cluster::meta::command::{Founding, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use proffer_cluster::meta::roster::NodeInfo;
-use proffer_cluster::meta::state::MetaState;
+use proffer_cluster::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
+use proffer_cluster::catalogue::roster::NodeInfo;
+use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::types::founding::Founding;
+use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::ledger::{Terms, Totals, Whereabouts};
 use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};

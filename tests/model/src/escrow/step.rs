@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use proffer_cluster::group::Group;
-use proffer_cluster::identity::FOUNDER;
-use proffer_cluster::meta::command::MetaOp;
-use proffer_cluster::meta::roster::Recover;
+use proffer_cluster::catalogue::command::MetaOp;
+use proffer_cluster::catalogue::roster::Recover;
+use proffer_cluster::storage::identity::FOUNDER;
+use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId};

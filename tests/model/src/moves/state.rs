@@ -5,10 +5,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use proffer_cluster::group::Group;
-use proffer_cluster::meta::command::{Founding, MetaCommand, MetaCommandV1, MetaOp};
-use proffer_cluster::meta::roster::{Configured, NodeInfo, Roster};
-use proffer_cluster::meta::state::MetaState;
+use proffer_cluster::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp};
+use proffer_cluster::catalogue::roster::{Configured, NodeInfo, Roster};
+use proffer_cluster::catalogue::state::MetaState;
+use proffer_cluster::types::founding::Founding;
+use proffer_cluster::types::group::Group;
 use proffer_engine::codec::encode;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::{Leader, Position};

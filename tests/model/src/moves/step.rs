@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use proffer_cluster::meta::command::MetaOp;
-use proffer_cluster::meta::roster::Configured;
-use proffer_cluster::reconcile::{CaughtUp, Doing, Members, Seat, next_step};
+use proffer_cluster::catalogue::command::MetaOp;
+use proffer_cluster::catalogue::roster::Configured;
+use proffer_cluster::membership::reconcile::{CaughtUp, Doing, next_step};
+use proffer_cluster::raft::{Members, Seat};
 use proffer_engine::profile::command::{Leader, Position};
 
 use super::state::{Configuration, Content, Entry, GROUP, Replica, State};
@@ -215,8 +216,8 @@ impl Moves {
     }
 
     /// Enters the configuration that a step leads to.
-    fn change(&self, state: &mut State, leader: u64, step: proffer_cluster::reconcile::Step) {
-        use proffer_cluster::reconcile::Step as Change;
+    fn change(&self, state: &mut State, leader: u64, step: proffer_cluster::raft::Step) {
+        use proffer_cluster::raft::Step as Change;
         let of = &state.replicas[&leader];
         let (at, now) = of.configuration().expect("it leads by one");
         let entered = state.replicas.values().flat_map(|of| &of.log).collect::<BTreeSet<_>>();

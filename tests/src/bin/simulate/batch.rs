@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use proffer_cluster::planted::Bug;
+use proffer_cluster::types::fault_injection::Bug;
 use proffer_tests::run::{SELDOM, SOMETIMES};
 use serde_json::{Value, json};
 

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use proffer_cluster::planted::{Bug, CAN_PLANT, plant};
+use proffer_cluster::types::fault_injection::{Bug, CAN_PLANT, plant};
 use proffer_tests::run::{Plan, run};
 use proffer_tests::sim::trace::{Keep, Trace};
 

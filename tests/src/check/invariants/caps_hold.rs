@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 use proffer_engine::profile::cells::Look;
 use proffer_engine::profile::command::AccountId;
 

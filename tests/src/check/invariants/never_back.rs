@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;

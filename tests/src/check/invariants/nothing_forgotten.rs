@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 use proffer_engine::time::Timestamp;
 
 use crate::check::{Invariant, Seen};

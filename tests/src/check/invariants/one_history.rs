@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 use proffer_engine::profile::command::Leader;
 
 use crate::check::{Invariant, Seen};

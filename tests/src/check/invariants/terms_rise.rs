@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 
 use crate::check::{Invariant, Seen};
 

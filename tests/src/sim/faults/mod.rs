@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use proffer_cluster::group::Group;
+use proffer_cluster::types::group::Group;
 
 pub use self::kinds::Kind;
 use self::plots::Plot;

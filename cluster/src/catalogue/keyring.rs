@@ -1,0 +1,71 @@
+//! Holders of API keys, by the MACs of their secrets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proffer_engine::catalog::Role;
+use proffer_engine::keys::TenantId;
+use proffer_engine::time::Timestamp;
+use subtle::ConstantTimeEq;
+
+/// See the module. One half of a MAC finds its holder, the other is compared in constant time: how long that takes tells nobody how near a
+/// guess came.
+#[derive(Debug, Default)]
+pub(crate) struct Keyring(BTreeMap<[u8; 16], ([u8; 16], Arc<Identity>)>);
+
+impl Keyring {
+    /// Lets `holder` in with the secret that has this MAC.
+    pub(crate) fn add(&mut self, mac: &[u8; 32], holder: Arc<Identity>) {
+        let [place, proof] = halves(mac);
+        self.0.insert(place, (proof, holder));
+    }
+
+    /// Who is let in with it. O(log secrets).
+    pub(crate) fn holder(&self, mac: &[u8; 32]) -> Option<&Arc<Identity>> {
+        let [place, proof] = halves(mac);
+        let (known, holder) = self.0.get(&place)?;
+        bool::from(known.ct_eq(&proof)).then_some(holder)
+    }
+}
+
+fn halves(mac: &[u8; 32]) -> [[u8; 16]; 2] {
+    [std::array::from_fn(|index| mac[index]), std::array::from_fn(|index| mac[16 + index])]
+}
+
+/// Who is let in: an API key's holder, or whom a token names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The tenant it is bound to.
+    pub tenant: TenantId,
+    /// Public id of the key; `None` of a token.
+    pub key: Option<String>,
+    /// What they are called.
+    pub name: String,
+    /// What it may do.
+    pub roles: Vec<Role>,
+    /// The first instant at which its secret, or the token, lets nobody in.
+    pub until: Timestamp,
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::keys::TenantId;
+    use proffer_engine::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn every_bit_of_a_mac_counts() {
+        let (tenant, until) = (TenantId::new("t"), Timestamp::FOREVER);
+        let holder = Identity { tenant, key: Some("k".to_owned()), name: "k".to_owned(), roles: Vec::new(), until };
+        let mac = std::array::from_fn(|index| index as u8);
+        let mut ring = Keyring::default();
+        ring.add(&mac, Arc::new(holder));
+        assert_eq!(ring.holder(&mac).map(|holder| holder.name.as_str()), Some("k"));
+        for bit in 0..256 {
+            let mut other = mac;
+            other[bit / 8] ^= 1 << (bit % 8);
+            assert!(ring.holder(&other).is_none(), "bit {bit}");
+        }
+    }
+}

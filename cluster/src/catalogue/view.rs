@@ -1,0 +1,175 @@
+//! What deciding threads see of the catalogue: one immutable view per tenant, swapped whole.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::expr::Spender;
+use proffer_engine::keys::{Revision, TenantId};
+use proffer_engine::snapshot::Snapshot;
+use tokio::sync::watch;
+
+use crate::catalogue::keyring::{Identity, Keyring};
+use crate::types::error::Error;
+
+/// One tenant's catalogue and its compiled snapshot, both of the same revision.
+#[derive(Debug)]
+pub struct TenantView {
+    /// Whose.
+    pub tenant: TenantId,
+    /// The tenant's number, never reused: accounts and ids carry it.
+    pub number: u32,
+    /// Revision of both.
+    pub revision: Revision,
+    /// What was authored.
+    pub catalog: Arc<TenantCatalog>,
+    /// The same, compiled for deciding.
+    pub snapshot: Arc<Snapshot>,
+}
+
+impl TenantView {
+    pub(crate) fn over_budget(&self, spender: Spender) -> Error {
+        Error::over_budget(&self.catalog, spender, self.catalog.quotas().decision_steps)
+    }
+}
+
+/// One tenant's catalogue as it is, or was at an earlier revision.
+#[derive(Clone, Debug)]
+pub struct CatalogueAt {
+    view: Arc<TenantView>,
+    revision: Revision,
+}
+
+impl CatalogueAt {
+    /// What was authored, and the same compiled for deciding. O(catalogue) for one that is past; `None` if it cannot be made again.
+    pub fn open(&self) -> Option<(Arc<TenantCatalog>, Arc<Snapshot>)> {
+        let TenantView { tenant, revision, catalog, snapshot, .. } = &*self.view;
+        if *revision == self.revision {
+            return Some((Arc::clone(catalog), Arc::clone(snapshot)));
+        }
+        let past = catalog.at(self.revision)?;
+        let snapshot = Snapshot::compile(tenant, &past, self.revision);
+        Some((Arc::new(past), Arc::new(snapshot)))
+    }
+}
+
+/// Everything in force, of all tenants.
+#[derive(Debug, Default)]
+pub(crate) struct InForce {
+    /// The meta group's last applied revision that is wholly in force.
+    pub(crate) revision: Revision,
+    pub(crate) tenants: BTreeMap<TenantId, Arc<TenantView>>,
+    pub(crate) keys: Keyring,
+    /// Tenants whose catalogue of this revision cannot be compiled: an older one, or none, decides.
+    pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
+}
+
+impl InForce {
+    /// What was authored last of each tenant, also where an older one decides.
+    pub(crate) fn newest(&self) -> impl Iterator<Item = (&TenantId, &Arc<TenantCatalog>)> {
+        let sound = self.tenants.iter().filter(|(tenant, _)| !self.broken.contains_key(tenant));
+        sound.map(|(tenant, view)| (tenant, &view.catalog)).chain(&self.broken)
+    }
+}
+
+/// The views of a node: loaded by every request, swapped by the meta group's compiler.
+#[derive(Debug)]
+pub(crate) struct Views {
+    in_force: ArcSwap<InForce>,
+    /// The revision that was committed when this node was first granted a lease.
+    expected: watch::Sender<Option<Revision>>,
+    // Waiters for a revision need a wake-up, which an atomic pointer does not give.
+    revision: watch::Sender<Revision>,
+}
+
+impl Views {
+    pub(crate) fn new() -> Self {
+        Views {
+            in_force: ArcSwap::from_pointee(InForce::default()),
+            expected: watch::Sender::new(None),
+            revision: watch::Sender::new(Revision(0)),
+        }
+    }
+
+    /// The tenant's view, if there is such a tenant.
+    pub(crate) fn tenant(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
+        self.in_force.load().tenants.get(tenant).cloned()
+    }
+
+    /// What was authored last of a tenant, whether it can decide or not.
+    pub(crate) fn newest(&self, tenant: &TenantId) -> Option<Arc<TenantCatalog>> {
+        let in_force = self.in_force.load();
+        in_force.newest().find(|(known, _)| *known == tenant).map(|(_, catalog)| Arc::clone(catalog))
+    }
+
+    /// The tenants in force.
+    pub(crate) fn tenants(&self) -> Vec<TenantId> {
+        self.in_force.load().tenants.keys().cloned().collect()
+    }
+
+    /// Who holds the key whose secret has this MAC.
+    pub(crate) fn identity(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
+        self.in_force.load().keys.holder(mac).cloned()
+    }
+
+    /// The newest revision that is wholly in force.
+    pub(crate) fn revision(&self) -> Revision {
+        *self.revision.borrow()
+    }
+
+    /// The same, for who looks often.
+    pub(crate) fn load_revision(&self) -> Revision {
+        self.in_force.load().revision
+    }
+
+    /// The catalogue goes at least up to this revision. Only what is said first counts: from then on it is kept up with.
+    pub(crate) fn expect(&self, revision: Revision) {
+        self.expected.send_if_modified(|expected| {
+            let is_first = expected.is_none();
+            expected.get_or_insert(revision);
+            is_first
+        });
+    }
+
+    /// Returns once it is known how far the catalogue goes.
+    pub(crate) async fn known(&self) -> Revision {
+        let mut expected = self.expected.subscribe();
+        // The sender lives as long as `self`.
+        expected.wait_for(Option::is_some).await.map_or(Revision(0), |known| known.unwrap_or_default())
+    }
+
+    /// Returns once everything that was committed when it became known is in force.
+    pub(crate) async fn settled(&self) {
+        let revision = self.known().await;
+        let _ = self.watch().wait_for(|newest| *newest >= revision).await;
+    }
+
+    /// Whether a state of this revision is worth compiling: it is not one of the old ones that a start is fed, and not older than what
+    /// is in force.
+    pub(crate) fn wants(&self, revision: Revision) -> bool {
+        self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()
+    }
+
+    /// Tells of each newer revision in force.
+    pub(crate) fn watch(&self) -> watch::Receiver<Revision> {
+        self.revision.subscribe()
+    }
+
+    /// Puts `next` in force. Only one task calls it, with revisions that never fall.
+    pub(crate) fn swap(&self, next: InForce) {
+        let revision = next.revision;
+        self.in_force.store(Arc::new(next));
+        self.revision.send_replace(revision);
+    }
+
+    /// A tenant's catalogue of this revision, if it is in force or can be gone back to.
+    pub(crate) fn at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogueAt> {
+        let view = self.tenant(tenant).filter(|view| view.catalog.knows(revision))?;
+        Some(CatalogueAt { view, revision })
+    }
+
+    pub(crate) fn load(&self) -> Arc<InForce> {
+        self.in_force.load_full()
+    }
+}

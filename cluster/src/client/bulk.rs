@@ -1,0 +1,261 @@
+//! Writes of many profiles at once: split by shard, each shard's share chunk by chunk behind its own door, waiting its turn. Rows that
+//! all share go through the catalogue, a part of an entry at a time. And lists of whom there is.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::time::Duration;
+
+use bincode::Encode;
+use proffer_engine::catalog::{Command, Op, ReferenceRow};
+use proffer_engine::codec;
+use proffer_engine::keys::{CustomerId, Revision, SchemaKey, ShardId, TenantId};
+use proffer_engine::profile::command::{PutRow, ShardOp};
+use proffer_engine::profile::patch::ProfilePatch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::client::handle::Handle;
+use crate::requests::{CustomerRow, Listing};
+use crate::routing::{Answer, ToShard};
+use crate::types::error::Error;
+use crate::types::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
+use crate::types::task;
+use crate::types::throttle::Work;
+
+/// Bytes of a bulk write in one command, or in one turn of a shard.
+const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
+
+impl Handle {
+    /// Changes many profiles of one tenant, in bulk. Later ones of the same customer win.
+    ///
+    /// # Errors
+    /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
+    pub async fn patch_profiles(
+        &self,
+        tenant: &TenantId,
+        patches: Vec<(CustomerId, ProfilePatch)>,
+        deadline: Instant,
+    ) -> Result<usize, Error> {
+        let ops = patches.into_iter().map(|(customer, patch)| {
+            (customer.clone(), ShardOp::PatchProfile { tenant: tenant.clone(), customer, patch: Box::new(patch) })
+        });
+        self.write_bulk(tenant, ops.collect(), deadline).await
+    }
+
+    /// Upserts rows of a customer schema. The caller has validated all of them. Answers how many were applied.
+    ///
+    /// # Errors
+    /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
+    pub async fn put_rows(
+        &self,
+        tenant: &TenantId,
+        schema: SchemaKey,
+        rows: Vec<CustomerRow>,
+        deadline: Instant,
+    ) -> Result<usize, Error> {
+        let ops = rows.into_iter().map(|row| {
+            let customer = row.customer.clone();
+            let op = ShardOp::PutRow(PutRow {
+                tenant: tenant.clone(),
+                customer: row.customer,
+                schema,
+                columns: row.columns,
+                merge: row.merge,
+            });
+            (customer, op)
+        });
+        self.write_bulk(tenant, ops.collect(), deadline).await
+    }
+
+    /// Upserts rows of a reference schema, each whole: the revision under which all of them decide here. The caller has validated them;
+    /// `command` makes the catalogue's commands of what is to be done.
+    ///
+    /// # Errors
+    /// [`Error::Partial`] says how many were applied and which were refused; repeating is harmless.
+    pub async fn put_reference_rows(
+        &self,
+        command: impl Fn(Op) -> Command,
+        schema: &str,
+        columns: &[String],
+        rows: Vec<ReferenceRow>,
+        deadline: Instant,
+    ) -> Result<Revision, Error> {
+        let asked = rows.len();
+        let (mut counts, mut commands) = (Vec::new(), Vec::new());
+        let mut rows = rows.into_iter().peekable();
+        while rows.peek().is_some() {
+            let rows = next_part(&mut rows, PART_BYTES);
+            counts.push(rows.len());
+            commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
+        }
+        let (mut applied, mut next, mut revision) = (0, 0, self.revision());
+        let (mut refused, mut stopped) = (Vec::new(), None);
+        for (count, changed) in counts.into_iter().zip(self.change_many(commands, deadline).await?) {
+            match changed {
+                Ok(changed) => {
+                    applied += count;
+                    revision = revision.max(changed.revision);
+                }
+                Err(error) if error.retryable() => _ = stopped.get_or_insert(error),
+                Err(error) => refused.extend((next..next + count).map(|index| (index, error.clone()))),
+            }
+            next += count;
+        }
+        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
+            None => Ok(revision),
+            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
+        }
+    }
+
+    /// Where listings of customers begin, one a shard.
+    pub fn listings(&self) -> Vec<Listing> {
+        self.inner.router.all().map(|shard| Listing { shard, part: 0 }).collect()
+    }
+
+    /// Some customers of a tenant in one shard, of those in a segment if one is named; and where to go on. Who was there when their part of
+    /// the shard was read is listed, once.
+    ///
+    /// # Errors
+    /// See [`Error`]: if the shard cannot answer in time.
+    pub async fn customers(
+        &self,
+        tenant: &TenantId,
+        segment: Option<&str>,
+        at: Listing,
+        deadline: Instant,
+    ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
+        self.known(tenant)?;
+        let ask = ToShard::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), part: at.part };
+        let answer = self.inner.post.shard(at.shard, ask, deadline).await?;
+        let Answer::Customers(customers, part) = answer else { return Err(Error::Unknown) };
+        Ok((customers, part.map(|part| Listing { part, ..at })))
+    }
+
+    /// Writes in order, chunk by chunk: the shards work side by side, a shard on one chunk at a time.
+    async fn write_bulk(
+        &self,
+        tenant: &TenantId,
+        ops: Vec<(CustomerId, ShardOp)>,
+        deadline: Instant,
+    ) -> Result<usize, Error> {
+        self.known(tenant)?;
+        let asked = ops.len();
+        let mut by_shard: BTreeMap<ShardId, Vec<(usize, ShardOp)>> = BTreeMap::new();
+        for (index, (customer, op)) in ops.into_iter().enumerate() {
+            by_shard.entry(self.inner.router.shard(tenant, &customer)).or_default().push((index, op));
+        }
+        // The writers end with this call. Otherwise a client could leave any number of them behind.
+        let mut writers = JoinSet::new();
+        for (shard, ops) in by_shard {
+            task::spawn_in(&mut writers, write_chunks(self.clone(), shard, tenant.clone(), ops, deadline));
+        }
+        let mut whole = Written::default();
+        while let Some(part) = writers.join_next().await {
+            let part = part.unwrap_or(Written { stopped: Some(Error::Unknown), ..Written::default() });
+            whole.applied += part.applied;
+            whole.refused.extend(part.refused);
+            // An unknown outcome wins, so that the caller is never told that nothing was applied.
+            whole.stopped =
+                part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
+        }
+        let Written { applied, mut refused, stopped } = whole;
+        refused.sort_by_key(|(index, _)| *index);
+        match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
+            None => Ok(applied),
+            Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
+        }
+    }
+}
+
+/// What became of one shard's share of a bulk write.
+#[derive(Default)]
+struct Written {
+    applied: usize,
+    /// By index in the whole.
+    refused: Vec<(usize, Error)>,
+    /// Why the rest was not tried, or is not known of: a retry may cure it.
+    stopped: Option<Error>,
+}
+
+impl Written {
+    /// Counts what became of a chunk. `false`: to go on is no use now.
+    fn count(&mut self, chunk: &[usize], result: Result<usize, Error>) -> bool {
+        match result {
+            Ok(applied) => self.applied += applied,
+            Err(Error::Partial { applied, refused, .. }) => {
+                self.applied += applied;
+                for (index, error) in refused {
+                    self.refuse(chunk[index], error);
+                }
+            }
+            Err(error) => match chunk {
+                [only] => self.refuse(*only, error),
+                _ => self.stopped = Some(error),
+            },
+        }
+        self.stopped.is_none()
+    }
+
+    fn refuse(&mut self, index: usize, error: Error) {
+        if error.retryable() {
+            self.stopped.get_or_insert(error);
+        } else {
+            self.refused.push((index, error));
+        }
+    }
+}
+
+/// The next of `items` that take `bytes_max` together, or the next one if it takes more.
+pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
+    let mut bytes = 0;
+    let next = || {
+        items.next_if(|item| {
+            let size = codec::encode(item).len();
+            let fits = bytes == 0 || bytes + size <= bytes_max;
+            bytes += if fits { size } else { 0 };
+            fits
+        })
+    };
+    std::iter::from_fn(next).collect()
+}
+
+/// Sends one shard's share of a bulk write, waiting its turn while the shard is busy.
+async fn write_chunks(
+    handle: Handle,
+    shard: ShardId,
+    tenant: TenantId,
+    ops: Vec<(usize, ShardOp)>,
+    deadline: Instant,
+) -> Written {
+    let mut written = Written::default();
+    let mut ops = ops.into_iter().peekable();
+    while ops.peek().is_some() {
+        // Beside another tenant, parts are small, go one at a time, and have pauses between them.
+        let (bytes, _permit) = match handle.throttle_in_force(&tenant) {
+            None => (PART_BYTES, None),
+            Some(throttle) => match throttle.acquire_within(Work::Part, deadline).await {
+                Ok(permit) => (THROTTLED_PART_BYTES, Some(permit)),
+                Err(error) => return Written { stopped: Some(error), ..written },
+            },
+        };
+        let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
+        let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
+        let result = loop {
+            let ask = ToShard::Write { tenant: tenant.clone(), ops: chunk.clone() };
+            match handle.inner.post.shard(shard, ask, deadline).await {
+                Ok(Answer::Applied(applied)) => break Ok(usize::try_from(applied).unwrap_or(usize::MAX)),
+                Ok(_) => break Err(Error::Unknown),
+                Err(Error::Overloaded { .. }) => {}
+                Err(error) => break Err(error),
+            }
+            if Instant::now() >= deadline {
+                break Err(Error::Expired);
+            }
+            tokio::time::sleep(Duration::from_millis(BULK_WAIT_MS)).await;
+        };
+        if !written.count(&indices, result) {
+            break;
+        }
+    }
+    written
+}

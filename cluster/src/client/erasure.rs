@@ -1,0 +1,86 @@
+//! Makes erased data leave the disk, and lists erased customers for a restore (docs/security.md).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::erasures::Erasure;
+use tokio::time::{Instant, sleep};
+
+use crate::client::handle::Handle;
+use crate::raft::groups::RaftGroups;
+use crate::routing::{Answer, ToShard};
+use crate::types::error::Error;
+use crate::types::limits::FIRST_SCRUB_S;
+
+/// Two rounds replace both snapshots. A third covers entries that were written but not applied in the first. The fourth is time to do it.
+const ROUNDS: u32 = 4;
+
+/// Replaces all log segments and snapshots of the node in less than `within`, again and again.
+pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
+    // A node that is restarted often must get its rounds too.
+    sleep((within / ROUNDS).min(Duration::from_secs(FIRST_SCRUB_S))).await;
+    loop {
+        let next = sleep(within / ROUNDS);
+        if let Err(error) = groups.roll_log().await {
+            tracing::error!(%error, "no log segment was begun; erased data stays on the disk");
+        }
+        for group in groups.seats().into_keys() {
+            if let Some(replica) = groups.replica(group)
+                && let Err(error) = replica.scrub().await
+            {
+                tracing::error!(%group, %error, "no snapshot was kept; erased data stays on the disk");
+            }
+        }
+        next.await;
+    }
+}
+
+impl Handle {
+    /// Returns the listed erasures of all tenants, in no order.
+    ///
+    /// # Errors
+    /// A shard does not answer in time.
+    pub async fn erasures(&self, deadline: Instant) -> Result<ErasureList, Error> {
+        let mut all = Vec::new();
+        for shard in self.inner.router.all() {
+            let mut next = Some(0);
+            while let Some(part) = next {
+                let Answer::Erasures(some, rest) =
+                    self.inner.post.shard(shard, ToShard::Erasures { part }, deadline).await?
+                else {
+                    return Err(Error::Unknown);
+                };
+                all.extend(some);
+                next = rest;
+            }
+        }
+        Ok(ErasureList { key_id: self.inner.router.key_id(), erasures: all })
+    }
+
+    /// Lists `ids` in the shard of `customer`. A full list is an error: a restore would bring an unlisted customer back.
+    pub(crate) async fn list_erasures(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        ids: impl IntoIterator<Item = &CustomerId>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let digests: Vec<_> = ids.into_iter().map(|id| self.inner.router.digest(tenant, id)).collect();
+        if digests.is_empty() {
+            return Ok(());
+        }
+        let op = ShardOp::ListErasures { tenant: tenant.clone(), digests };
+        self.write_one(tenant.clone(), customer.clone(), op, deadline).await
+    }
+}
+
+/// The erasures of a cluster, as `GET /cluster/erasures` listed them.
+#[derive(Clone, Debug)]
+pub struct ErasureList {
+    /// Identifies the key of the hashes. Clusters that descend from one another share it.
+    pub key_id: u64,
+    /// All of them. A restore uses those since its backup.
+    pub erasures: Vec<Erasure>,
+}

@@ -1,0 +1,83 @@
+//! How the node stands now.
+
+use std::time::Duration;
+
+use proffer_engine::budget::holdings::Holdings;
+use proffer_engine::keys::TenantId;
+use proffer_engine::model::quotas::TableUse;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::client::handle::Handle;
+use crate::inbox::meta_request::MetaAsk;
+use crate::inbox::meter::ShardMeter;
+use crate::inbox::reply::answered;
+use crate::inbox::shard::ShardFigures;
+use crate::raft::gauges::ReplicaFigures;
+use crate::requests::Status;
+use crate::storage::log::gauges::LogFigures;
+use crate::types::limits::HOLDINGS_WAIT_MS;
+
+/// How a node stands.
+#[derive(Clone, Debug)]
+pub struct Figures {
+    /// Whether it can decide, and under which catalogue.
+    pub status: Status,
+    /// Whether it holds a catalogue lease.
+    pub is_leased: bool,
+    /// Groups that nobody leads, as far as it knows.
+    pub unled: usize,
+    /// Tenants whose newest catalogue cannot be compiled.
+    pub broken: usize,
+    /// The shards that it leads.
+    pub shards: Vec<ShardFigures>,
+    /// Calls to the catalogue that are admitted here and not answered.
+    pub catalogue_open: usize,
+    /// Calls to the catalogue that were refused here because too much waited, since the node started.
+    pub catalogue_shed: u64,
+    /// Its replicas of groups.
+    pub replicas: Vec<ReplicaFigures>,
+    /// Its log, if it has one.
+    pub log: Option<LogFigures>,
+    /// The global accounts, if it leads the catalogue.
+    pub holdings: Option<Holdings>,
+    /// Each tenant's use of its tables.
+    pub usage: Vec<(TenantId, Vec<TableUse>)>,
+    /// Tenant, rule and number of calls that exceeded their work budget.
+    pub over_budget: Vec<(TenantId, String, u64)>,
+}
+
+impl Handle {
+    /// What was counted of each shard's calls here, whoever leads them now.
+    pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
+        self.inner.shards.iter().map(|door| &door.meter)
+    }
+
+    /// How the node stands. O(shards), and where the catalogue is led O(accounts × shards) once in a while.
+    pub async fn figures(&self) -> Figures {
+        let (inner, holdings) = (&self.inner, self.holdings().await);
+        let usage = self.local_usage().await;
+        let shards = inner.router.all().zip(&inner.shards).filter(|(_, door)| door.is_up());
+        Figures {
+            status: self.status(),
+            is_leased: inner.tenure.is_held(),
+            unled: inner.unled().len(),
+            broken: inner.views.load().broken.len(),
+            shards: shards.map(|(shard, door)| door.figures(shard)).collect(),
+            catalogue_open: inner.meta.open_calls(),
+            catalogue_shed: inner.meta.shed.get(),
+            replicas: inner.groups.replicas(),
+            log: inner.groups.log(),
+            over_budget: inner.background.over_budget(),
+            usage,
+            holdings,
+        }
+    }
+
+    /// The global accounts all together, if the catalogue is led here by somebody who answers soon: one who waits for the log does not.
+    async fn holdings(&self) -> Option<Holdings> {
+        let (reply, answer) = oneshot::channel();
+        self.inner.meta.send(MetaAsk::Holdings(reply)).ok()?;
+        answered(Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS), answer).await.ok()
+    }
+}

@@ -1,0 +1,251 @@
+//! Merges of two profiles, from step to step (docs/adr/0023).
+//!
+//! What is to be done next follows from what the two shards say: whoever drives may stop anywhere, and several may drive at once. The node
+//! that was asked does, and each shard's leader goes on with what it finds open in its state.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::profile::apply::Refusal;
+use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::merging::{Arrival, Arriving, Merge, MergeId, MergeStep, Merges, OpenMerge};
+use tokio::time::{Instant, sleep};
+
+use crate::client::handle::{Handle, Inner};
+use crate::routing::{Answer, Post, ToShard};
+use crate::types::error::Error;
+use crate::types::limits::{COURIER_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
+use crate::types::sharding::Router;
+
+/// See the module.
+pub(crate) struct Merging {
+    pub(crate) post: Post,
+    pub(crate) router: Router,
+}
+
+/// One merge, by its two profiles.
+#[derive(Clone, Copy)]
+pub(crate) struct Pair<'a> {
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) source: &'a CustomerId,
+    pub(crate) target: &'a CustomerId,
+    pub(crate) merge: MergeId,
+}
+
+impl Merging {
+    /// Takes one step at a profile, wherever its shard is led.
+    pub(crate) async fn step(
+        &self,
+        of: Pair<'_>,
+        at: &CustomerId,
+        step: MergeStep,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let merge = Merge { tenant: of.tenant.clone(), customer: at.clone(), merge: of.merge, step };
+        let order = ToShard::Order(vec![ShardOp::Merge(Box::new(merge))]);
+        let answer = self.post.shard(self.router.shard(of.tenant, at), order, deadline).await?;
+        if let Answer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
+    }
+
+    /// The source is sealed, and the target takes in what it holds. What cannot be is given up.
+    async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
+        let moved = self.try_to_bring(of, deadline).await;
+        if moved.as_ref().is_err_and(|error| !error.retryable()) {
+            self.step(of, of.target, MergeStep::Abandon, deadline).await?;
+            if !matches!(moved, Err(Error::Moved { .. })) {
+                // It may be sealed. If this fails, its shard's leader opens it a little later.
+                let _ = self.look_after(of, deadline).await;
+            }
+        }
+        match moved {
+            // It came by an earlier merge.
+            Err(Error::Moved { into }) if into == *of.target => Ok(()),
+            Err(Error::Moved { into }) => {
+                Err(Error::Unmergeable(format!("{:?} was merged into {:?} already", of.source.0, into.0)))
+            }
+            Err(Error::Invalid(_)) => {
+                Err(Error::Unmergeable("together they are more than one profile may be".to_owned()))
+            }
+            moved => moved,
+        }
+    }
+
+    async fn try_to_bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
+        let Pair { tenant, source, target, merge } = of;
+        let (tenant, customer, into) = (tenant.clone(), source.clone(), target.clone());
+        let shard = self.router.shard(&tenant, source);
+        let seal = ToShard::Seal { tenant, customer, into, merge };
+        let Answer::Luggage(luggage) = self.post.shard(shard, seal, deadline).await? else {
+            return Err(Error::Unknown);
+        };
+        self.step(of, target, MergeStep::Receive(luggage), deadline).await
+    }
+
+    /// The source leaves, and the target is told.
+    async fn part(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
+        self.step(of, of.source, MergeStep::Leave, deadline).await?;
+        self.step(of, of.target, MergeStep::Settle, deadline).await
+    }
+
+    /// What became of the merge for whose sake a profile is sealed.
+    async fn look_after(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
+        let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
+        let ask = ToShard::Arrival { tenant, customer, merge };
+        let answer = self.post.shard(self.router.shard(of.tenant, of.target), ask, deadline).await?;
+        let Answer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
+        match arriving {
+            None => self.step(of, of.source, MergeStep::Reopen, deadline).await,
+            Some(Arriving::Settled) => self.step(of, of.source, MergeStep::Leave, deadline).await,
+            // Whoever leads the target's shard goes on with it.
+            Some(Arriving::Expected | Arriving::Received) => Ok(()),
+        }
+    }
+
+    /// Goes on with merges of the shards that are led here. Runs for ever: stop it by dropping its task.
+    pub(crate) async fn run(self) {
+        let key = |of: &OpenMerge| (of.merge, of.arriving.is_some());
+        let mut seen = BTreeSet::new();
+        let mut turn = 0;
+        let merging = &self;
+        // Each for itself: one that asks a shard that nobody leads holds up no other.
+        let mut going = FuturesUnordered::new();
+        let mut driven = BTreeSet::new();
+        loop {
+            let mut round = pin!(sleep(Duration::from_millis(MERGES_ROUND_MS)));
+            loop {
+                tokio::select! {
+                    () = &mut round => break,
+                    Some(over) = going.next() => driven.remove(&over),
+                };
+            }
+            let mut open = Vec::new();
+            for (door, shard) in self.post.local.shards.iter().zip((0..).map(ShardId)) {
+                if door.is_merging() {
+                    open.extend(self.post.local.open_merges(shard, soon()).await.unwrap_or_default());
+                }
+            }
+            let found: BTreeSet<_> = open.iter().map(key).collect();
+            // What was not there a round ago is being driven by whoever began it.
+            open.retain(|of| seen.contains(&key(of)) && !driven.contains(&key(of)));
+            seen = found;
+            if !open.is_empty() {
+                // Where there are more than can be gone on with, all have their turn.
+                let first = turn % open.len();
+                open.rotate_left(first);
+                open.truncate(MERGES_AT_ONCE.saturating_sub(driven.len()));
+                turn = turn.wrapping_add(open.len());
+                driven.extend(open.iter().map(key));
+                going.extend(open.into_iter().map(|of| async move {
+                    merging.go_on(&of).await;
+                    key(&of)
+                }));
+            }
+        }
+    }
+
+    async fn go_on(&self, open: &OpenMerge) {
+        let OpenMerge { id, merge, other, arriving, .. } = open;
+        let (tenant, merge) = (&id.tenant, *merge);
+        let arrives = Pair { tenant, source: other, target: &id.customer, merge };
+        let went_on = match arriving {
+            Some(Arriving::Expected) => match self.bring(arrives, soon()).await {
+                Ok(()) => self.part(arrives, soon()).await,
+                Err(error) => Err(error),
+            },
+            Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
+            None => {
+                let leaves = Pair { tenant, source: &id.customer, target: other, merge };
+                self.look_after(leaves, soon()).await
+            }
+        };
+        if let Err(error) = went_on {
+            tracing::debug!(%error, "a merge of two profiles is not over");
+        }
+    }
+}
+
+fn soon() -> Instant {
+    Instant::now() + Duration::from_millis(COURIER_MS)
+}
+
+impl Handle {
+    /// Adds everything that is known of `from` to another profile, which counts for both from now on; `from` leads to it for 30 days. Answered
+    /// when that profile has everything. Harmless when repeated.
+    ///
+    /// # Errors
+    /// [`Error::Unmergeable`] says why the two stay two; [`Error::Moved`]: the profile was itself merged into another.
+    pub async fn merge_profiles(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        from: &CustomerId,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let (merge, arriving) = loop {
+            let merge = MergeId(self.inner.entropy.u64());
+            let step = MergeStep::Expect { from: from.clone() };
+            let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
+            self.write_one(tenant.clone(), customer.clone(), ShardOp::Merge(Box::new(merge)), deadline).await?;
+            // An earlier call may have begun the same.
+            let known = self.get_profile(tenant, customer, deadline).await?;
+            let merges = known.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
+            let mut arrivals = merges.map_or(&[][..], Merges::arrivals).iter();
+            let is_open = |arrival: &&Arrival| arrival.from == *from && arrival.arriving != Arriving::Settled;
+            if let Some(open) = arrivals.find(is_open) {
+                break (open.merge, open.arriving);
+            }
+            // And ended it since. Whether it came or was given up is not known any more: the next one finds out.
+        };
+        let merging = self.inner.merging();
+        let of = Pair { tenant, source: from, target: customer, merge };
+        if arriving == Arriving::Expected {
+            merging.bring(of, deadline).await?;
+        }
+        if let Err(error) = merging.part(of, deadline).await {
+            tracing::debug!(%error, "a source waits to leave");
+        }
+        Ok(())
+    }
+
+    /// Makes the ids of profiles that were merged into this one lead nowhere; says which.
+    ///
+    /// # Errors
+    /// See [`Error`]: some may still lead here.
+    pub(crate) async fn forget_merged(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        deadline: Instant,
+    ) -> Result<Vec<CustomerId>, Error> {
+        let known = match self.get_profile(tenant, customer, deadline).await {
+            // Only the way to another profile is left of it.
+            Err(Error::Moved { .. }) => return Ok(Vec::new()),
+            known => known?,
+        };
+        let merges = known.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
+        let arrivals = merges.map_or(&[][..], Merges::arrivals);
+        if arrivals.iter().any(|arrival| arrival.arriving != Arriving::Settled) {
+            // It cannot be deleted now: until it can, the ids that lead to it have to.
+            return Err(Error::NotLed { reason: Refusal::Moving.to_string() });
+        }
+        // First, because a retry would no longer find these ids.
+        self.list_erasures(tenant, customer, arrivals.iter().map(|arrival| &arrival.from), deadline).await?;
+        let merging = &self.inner.merging();
+        let forgotten = arrivals.iter().map(|arrival| {
+            let of = Pair { tenant, source: &arrival.from, target: customer, merge: arrival.merge };
+            async move { merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| of.source.clone()) }
+        });
+        join_all(forgotten).await.into_iter().collect()
+    }
+}
+
+impl Inner {
+    pub(crate) fn merging(&self) -> Merging {
+        Merging { post: self.post.clone(), router: self.router }
+    }
+}

@@ -1,0 +1,13 @@
+//! The [`Handle`](handle::Handle) that `api` and `node` call, with one file for each subject.
+
+mod accounts;
+mod attributes;
+mod bulk;
+mod customers;
+pub mod erasure;
+mod experiments;
+pub mod gauges;
+pub mod handle;
+pub(crate) mod merging;
+mod operations;
+pub mod usage;

@@ -1,0 +1,78 @@
+//! The tenants' use of their quotas, and the node's use of its memory (docs/limits.md).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use proffer_engine::keys::TenantId;
+use proffer_engine::model::quotas::{ShardTable, TableUse};
+use proffer_engine::profile::cells::Look;
+use proffer_engine::profile::usage::Usage;
+use tokio::time::Instant;
+
+use crate::catalogue::view::TenantView;
+use crate::client::handle::Handle;
+use crate::routing::{Answer, ToShard};
+use crate::types::activity::Activity;
+use crate::types::error::Error;
+use crate::types::limits::HOLDINGS_WAIT_MS;
+use crate::types::memory::Memory;
+use crate::types::throttle::Throttle;
+
+impl Handle {
+    /// Returns the record of which tenants are active on this node.
+    pub fn activity(&self) -> &Activity {
+        &self.inner.background.activity
+    }
+
+    /// Returns the throttle of a tenant on this node.
+    pub fn throttle(&self, tenant: &TenantId) -> Arc<Throttle> {
+        self.inner.background.throttle(tenant)
+    }
+
+    /// Returns the throttle of a tenant, if it has to give way to others now.
+    pub fn throttle_in_force(&self, tenant: &TenantId) -> Option<Arc<Throttle>> {
+        let view = self.tenant(tenant)?;
+        (view.catalog.quotas().throttled && self.activity().is_contended(view.number)).then(|| self.throttle(tenant))
+    }
+
+    /// Returns the node's memory gauge.
+    pub fn memory(&self) -> &Memory {
+        &self.inner.memory
+    }
+
+    /// Returns a tenant's use of every table.
+    ///
+    /// # Errors
+    /// A shard does not answer in time.
+    pub async fn usage(&self, view: &TenantView, deadline: Instant) -> Result<Vec<TableUse>, Error> {
+        let answers = self.ask_all(ToShard::Usage { tenant: view.tenant.clone() }, deadline).await?;
+        let usage = |answer| if let Answer::Usage(usage) = answer { Ok(usage) } else { Err(Error::Unknown) };
+        Ok(self.tables(view, &answers.into_iter().map(usage).collect::<Result<Vec<_>, _>>()?))
+    }
+
+    /// The same for all tenants, by the shards that this node leads.
+    pub(crate) async fn local_usage(&self) -> Vec<(TenantId, Vec<TableUse>)> {
+        let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
+        let states = join_all(self.inner.router.all().map(|shard| self.inner.post.local.state(shard, deadline))).await;
+        let in_force = self.inner.views.load();
+        let tenants = in_force.tenants.iter().map(|(tenant, view)| {
+            let shards: Vec<_> = states.iter().flatten().map(|state| state.usage(tenant)).collect();
+            (tenant.clone(), self.tables(view, &shards))
+        });
+        tenants.collect()
+    }
+
+    /// The fullest shard is the first to refuse, so it stands for all.
+    fn tables(&self, view: &TenantView, shards: &[Usage]) -> Vec<TableUse> {
+        let sharded = ShardTable::ALL.iter().map(|&table| {
+            let fullest = shards.iter().map(|usage| usage[table]).max().unwrap_or(0);
+            TableUse {
+                table: table.as_str(),
+                used: fullest * table.parts(self.inner.router.shards()),
+                limit: view.catalog.quotas().of(table),
+            }
+        });
+        sharded.chain(view.catalog.usage()).collect()
+    }
+}

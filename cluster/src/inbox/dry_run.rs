@@ -1,0 +1,202 @@
+//! Deciding outside a shard's turn, on a copy of what it reads: dry runs, and the long way of explaining a decision.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proffer_engine::decide::comparisons::Comparison;
+use proffer_engine::decide::decision::{Decision, Explanation, Proposition};
+use proffer_engine::decide::request::{Explain, Request};
+use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
+use proffer_engine::decide::view::Instant as Moment;
+use proffer_engine::decide::{Scratch, Situation, decide as decide_on};
+use proffer_engine::keys::OfferKey;
+use proffer_engine::learn::Learned;
+use proffer_engine::limits::EXPLANATION_BUDGETS;
+use proffer_engine::profile::cells::{Look, ProfileId};
+use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::pending::Pending;
+use proffer_engine::profile::shard::ShardState;
+use proffer_engine::snapshot::Binding;
+use proffer_engine::time::Timestamp;
+use tokio::time::Instant;
+
+use crate::catalogue::view::TenantView;
+use crate::inbox::planned::{Searched, offers_on_page};
+use crate::requests::{Call, Decided};
+use crate::types::error::Error;
+use crate::types::limits::COMPARED_OFFERS_MAX;
+use crate::types::metrics::{Stage, Times};
+
+/// Everything a decision reads. The state is an excerpt with the customer's profile.
+#[derive(Debug)]
+pub(crate) struct Inputs {
+    pub(crate) state: ShardState,
+    pub(crate) pending: Pending,
+    pub(crate) view: Arc<TenantView>,
+    pub(crate) learned: Arc<Learned>,
+    pub(crate) request: Request,
+    pub(crate) at: Moment,
+    pub(crate) seed: u64,
+    /// Offers that others took the last unit of while this was decided: the request excludes them too.
+    pub(crate) masked: Vec<OfferKey>,
+    /// Nothing was free: others took it again and again.
+    pub(crate) barren: bool,
+    /// The present, if `at` is another instant.
+    pub(crate) present: Option<Timestamp>,
+}
+
+/// A decision as a turn leaves it.
+#[derive(Debug)]
+pub(crate) struct Raw {
+    pub(crate) decided: Decided,
+    /// What it was decided on, if it is still to be explained.
+    pub(crate) inputs: Option<Box<Inputs>>,
+    /// What was asked, once it is answered.
+    pub(crate) request: Option<Box<Request>>,
+    /// How long its stages took, once it is answered.
+    pub(crate) took: Times,
+}
+
+impl Inputs {
+    /// Decides as the turn did, with the larger budget of an explanation.
+    fn decide_explained(&self) -> Decision {
+        let look = self.pending.view(&self.state);
+        let id = self.profile_id();
+        let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
+        let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
+        scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
+        let subject = look.subject(&id);
+        let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
+        decide_on(snapshot, subject, &mut binding, &escrow, learned, request, &self.at, self.seed, &mut scratch)
+    }
+
+    /// Decides within the budget of a real call, and without an explanation.
+    fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
+        let look = self.pending.view(&self.state);
+        let id = self.profile_id();
+        let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
+        let noting = Noting::new(&escrow);
+        let subject = look.subject(&id);
+        let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
+        let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
+        let unexplained = Request { explain: Explain::Off, ..request.clone() };
+        let decision = decide_on(
+            snapshot,
+            subject,
+            &mut binding,
+            &noting,
+            learned,
+            &unexplained,
+            &self.at,
+            self.seed,
+            &mut scratch,
+        );
+        if let Some(spender) = decision.remarks.over_budget {
+            return Err(self.view.over_budget(spender));
+        }
+        let read = Read {
+            at: self.at,
+            seed: self.seed,
+            escrow: noting.into_seen(),
+            refused: self.masked.clone(),
+            contention: Contention::None,
+            learned: Arc::clone(learned),
+            rows: scratch.take_rows(),
+            strata: scratch.strata(),
+        };
+        let trace = is_traced.then(|| Box::new(Trace::new(subject, request, read, &decision)));
+        Ok((decision, trace))
+    }
+
+    /// Explains `answered`, which was decided on this and may have lost some of it since: what did is told as that.
+    fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
+        let Decision { propositions, explanation, .. } = self.decide_explained();
+        let mut explanation = explanation?;
+        let mut lost = self.masked.clone();
+        let mut left = answered.propositions.iter().peekable();
+        let mut factors = std::mem::take(&mut explanation.factors).into_iter();
+        for chosen in &propositions {
+            let factors = factors.next();
+            let is_same = |kept: &&Proposition| (kept.offer, kept.slot) == (chosen.offer, chosen.slot);
+            if left.next_if(is_same).is_some() {
+                explanation.factors.extend(factors);
+            } else {
+                lost.push(chosen.offer);
+            }
+        }
+        let limit = match self.request.explain {
+            Explain::Off => 0,
+            Explain::Full { limit } => limit as usize,
+        };
+        let is_answered = |offer| answered.propositions.iter().any(|kept| kept.offer == offer);
+        explanation.account_for(&lost, is_answered, limit);
+        Some(explanation)
+    }
+
+    fn profile_id(&self) -> ProfileId {
+        ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() }
+    }
+
+    /// Returns the values that were compared for the offers that `decision` explains.
+    fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
+        let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
+        let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
+        let look = self.pending.view(&self.state);
+        let situation = Situation {
+            snapshot: &self.view.snapshot,
+            subject: look.subject(&self.profile_id()),
+            escrow: &look.escrow(self.view.number),
+            learned: &self.learned,
+            request: &self.request,
+            at: &self.at,
+        };
+        removed.iter().map(|removed| removed.offer).zip(situation.comparisons(&self.view.catalog, removed)).collect()
+    }
+
+    /// Decides, takes nothing, and notes what is read if that is asked for.
+    pub(crate) fn try_out(mut self, call: &Call) -> Result<Decided, Error> {
+        if let Some(now) = call.at {
+            self.present = Some(self.at.now);
+            self.at = Moment { now, frame: self.view.snapshot.calendar().frame(now) };
+        }
+        self.request.exclude_offers.extend(offers_on_page(&self.state, &self.profile_id(), call, self.at.now));
+        let (mut decision, trace) = self.decide(call.trace)?;
+        if self.request.explain != Explain::Off {
+            decision = self.decide_explained();
+            if let Some(spender) = decision.remarks.over_budget {
+                return Err(self.view.over_budget(spender));
+            }
+        }
+        if let Some((explanation, offer)) = decision.explanation.as_mut().zip(call.focus) {
+            explanation.removed.retain(|removed| removed.offer == offer);
+        }
+        let expires = vec![None; decision.propositions.len()];
+        Ok(Decided {
+            comparisons: self.comparisons(&decision),
+            decision,
+            id: DecisionId(self.seed),
+            at: self.at.now,
+            seed: self.seed,
+            duplicate: false,
+            excluded: BTreeMap::new(),
+            degraded: None,
+            view: self.view,
+            expires,
+            trace,
+        })
+    }
+}
+
+impl Raw {
+    /// The decision, explained if that was asked for, and how long it all took.
+    pub(crate) fn finish(self) -> (Decided, Times) {
+        let Raw { mut decided, inputs, mut took, .. } = self;
+        if let Some(inputs) = inputs {
+            let begun = Instant::now();
+            decided.decision.explanation = inputs.explain(&decided.decision);
+            decided.comparisons = inputs.comparisons(&decided.decision);
+            took[Stage::Explain as usize] = Some(begun.elapsed());
+        }
+        (decided, took)
+    }
+}

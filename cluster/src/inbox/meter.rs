@@ -1,0 +1,134 @@
+//! What is counted of a shard's calls.
+
+use proffer_engine::decide::decision::{EmptyReason, PropositionKind};
+
+use crate::requests::{Decided, Responded};
+use crate::types::metrics::{Counter, Histogram, Stage, Times};
+
+/// Why places of answers stay empty, in the order of [`ShardMeter::empty`].
+pub const EMPTY_REASONS: [EmptyReason; 6] = [
+    EmptyReason::NoCandidate,
+    EmptyReason::Inactive,
+    EmptyReason::FallbackUnavailable,
+    EmptyReason::Coupling,
+    EmptyReason::Limit,
+    EmptyReason::Holdout,
+];
+
+/// What came of the calls to one shard while it was led here, since the node started.
+#[derive(Debug, Default)]
+pub struct ShardMeter {
+    /// How long answered decisions were in each of [`Stage::ALL`].
+    pub stages: [Histogram; Stage::ALL.len()],
+    /// Decisions answered.
+    pub decided: Counter,
+    /// First answers given again to a retry.
+    pub repeated: Counter,
+    /// Dry runs.
+    pub tried: Counter,
+    /// Offers that were candidates, over all decisions that counted them; the next three are what was left of them.
+    pub candidates: Counter,
+    /// After hard rules.
+    pub qualified: Counter,
+    /// After opt-outs, excludes, caps and budgets.
+    pub unsuppressed: Counter,
+    /// After contact policies.
+    pub contactable: Counter,
+    /// Propositions that won their place by score.
+    pub regular: Counter,
+    /// Mandatory ones.
+    pub mandatory: Counter,
+    /// Fallbacks.
+    pub fallback: Counter,
+    /// Offers withheld from held-out customers.
+    pub withheld: Counter,
+    /// Places left empty, by [`EMPTY_REASONS`].
+    pub empty: [Counter; EMPTY_REASONS.len()],
+    /// Decisions that passed over an offer because the shard held no unit of a global cap.
+    pub without_unit: Counter,
+    /// Decisions that lost a unit of a cap to another before they were committed, and were made again.
+    pub outrun_for_cap: Counter,
+    /// The same with what a contact policy or the mandatory limit leaves.
+    pub outrun_for_policy: Counter,
+    /// Outcomes recorded and counted.
+    pub outcomes: Counter,
+    /// Outcomes whose key was seen before.
+    pub outcomes_duplicate: Counter,
+    /// Outcomes that had come for their proposition before.
+    pub outcomes_repeat: Counter,
+    /// Outcomes past a limit: stored, and not counted there.
+    pub outcomes_over_cap: Counter,
+    /// Outcomes that came after the reservation had lapsed.
+    pub outcomes_late: Counter,
+    /// Calls refused because too much waited.
+    pub shed: Counter,
+}
+
+impl ShardMeter {
+    /// A decision is answered.
+    pub(crate) fn note_decided(&self, decided: &Decided, took: &Times) {
+        for (stage, took) in self.stages.iter().zip(took) {
+            if let Some(took) = took {
+                stage.note(*took);
+            }
+        }
+        if decided.duplicate {
+            self.repeated.add(1);
+            return;
+        }
+        self.decided.add(1);
+        let decision = &decided.decision;
+        let funnel = &decision.funnel;
+        for (counter, count) in [
+            (&self.candidates, funnel.total_candidates),
+            (&self.qualified, funnel.after_qualification),
+            (&self.unsuppressed, funnel.after_suppression),
+            (&self.contactable, funnel.after_contact_policy),
+        ] {
+            counter.add(u64::from(count));
+        }
+        for (counter, kind) in [
+            (&self.regular, PropositionKind::Regular),
+            (&self.mandatory, PropositionKind::Mandatory),
+            (&self.fallback, PropositionKind::Fallback),
+        ] {
+            let those = decision.propositions.iter().filter(|proposition| proposition.kind == kind);
+            counter.add(those.count() as u64);
+        }
+        self.withheld.add(decision.ghosts.len() as u64);
+        for reason in decision.slots.iter().filter_map(|slot| slot.empty).chain(decision.empty) {
+            self.empty[reason as usize].add(1);
+        }
+        if decision.remarks.budget_limited {
+            self.without_unit.add(1);
+        }
+    }
+
+    /// `apply` found no unit for what a decision takes: of these caps, or else of a policy.
+    pub(crate) fn note_outrun(&self, is_for_cap: bool) {
+        let counter = if is_for_cap { &self.outrun_for_cap } else { &self.outrun_for_policy };
+        counter.add(1);
+    }
+
+    /// An outcome is answered. It counts as the first that is said of it.
+    pub(crate) fn note_responded(&self, responded: &Responded) {
+        let counter = match *responded {
+            Responded { duplicate: true, .. } => &self.outcomes_duplicate,
+            Responded { repeat: true, .. } => &self.outcomes_repeat,
+            Responded { over_cap: true, .. } => &self.outcomes_over_cap,
+            Responded { late: true, .. } => &self.outcomes_late,
+            Responded { .. } => &self.outcomes,
+        };
+        counter.add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reasons_are_listed_in_their_order() {
+        assert!(EMPTY_REASONS.iter().zip(0..).all(|(reason, place)| *reason as usize == place));
+    }
+}

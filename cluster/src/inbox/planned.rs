@@ -1,0 +1,91 @@
+//! A decision that is planned but not proposed yet, and the escrow view that planning reads.
+
+use std::cell::RefCell;
+
+use proffer_engine::decide::view::{EscrowView, Free};
+use proffer_engine::keys::{CapKey, OfferKey, Revision};
+use proffer_engine::profile::cells::{Look, ProfileId};
+use proffer_engine::profile::command::{AccountId, Take};
+use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::trials::Enrolment;
+use proffer_engine::time::{SECOND_MS, Timestamp};
+
+use crate::inbox::dry_run::Raw;
+use crate::requests::Call;
+use crate::types::error::Error;
+use crate::types::limits::MISSES_MAX;
+
+/// A decision that is not proposed yet.
+pub(crate) struct Plan {
+    pub(crate) raw: Box<Raw>,
+    pub(crate) take: Option<Box<Take>>,
+    pub(crate) enrolments: Vec<Enrolment>,
+    /// Accounts in which it found no unit.
+    pub(crate) missed: Vec<AccountId>,
+}
+
+/// A plan that returns from a background thread.
+pub(crate) struct Offloaded {
+    pub(crate) plan: Result<Plan, Error>,
+    /// The revision that it was made under. Its command carries that one, so that a later fence refuses it.
+    pub(crate) revision: Revision,
+    pub(crate) profile: Option<Profile>,
+    pub(crate) at: Timestamp,
+}
+
+impl Offloaded {
+    /// Returns true if it read the profile of now, in this minute. Periods of caps and schedules change only between minutes.
+    pub(crate) fn is_fresh(&self, profile: Option<&Profile>, now: Timestamp) -> bool {
+        let minute = |at: Timestamp| at.0.div_euclid(60 * SECOND_MS);
+        self.profile.as_ref() == profile && minute(self.at) == minute(now)
+    }
+}
+
+/// The tenant's escrow, and what a decision looked for there in vain.
+pub(crate) struct Searched<'a, L: ?Sized> {
+    look: &'a L,
+    tenant: u32,
+    pub(crate) missed: RefCell<Vec<AccountId>>,
+    /// Nothing is free: the last resort of a decision that others keep outrunning.
+    barren: bool,
+    /// The present, in a dry run at another instant. Other periods than its own have units.
+    present: Option<Timestamp>,
+}
+
+impl<'a, L: Look + ?Sized> Searched<'a, L> {
+    pub(crate) fn new(look: &'a L, tenant: u32, barren: bool) -> Self {
+        Searched { look, tenant, missed: RefCell::default(), barren, present: None }
+    }
+
+    pub(crate) fn seen_from(self, present: Option<Timestamp>) -> Self {
+        Searched { present, ..self }
+    }
+}
+
+impl<L: Look + ?Sized> EscrowView for Searched<'_, L> {
+    fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
+        let escrow = self.look.escrow(self.tenant);
+        if let Some(present) = self.present {
+            let account = |at| escrow.free(cap, at).map(|free| free.account);
+            if account(present) != account(now) {
+                return Some(Free::unlimited(cap));
+            }
+        }
+        let mut free = escrow.free(cap, now)?;
+        if self.barren {
+            free.amount = 0;
+        }
+        let mut missed = self.missed.borrow_mut();
+        // Of a soft cap nothing is to be had: what is left of it is left for all.
+        if free.left.is_none() && missed.len() < MISSES_MAX {
+            let accounts = [(free.account, free.amount)].into_iter().chain(free.next);
+            missed.extend(accounts.filter(|(_, amount)| *amount == 0).map(|(account, _)| account));
+        }
+        Some(free)
+    }
+}
+
+/// Returns the offers that earlier calls with the same page key were given.
+pub(crate) fn offers_on_page(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
+    call.page.and_then(|page| Some(look.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
+}

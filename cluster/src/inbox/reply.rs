@@ -1,0 +1,28 @@
+//! Waits for the reply to a request in an inbox.
+
+use std::future::Future;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::inbox::shard::ShardDoor;
+use crate::types::error::Error;
+
+/// Whether the shard is of the same generation still as when `founder` was read: what was answered since is its answer.
+///
+/// # Errors
+/// [`Error::Unknown`] if not: what the lost generation has done is lost, or not.
+pub(crate) fn of_generation(shard: &ShardDoor, founder: u64) -> Result<(), Error> {
+    if shard.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
+}
+
+/// Waits for an answer. A reply port dropped unanswered, or none in time, leaves the outcome unknown.
+pub(crate) async fn answered<T>(
+    deadline: Instant,
+    answer: impl Future<Output = Result<Result<T, Error>, oneshot::error::RecvError>>,
+) -> Result<T, Error> {
+    match timeout_at(deadline, answer).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) | Err(_) => Err(Error::Unknown),
+    }
+}

@@ -1,0 +1,261 @@
+//! The file of a backup.
+//!
+//! ```text
+//! file   = magic "PROFBKUP", block*, footer
+//! block  = length u32 (never 0), crc32c u32, bytes
+//! footer = 0 u32, xxh3-128 of everything before it
+//! ```
+//!
+//! The first block is the format number and the [`Manifest`]; then come the groups, the catalogue's first: a [`GroupHead`], and as many pieces of state as
+//! it says. All numbers are little endian. Written and read in one pass, so that it can come from a network and go into a pipe.
+
+use std::io::Read;
+
+use bincode::{Decode, Encode};
+use proffer_engine::codec::{self, DecodeError};
+use proffer_engine::profile::command::Position;
+use proffer_engine::time::Timestamp;
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::types::format::{FORMAT, MIGRATION};
+use crate::types::founding::Founding;
+use crate::types::group::Group;
+use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
+
+const MAGIC: [u8; 8] = *b"PROFBKUP";
+const PREFIX_BYTES: usize = 8;
+const HASH_BYTES: usize = 16;
+
+/// What a backup is of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Manifest {
+    V1 {
+        founding: Founding,
+        /// Cluster time when the first group was cut.
+        taken_at: Timestamp,
+    },
+}
+
+/// What comes before a group's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum GroupHead {
+    V1 {
+        group: Group,
+        /// The last entry that is in it.
+        position: Position,
+        /// How many pieces follow.
+        pieces: u64,
+    },
+}
+
+/// A file that is no whole backup.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// It cannot be read.
+    #[error("cannot read the backup: {0}")]
+    Io(#[from] std::io::Error),
+    /// It is not what was written.
+    #[error("this is no sound backup: {0}")]
+    Corrupt(String),
+    /// Its parts were not cut as they stood at one time: leaders changed, or a profile was being merged.
+    #[error("the parts of this backup do not fit together: {0}")]
+    Torn(String),
+    /// A build with another format number wrote it.
+    #[error("this backup is not of format {FORMAT}, which this build reads: {MIGRATION}")]
+    OtherFormat,
+    /// A part cannot be decoded.
+    #[error("this backup cannot be read: {0}")]
+    Unreadable(#[from] DecodeError),
+}
+
+fn corrupt(what: &str) -> ArchiveError {
+    ArchiveError::Corrupt(what.to_owned())
+}
+
+/// Makes the file's bytes, block by block.
+pub(super) struct Writer {
+    hash: Xxh3,
+}
+
+impl Writer {
+    /// The first bytes.
+    pub(super) fn begin(manifest: &Manifest) -> (Writer, Vec<u8>) {
+        let mut writer = Writer { hash: Xxh3::new() };
+        writer.hash.update(&MAGIC);
+        let manifest = writer.block(&[&[FORMAT], &codec::encode(manifest)[..]].concat());
+        (writer, [&MAGIC[..], &manifest].concat())
+    }
+
+    /// The bytes of the next block, which must not be empty.
+    pub(super) fn block(&mut self, bytes: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(bytes.len()).expect("pieces are far smaller");
+        let block = [&length.to_le_bytes()[..], &crc32c::crc32c(bytes).to_le_bytes(), bytes].concat();
+        self.hash.update(&block);
+        block
+    }
+
+    /// The last bytes.
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        let end = [0; 4];
+        self.hash.update(&end);
+        [&end[..], &self.hash.digest128().to_le_bytes()].concat()
+    }
+}
+
+/// One group's part.
+pub(super) struct Part {
+    pub(crate) group: Group,
+    pub(crate) position: Position,
+    pub(crate) pieces: Vec<Vec<u8>>,
+}
+
+/// Reads a backup in one pass. Memory: one group.
+pub(super) struct Reader<R> {
+    from: R,
+    hash: Xxh3,
+    pub(super) manifest: Manifest,
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads the beginning.
+    pub(super) fn open(mut from: R) -> Result<Self, ArchiveError> {
+        let mut magic = [0; MAGIC.len()];
+        let is_whole = read_whole(&mut from, &mut magic)?;
+        if !is_whole || magic != MAGIC {
+            return Err(corrupt("it does not begin as a backup does"));
+        }
+        let mut hash = Xxh3::new();
+        hash.update(&magic);
+        let block = next_block(&mut from, &mut hash)?.ok_or_else(|| corrupt("it says nothing of itself"))?;
+        let manifest = block.strip_prefix(&[FORMAT]).ok_or(ArchiveError::OtherFormat)?;
+        let manifest = codec::decode("a backup's manifest", manifest)?;
+        Ok(Reader { from, hash, manifest })
+    }
+
+    /// The next group; `None` once everything was read, and is what was written.
+    pub(super) fn next(&mut self) -> Result<Option<Part>, ArchiveError> {
+        let Some(head) = next_block(&mut self.from, &mut self.hash)? else {
+            let mut stated = [0; HASH_BYTES];
+            if !read_whole(&mut self.from, &mut stated)? || stated != self.hash.digest128().to_le_bytes() {
+                return Err(corrupt("its hash is not the one it states"));
+            }
+            if read_whole(&mut self.from, &mut [0])? {
+                return Err(corrupt("something comes after its end"));
+            }
+            return Ok(None);
+        };
+        let GroupHead::V1 { group, position, pieces: count } = codec::decode("a part of a backup", &head)?;
+        let mut pieces = Vec::new();
+        for _ in 0..count {
+            let piece = next_block(&mut self.from, &mut self.hash)?;
+            pieces.push(piece.ok_or_else(|| corrupt("pieces of a state are missing"))?);
+        }
+        Ok(Some(Part { group, position, pieces }))
+    }
+}
+
+/// The next block's bytes; `None` where the footer begins.
+fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, ArchiveError> {
+    let mut prefix = [0; PREFIX_BYTES];
+    let (length, crc) = prefix.split_at_mut(PREFIX_BYTES / 2);
+    if !read_whole(from, length)? {
+        return Err(corrupt("it ends too early"));
+    }
+    hash.update(length);
+    let length = u32::from_le_bytes(length.try_into().expect("half of eight")) as usize;
+    if length == 0 {
+        return Ok(None);
+    }
+    if length > SNAPSHOT_CHUNK_BYTES_MAX {
+        return Err(corrupt("a block is longer than any is"));
+    }
+    let mut block = vec![0; length];
+    if !read_whole(from, crc)? || !read_whole(from, &mut block)? {
+        return Err(corrupt("it ends too early"));
+    }
+    if crc != crc32c::crc32c(&block).to_le_bytes() {
+        return Err(corrupt("a block is not what was written"));
+    }
+    hash.update(crc);
+    hash.update(&block);
+    Ok(Some(block))
+}
+
+/// Fills a buffer; `false` if the end comes before.
+fn read_whole(from: &mut impl Read, buffer: &mut [u8]) -> Result<bool, ArchiveError> {
+    match from.read_exact(buffer) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::keys::ShardId;
+    use proffer_engine::profile::command::Leader;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_of_another_format_is_refused_with_the_remedy() {
+        let file = [&MAGIC[..], &Writer { hash: Xxh3::new() }.block(&[0, 1, 2])].concat();
+        let error = Reader::open(&file[..]).err().unwrap().to_string();
+        assert!(error.contains("export") && error.contains("import"), "{error}");
+    }
+
+    const POSITION: Position = Position { leader: Leader { term: 4, replica: 5 }, index: 300 };
+
+    fn archive() -> Vec<u8> {
+        let (mut writer, mut bytes) =
+            Writer::begin(&Manifest::V1 { founding: Founding::new([9; 16], 1), taken_at: Timestamp(5) });
+        for (group, pieces) in [(Group::Meta, vec![&b"one"[..], b"two"]), (Group::Shard(ShardId(0)), Vec::new())] {
+            let head = GroupHead::V1 { group, position: POSITION, pieces: pieces.len() as u64 };
+            bytes.extend(writer.block(&codec::encode(&head)));
+            pieces.into_iter().for_each(|piece| bytes.extend(writer.block(piece)));
+        }
+        bytes.extend(writer.finish());
+        bytes
+    }
+
+    fn read(bytes: &[u8]) -> Result<Vec<(Group, Vec<Vec<u8>>)>, ArchiveError> {
+        let mut reader = Reader::open(bytes)?;
+        let mut parts = Vec::new();
+        while let Some(part) = reader.next()? {
+            assert_eq!(part.position, POSITION);
+            parts.push((part.group, part.pieces));
+        }
+        Ok(parts)
+    }
+
+    #[test]
+    fn a_backup_keeps_its_bytes() {
+        let hex: String = archive().iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, GOLDEN.concat().replace(' ', ""));
+    }
+
+    const GOLDEN: [&str; 6] = [
+        "50524f46424b5550 15000000 588dd2cd 07 00 09090909090909090909090909090909 01 00 0a",
+        "08000000 1b04fa00 00 00 04 05 fb2c01 02",
+        "03000000 e9b2942a 6f6e65",
+        "03000000 a3b3d852 74776f",
+        "09000000 e2d3309f 00 01 00 04 05 fb2c01 00",
+        "00000000 971020e689f806ecd0ab37dde76a965c",
+    ];
+
+    #[test]
+    fn what_was_written_is_read_and_no_other_byte_will_do() {
+        let bytes = archive();
+        let parts = [(Group::Meta, vec![b"one".to_vec(), b"two".to_vec()]), (Group::Shard(ShardId(0)), Vec::new())];
+        assert_eq!(read(&bytes).unwrap(), parts);
+        for at in 0..bytes.len() {
+            for bit in 0..8 {
+                let mut rotten = bytes.clone();
+                rotten[at] ^= 1 << bit;
+                assert!(read(&rotten).is_err(), "bit {bit} of byte {at}");
+            }
+            assert!(read(&bytes[..at]).is_err(), "cut after {at} bytes");
+        }
+        assert!(read(&[&bytes[..], &[0]].concat()).is_err());
+    }
+}

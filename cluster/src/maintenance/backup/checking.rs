@@ -1,0 +1,183 @@
+//! Whether the parts of a backup fit together: no unit is in two places, no profile in two shards or in none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+
+use proffer_engine::budget::escrow::EscrowAccount;
+use proffer_engine::budget::ledger::AccountState;
+use proffer_engine::keys::ShardId;
+use proffer_engine::limits::MERGED_MS;
+use proffer_engine::profile::cells::Look;
+use proffer_engine::profile::merging::{Arriving, Leaving, MergeId, Merges};
+use proffer_engine::profile::shard::ShardState;
+use proffer_engine::time::Timestamp;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::archive::{ArchiveError, Manifest, Part, Reader};
+use crate::catalogue::state::MetaState;
+use crate::types::group::Group;
+use crate::types::limits::BACKUP_MERGES_MS;
+
+/// What a sound backup holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contents {
+    /// Id of the cluster that it was taken of.
+    pub cluster: u128,
+    /// Cluster time when it was.
+    pub taken_at: Timestamp,
+    /// Profiles in all shards.
+    pub profiles: u64,
+    /// The groups, the catalogue's first.
+    pub groups: Vec<GroupContents>,
+}
+
+/// One group's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupContents {
+    /// Which shard; `None`: the catalogue with the ledger.
+    pub shard: Option<ShardId>,
+    /// Index of the last entry that is in it.
+    pub entry: u64,
+    /// XXH3-128 of its pieces: two states that applied the same entries have the same.
+    pub hash: u128,
+}
+
+/// Reads a backup and says what it holds. Memory: the catalogue, and one shard. O(its bytes).
+///
+/// # Errors
+/// It is not what was written, or its parts do not fit together: then it is no backup.
+pub fn check(from: impl Read) -> Result<Contents, ArchiveError> {
+    let mut reader = Reader::open(from)?;
+    let mut checker = Checker::new(reader.manifest);
+    while let Some(part) = reader.next()? {
+        checker.take(part)?;
+    }
+    checker.finish()
+}
+
+/// A group's state, as it was cut.
+pub(super) enum State {
+    Catalogue(Box<MetaState>),
+    Shard(Box<ShardState>),
+}
+
+/// What is known of the parts read so far.
+pub(super) struct Checker {
+    manifest: Manifest,
+    catalogue: Option<Box<MetaState>>,
+    contents: Contents,
+    /// Merges whose source has left lately, and those whose target has taken it in lately.
+    left: BTreeSet<MergeId>,
+    arrived: BTreeSet<MergeId>,
+    /// All that sources and targets know of.
+    sources: BTreeSet<MergeId>,
+    targets: BTreeMap<MergeId, Arriving>,
+}
+
+fn torn(what: String) -> ArchiveError {
+    ArchiveError::Torn(what)
+}
+
+impl Checker {
+    pub(crate) fn new(manifest: Manifest) -> Self {
+        let Manifest::V1 { founding, taken_at } = manifest;
+        let contents = Contents { cluster: founding.cluster_id(), taken_at, profiles: 0, groups: Vec::new() };
+        let (left, arrived, sources, targets) = Default::default();
+        Checker { manifest, catalogue: None, contents, left, arrived, sources, targets }
+    }
+
+    /// Decodes the next part, and compares it with those before.
+    pub(super) fn take(&mut self, part: Part) -> Result<State, ArchiveError> {
+        let Part { group, position, pieces } = part;
+        let expected = match self.contents.groups.len() {
+            0 => Group::Meta,
+            number => Group::Shard(ShardId(u16::try_from(number - 1).unwrap_or(u16::MAX))),
+        };
+        if group != expected {
+            return Err(torn(format!("{group} stands where {expected} should")));
+        }
+        let mut hash = Xxh3::new();
+        pieces.iter().for_each(|piece| hash.update(piece));
+        let shard = if let Group::Shard(shard) = group { Some(shard) } else { None };
+        self.contents.groups.push(GroupContents { shard, entry: position.index, hash: hash.digest128() });
+        let Some(shard) = shard else {
+            let state = Box::new(MetaState::decode_chunks(pieces.into_iter())?);
+            let Manifest::V1 { founding, .. } = self.manifest;
+            if state.founding() != Some(founding) {
+                return Err(torn("the catalogue is another cluster's".to_owned()));
+            }
+            self.catalogue = Some(state.clone());
+            return Ok(State::Catalogue(state));
+        };
+        let state = ShardState::decode_chunks(pieces).map_err(|error| ArchiveError::Corrupt(error.to_string()))?;
+        let state = Box::new(state);
+        self.compare(shard, &state)?;
+        self.note_merges(&state);
+        self.contents.profiles += state.profile_count();
+        Ok(State::Shard(state))
+    }
+
+    /// Whether the ledger and a shard can have been like this at one time. What is granted and not received is told again; what was given back
+    /// and is booked must be gone from the shard.
+    fn compare(&self, shard: ShardId, state: &ShardState) -> Result<(), ArchiveError> {
+        let catalogue = self.catalogue.as_ref().expect("it comes first");
+        if state.generation() != catalogue.roster().generation(Group::Shard(shard)) {
+            return Err(torn(format!("shard {} was begun anew meanwhile", shard.0)));
+        }
+        if state.fence() > catalogue.revision() {
+            return Err(torn(format!("shard {} knows of a newer catalogue", shard.0)));
+        }
+        // A shard forgets what is closed.
+        let open = catalogue.ledger().accounts().filter(|(_, account)| account.state() != AccountState::Closed);
+        for (id, account) in open {
+            let Some((_, given)) = account.totals().find(|(of, _)| *of == shard) else { continue };
+            let held = state.account(id);
+            let of = |total: fn(&EscrowAccount) -> u64| held.map_or(0, total);
+            let is_possible = of(EscrowAccount::granted_seen) <= given.granted
+                && of(EscrowAccount::returned) >= given.returned
+                && of(EscrowAccount::minted) >= given.minted;
+            if !is_possible {
+                return Err(torn(format!("units of {id:?} are in shard {} and in the ledger", shard.0)));
+            }
+        }
+        Ok(())
+    }
+
+    fn note_merges(&mut self, state: &ShardState) {
+        let Manifest::V1 { taken_at, .. } = self.manifest;
+        let since = taken_at.plus_ms(-BACKUP_MERGES_MS);
+        for tenant in state.tenants() {
+            for merges in state.profiles_of(tenant).filter_map(|(_, profile)| profile.merges()) {
+                if let Some(away) = merges.away() {
+                    self.sources.insert(away.merge);
+                    if matches!(away.leaving, Leaving::Gone(until) if until.plus_ms(-MERGED_MS) >= since) {
+                        self.left.insert(away.merge);
+                    }
+                }
+                for arrival in Merges::arrivals(merges) {
+                    self.targets.insert(arrival.merge, arrival.arriving);
+                    if arrival.arriving != Arriving::Expected && arrival.at >= since {
+                        self.arrived.insert(arrival.merge);
+                    }
+                }
+            }
+        }
+    }
+
+    /// What the backup holds, once all of it was taken.
+    pub(super) fn finish(self) -> Result<Contents, ArchiveError> {
+        let Manifest::V1 { founding, .. } = self.manifest;
+        let expected = usize::from(founding.shards) + 1;
+        if self.contents.groups.len() != expected {
+            return Err(torn(format!("it has {} of {expected} groups", self.contents.groups.len())));
+        }
+        let has_come = |merge: &MergeId| self.targets.get(merge).is_some_and(|of| *of != Arriving::Expected);
+        if !self.left.iter().all(has_come) {
+            return Err(torn("a profile that was being merged is in no shard".to_owned()));
+        }
+        if !self.arrived.is_subset(&self.sources) {
+            return Err(torn("a profile that was being merged is in two shards".to_owned()));
+        }
+        Ok(self.contents)
+    }
+}

@@ -1,0 +1,97 @@
+//! The node that was asked for a backup: has every group cut by whoever leads it, and fetches what was cut.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use proffer_engine::codec;
+use proffer_engine::profile::command::Position;
+use tokio::time::Instant;
+
+use super::archive::{GroupHead, Manifest, Writer};
+use crate::client::handle::Handle;
+use crate::routing::consistent_snapshot::ToBackup;
+use crate::routing::{Answer, Post};
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_HOLD_MS};
+
+/// A backup that was cut: its file, a part at a time.
+pub struct Backup {
+    post: Post,
+    number: u64,
+    writer: Option<Writer>,
+    /// The file's first bytes, until they are taken.
+    first: Option<Vec<u8>>,
+    parts: VecDeque<Part>,
+}
+
+impl std::fmt::Debug for Backup {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Backup").field("parts", &self.parts.len()).finish_non_exhaustive()
+    }
+}
+
+/// A group's state, as far as it is not fetched yet.
+struct Part {
+    group: Group,
+    /// Where it lies.
+    node: u64,
+    position: Position,
+    fetched: u64,
+}
+
+impl Handle {
+    /// Cuts every group, while the cluster goes on. What was acknowledged before is in it. [`check`](super::check) says whether its parts fit
+    /// together; if they do not, as happens when leaders change meanwhile, another one is taken.
+    ///
+    /// # Errors
+    /// A group is not led, or could not be cut in time.
+    pub async fn back_up(&self) -> Result<Backup, Error> {
+        let (post, number) = (self.inner.post.clone(), self.inner.entropy.u64());
+        let (writer, first) = Writer::begin(&Manifest::V1 { founding: self.inner.founding, taken_at: self.time()? });
+        let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);
+        post.send_to_leader(Group::Meta, ToBackup::Hold { backup: number }, deadline).await?;
+        let cut = async |group| {
+            let (node, answer) = post.send_to_leader(group, ToBackup::Cut { backup: number, group }, deadline).await?;
+            let Answer::Cut(position) = answer else { return Err(Error::Unknown) };
+            Ok(Part { group, node, position, fetched: 0 })
+        };
+        // The ledger after everything that was granted out of it.
+        let shards = try_join_all(self.inner.router.all().map(|shard| cut(Group::Shard(shard)))).await?;
+        let mut parts = VecDeque::from(shards);
+        parts.push_front(cut(Group::Meta).await?);
+        Ok(Backup { post, number, writer: Some(writer), first: Some(first), parts })
+    }
+}
+
+impl Backup {
+    /// The next bytes of the file; `None` after the last.
+    ///
+    /// # Errors
+    /// A part could not be fetched: the backup is lost.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        if let Some(first) = self.first.take() {
+            return Ok(Some(first));
+        }
+        let Some(part) = self.parts.front_mut() else { return Ok(self.writer.take().map(Writer::finish)) };
+        let Part { group, node, position, fetched } = *part;
+        let deadline = Instant::now() + Duration::from_millis(BACKUP_BATCH_MS);
+        let fetch = ToBackup::Fetch { backup: self.number, group, from: fetched };
+        let Answer::Pieces(pieces, left) = self.post.send_on(node, fetch, deadline).await? else {
+            return Err(Error::Unknown);
+        };
+        part.fetched += pieces.len() as u64;
+        if left == 0 {
+            self.parts.pop_front();
+        }
+        let writer = self.writer.as_mut().expect("it is taken after the last part");
+        let mut bytes = Vec::new();
+        if fetched == 0 {
+            let head = GroupHead::V1 { group, position, pieces: pieces.len() as u64 + left };
+            bytes.extend(writer.block(&codec::encode(&head)));
+        }
+        pieces.iter().for_each(|piece| bytes.extend(writer.block(piece)));
+        Ok(Some(bytes))
+    }
+}

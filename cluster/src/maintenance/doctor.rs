@@ -1,0 +1,284 @@
+//! Whether a cluster is well: looks for what no call shows and no node can know alone (docs/adr/0039).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use proffer_engine::budget::holdings::{Grants, Unseen};
+use proffer_engine::keys::ShardId;
+use tokio::time::{Instant, sleep_until};
+
+use crate::client::handle::Handle;
+use crate::requests::{ClusterReport, GroupReport};
+use crate::routing::message::{Condition, ToDoctor};
+use crate::routing::{Answer, ToMeta};
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION_MS, DISK_LOW_BYTES, STRANDED_MS};
+
+/// What was looked at. [`Diagnosis::findings`] says what is wrong with it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// All nodes; `None`: it does not answer.
+    pub nodes: BTreeMap<u64, Option<Condition>>,
+    /// All groups, with their replicas.
+    pub groups: Vec<Comparison>,
+    /// Actions of global caps that nobody can take, by the shard that they were granted to. `None`: whoever leads the catalogue did not say.
+    pub stranded: Option<Vec<Stranded>>,
+}
+
+/// The replicas of a group after one entry of its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// Which group.
+    pub group: Group,
+    /// After which entry; `None`: none could be written.
+    pub index: Option<u64>,
+    /// Hash of what each node holds; `None`: it did not say so in time.
+    pub hashes: BTreeMap<u64, Option<u128>>,
+}
+
+/// Actions that a shard was granted and nobody can take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stranded {
+    /// To which shard.
+    pub shard: ShardId,
+    /// How many.
+    pub actions: u64,
+    /// Whether they are there, and nobody leads it. Else they do not arrive.
+    pub is_unled: bool,
+}
+
+impl Comparison {
+    /// The nodes that hold something else than most do; all, if there is no majority for anything.
+    pub fn deviating(&self) -> BTreeSet<u64> {
+        let known: BTreeMap<u64, u128> =
+            self.hashes.iter().filter_map(|(node, hash)| Some((*node, (*hash)?))).collect();
+        let holders = |hash: &u128| known.values().filter(|other| *other == hash).count();
+        known.iter().filter(|(_, hash)| holders(hash) * 2 <= known.len()).map(|(node, _)| *node).collect()
+    }
+}
+
+impl Diagnosis {
+    /// What is wrong, a sentence each.
+    pub fn findings(&self) -> Vec<String> {
+        let mut findings = Vec::new();
+        for (node, condition) in &self.nodes {
+            let Some(condition) = condition else {
+                findings.push(format!("n{node} does not answer"));
+                continue;
+            };
+            findings.extend(condition.trouble.iter().map(|trouble| format!("n{node}: {trouble}")));
+            if let Some(ahead) = condition.clock_ahead_ms.filter(|ahead| ahead.abs() > CLOCK_OFF_MS) {
+                findings.push(format!("the clock of n{node} is {ahead} ms ahead of cluster time"));
+            }
+            if let Some(free) = condition.free_bytes.filter(|free| *free < DISK_LOW_BYTES) {
+                findings.push(format!("the disk of n{node} has {} MiB left", free >> 20));
+            }
+        }
+        for comparison in &self.groups {
+            let (group, Comparison { index, hashes, .. }) = (comparison.group.in_words(), comparison);
+            let Some(index) = index else {
+                findings.push(format!("{group} cannot be written"));
+                continue;
+            };
+            let deviating = comparison.deviating().into_iter();
+            findings.extend(
+                deviating
+                    .map(|node| format!("n{node} holds something else of {group} than others after entry {index}")),
+            );
+            // A node that answers nothing is named once.
+            let silent = hashes.iter().filter(|(node, hash)| hash.is_none() && self.nodes.get(node) != Some(&None));
+            findings.extend(silent.map(|(node, _)| format!("n{node} did not get to entry {index} of {group} in time")));
+        }
+        let Some(stranded) = &self.stranded else {
+            findings.push("nobody says where the units of global caps are".to_owned());
+            return findings;
+        };
+        findings.extend(stranded.iter().map(|Stranded { shard, actions, is_unled }| {
+            let group = Group::Shard(*shard).in_words();
+            match is_unled {
+                true => format!("{actions} actions of global caps lie in {group}, which nobody leads"),
+                false => format!("{actions} actions of global caps do not arrive in {group}"),
+            }
+        }));
+        findings
+    }
+}
+
+impl Handle {
+    /// Asks every node how it is, compares the replicas of every group, and looks for units that nobody can take. Costs what a snapshot of each group
+    /// costs, on every node that has it. Never fails: what cannot be looked at is a finding.
+    pub async fn diagnose(&self, deadline: Instant) -> Diagnosis {
+        let begun = Instant::now();
+        let (report, before) = (self.report(), self.grants(deadline).await);
+        let nodes = report.nodes.iter().map(|node| async move {
+            let deadline = deadline.min(begun + Duration::from_millis(CONDITION_MS));
+            let answer = self.inner.post.send_on(node.node, ToDoctor::Condition, deadline).await;
+            let condition = match answer {
+                Ok(Answer::Condition(condition)) => Some(condition),
+                Ok(_) | Err(_) => None,
+            };
+            (node.node, condition)
+        });
+        let nodes: BTreeMap<u64, Option<Condition>> = join_all(nodes).await.into_iter().collect();
+        let compared: Vec<_> = report.groups.iter().map(|group| self.compare(group, &nodes, deadline)).collect();
+        let groups = stream::iter(compared).buffered(COMPARED_AT_ONCE).collect().await;
+        sleep_until(begun + Duration::from_millis(STRANDED_MS)).await;
+        let stranded =
+            before.zip(self.grants(deadline).await).map(|(before, after)| stranded(&report, &before, &after));
+        Diagnosis { nodes, groups, stranded }
+    }
+
+    async fn grants(&self, deadline: Instant) -> Option<Grants> {
+        let deadline = deadline.min(Instant::now() + Duration::from_millis(CONDITION_MS));
+        match self.inner.post.meta(ToMeta::Grants, deadline).await {
+            Ok(Answer::Grants(grants)) => Some(grants),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    async fn compare(
+        &self,
+        report: &GroupReport,
+        nodes: &BTreeMap<u64, Option<Condition>>,
+        deadline: Instant,
+    ) -> Comparison {
+        let (post, group) = (&self.inner.post, report.shard.map_or(Group::Meta, Group::Shard));
+        let deadline = deadline.min(Instant::now() + Duration::from_millis(COMPARE_MS));
+        let mark = match post.send_to_leader(group, ToDoctor::Mark { group }, deadline).await {
+            Ok((_, Answer::Marked(mark))) => mark,
+            Ok(_) | Err(_) => return Comparison { group, index: None, hashes: BTreeMap::new() },
+        };
+        let members = report.voters.iter().chain(&report.learners).copied().collect::<BTreeSet<u64>>();
+        let hashes = members.into_iter().map(|node| async move {
+            let answers = nodes.get(&node).is_some_and(Option::is_some);
+            let hash = match answers {
+                true => post.send_on(node, ToDoctor::Hash { group, mark }, deadline).await,
+                false => Err(Error::Expired),
+            };
+            let hash = match hash {
+                Ok(Answer::Hash(hash)) => Some(hash),
+                Ok(_) | Err(_) => None,
+            };
+            (node, hash)
+        });
+        Comparison { group, index: Some(mark.index), hashes: join_all(hashes).await.into_iter().collect() }
+    }
+}
+
+/// What was on its way at both looks, and what lies where nobody leads.
+fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stranded> {
+    let unled: BTreeSet<ShardId> =
+        report.groups.iter().filter(|group| group.leader.is_none()).filter_map(|group| group.shard).collect();
+    let there = after.with.iter().filter(|(shard, actions)| unled.contains(*shard) && **actions > 0);
+    let mut found: Vec<_> =
+        there.map(|(shard, actions)| Stranded { shard: *shard, actions: *actions, is_unled: true }).collect();
+    let mut under_way: BTreeMap<ShardId, u64> = BTreeMap::new();
+    let is_old = |grant: &&Unseen| {
+        let same = |earlier: &Unseen| {
+            (earlier.account, earlier.shard, earlier.granted) == (grant.account, grant.shard, grant.granted)
+        };
+        !unled.contains(&grant.shard) && before.unseen.iter().any(same)
+    };
+    for grant in after.unseen.iter().filter(is_old) {
+        *under_way.entry(grant.shard).or_default() += grant.actions;
+    }
+    found.extend(under_way.into_iter().map(|(shard, actions)| Stranded { shard, actions, is_unled: false }));
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::keys::CapKey;
+    use proffer_engine::profile::command::AccountId;
+
+    use super::*;
+
+    const WELL: Condition = Condition { clock_ahead_ms: Some(-3), free_bytes: None, trouble: Vec::new() };
+    const GROUP: Group = Group::Shard(ShardId(3));
+
+    fn compared(hashes: &[Option<u128>]) -> Comparison {
+        Comparison { group: GROUP, index: Some(9), hashes: (1..).zip(hashes.iter().copied()).collect() }
+    }
+
+    #[test]
+    fn whoever_holds_something_else_than_most_is_told_apart() {
+        for (hashes, deviating) in [
+            (&[Some(7), Some(7), Some(7)][..], &[][..]),
+            (&[Some(7), Some(8), Some(7)], &[2]),
+            (&[Some(7), Some(8), None], &[1, 2]),
+            (&[Some(7), None, None], &[]),
+            (&[Some(7), Some(8), Some(9)], &[1, 2, 3]),
+        ] {
+            assert_eq!(compared(hashes).deviating(), deviating.iter().copied().collect(), "{hashes:?}");
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_is_well_has_no_findings_and_each_ill_one() {
+        let nodes = BTreeMap::from([(1, Some(WELL)), (2, Some(WELL)), (3, Some(WELL))]);
+        let well = Diagnosis { nodes, groups: vec![compared(&[Some(7); 3])], stranded: Some(Vec::new()) };
+        assert_eq!(well.findings(), [""; 0]);
+        let mut ill = well;
+        let trouble = vec!["the disk is full".to_owned()];
+        ill.nodes.insert(1, Some(Condition { clock_ahead_ms: Some(-1_001), free_bytes: Some(5 << 20), trouble }));
+        ill.nodes.insert(4, None);
+        ill.groups = vec![
+            compared(&[Some(7), Some(8), Some(7)]),
+            Comparison { hashes: [(2, None), (4, None)].into(), ..compared(&[]) },
+            Comparison { group: Group::Meta, index: None, hashes: BTreeMap::new() },
+        ];
+        ill.groups[1].group = Group::Shard(ShardId(5));
+        let stranded = |is_unled| Stranded { shard: ShardId(3), actions: 12, is_unled };
+        ill.stranded = Some(vec![stranded(true), stranded(false)]);
+        assert_eq!(
+            ill.findings(),
+            [
+                "n1: the disk is full",
+                "the clock of n1 is -1001 ms ahead of cluster time",
+                "the disk of n1 has 5 MiB left",
+                "n4 does not answer",
+                "n2 holds something else of shard 3 than others after entry 9",
+                "n2 did not get to entry 9 of shard 5 in time",
+                "the catalogue cannot be written",
+                "12 actions of global caps lie in shard 3, which nobody leads",
+                "12 actions of global caps do not arrive in shard 3",
+            ]
+        );
+    }
+
+    #[test]
+    fn units_are_stranded_if_they_were_on_their_way_before_or_nobody_leads_where_they_are() {
+        let group = |shard, leader| GroupReport {
+            shard: Some(ShardId(shard)),
+            leader,
+            term: 1,
+            voters: Vec::new(),
+            learners: Vec::new(),
+            renewing: Vec::new(),
+            target: None,
+            recovery: None,
+        };
+        let groups = vec![group(0, Some(1)), group(1, None)];
+        let report = ClusterReport { cluster: 1, node: 1, meta_leader: None, nodes: Vec::new(), groups };
+        let unseen = |cap, shard, granted| Unseen {
+            account: AccountId { tenant: 1, cap: CapKey(cap), ordinal: 0 },
+            shard: ShardId(shard),
+            granted,
+            actions: 10,
+        };
+        let before =
+            Grants { with: BTreeMap::new(), unseen: vec![unseen(1, 0, 10), unseen(2, 0, 10), unseen(1, 1, 10)] };
+        let with = BTreeMap::from([(ShardId(0), 40), (ShardId(1), 15)]);
+        let after = Grants { with, unseen: vec![unseen(1, 0, 10), unseen(2, 0, 20), unseen(1, 1, 10)] };
+        assert_eq!(
+            stranded(&report, &before, &after),
+            [
+                Stranded { shard: ShardId(1), actions: 15, is_unled: true },
+                Stranded { shard: ShardId(0), actions: 10, is_unled: false }
+            ]
+        );
+    }
+}

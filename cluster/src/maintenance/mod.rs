@@ -1,0 +1,6 @@
+//! Backups, health checks and forced recovery.
+
+pub mod backup;
+pub mod doctor;
+pub(crate) mod force_recover;
+mod offline;

@@ -1,0 +1,48 @@
+//! A node's disk, opened without a node.
+
+use std::sync::Arc;
+
+use crate::ports::Ports;
+use crate::ports::offload::{self, Lane};
+use crate::raft::ReplicaPorts;
+use crate::routing::{PeerCarrier, Ways};
+use crate::storage::log::{Log, LogOptions, LogPorts};
+use crate::storage::snapshots::Snapshots;
+use crate::types::error::StartError;
+use crate::types::timing::Timing;
+
+pub(crate) fn unread(reason: impl ToString) -> StartError {
+    StartError::Recovery { what: "what lies on the disk".to_owned(), reason: reason.to_string() }
+}
+
+/// Opens log and snapshots, for replicas that are read or written and do not run. `log`: the one that must be there, if one is known to have been.
+///
+/// # Errors
+/// They cannot be read.
+pub(crate) async fn replicas_of(
+    ports: &Ports,
+    log: Option<u64>,
+    was_unsynced: bool,
+) -> Result<ReplicaPorts, StartError> {
+    let log_ports = LogPorts {
+        disk: Arc::clone(&ports.disk),
+        offload: Arc::clone(&ports.offload),
+        fatal: Arc::clone(&ports.fatal),
+        entropy: Arc::clone(&ports.entropy),
+    };
+    let options = LogOptions { expected: log, ..LogOptions::default() };
+    let (log, _) = Log::open(options, log_ports).await.map_err(unread)?;
+    let (disk, fatal) = (Arc::clone(&ports.disk), Arc::clone(&ports.fatal));
+    let snapshots = offload::call(&*ports.offload, Lane::Bulk, move || Snapshots::open(disk, fatal)).await;
+    Ok(ReplicaPorts {
+        log,
+        snapshots: snapshots.map_err(unread)?.map_err(unread)?,
+        offload: Arc::clone(&ports.offload),
+        entropy: Arc::clone(&ports.entropy),
+        carrier: Arc::new(PeerCarrier(Ways::default())),
+        timing: Timing::Fast,
+        was_unsynced,
+        building: Arc::default(),
+        pace: Arc::default(),
+    })
+}

@@ -1,4 +1,0 @@
-//! Adapters of the [`Propose`](crate::ports::propose::Propose) port.
-
-pub mod hostile;
-pub mod memory;

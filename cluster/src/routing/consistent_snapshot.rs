@@ -1,0 +1,143 @@
+//! What a node does for whoever takes a backup: holds back what would tear it, and keeps the state of a group as it stood until that is fetched.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use tokio::time::{Instant, sleep};
+
+use crate::ports::offload::{self, Lane};
+use crate::ports::propose::Pieces;
+use crate::routing::{Answer, Errand, Local, Message};
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS, RETRY_AFTER_START_MS};
+use crate::types::task;
+
+/// What a node is asked for a backup, which is named by a number that was drawn for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum ToBackup {
+    /// To who leads the catalogue: nothing that shards give back is booked until that group is cut.
+    Hold { backup: u64 },
+    /// To who leads a group: keep its state as it is now.
+    Cut { backup: u64, group: Group },
+    /// To who has kept one: its pieces, from this one on.
+    Fetch { backup: u64, group: Group, from: u64 },
+}
+
+/// States that were cut, by backup and group.
+#[derive(Clone, Default)]
+pub(crate) struct Cuts(Arc<Mutex<BTreeMap<(u64, Group), Kept>>>);
+
+enum Kept {
+    /// As the group goes on, it copies what it changes.
+    Shared(Pieces),
+    Encoded(Arc<Vec<Vec<u8>>>),
+}
+
+impl Cuts {
+    /// Keeps a state until it is fetched, for a while.
+    fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
+        self.lock().insert((backup, group), Kept::Shared(pieces));
+        let kept = Arc::downgrade(&self.0);
+        task::spawn(async move {
+            sleep(Duration::from_millis(BACKUP_KEPT_MS)).await;
+            if let Some(kept) = kept.upgrade() {
+                kept.lock().expect("no holder panics").remove(&(backup, group));
+            }
+        });
+    }
+
+    /// Some pieces, and how many come after them. With the last one the state goes.
+    async fn fetch(
+        &self,
+        offload: &dyn offload::Offload,
+        (backup, group): (u64, Group),
+        from: u64,
+    ) -> Result<(Vec<Vec<u8>>, u64), Error> {
+        let gone = || Error::NotFound(format!("what was cut of {group}"));
+        let kept = self.lock().remove(&(backup, group)).ok_or_else(gone)?;
+        let pieces = match kept {
+            Kept::Encoded(pieces) => pieces,
+            Kept::Shared(pieces) => {
+                Arc::new(offload::call(offload, Lane::Bulk, pieces).await.map_err(|_lost| Error::Poisonous)?)
+            }
+        };
+        let mut bytes = 0;
+        let is_next = |piece: &&Vec<u8>| {
+            let fits = bytes == 0 || bytes + piece.len() <= BACKUP_BATCH_BYTES;
+            bytes += piece.len();
+            fits
+        };
+        let from = usize::try_from(from).unwrap_or(usize::MAX);
+        let batch: Vec<Vec<u8>> = pieces.iter().skip(from).take_while(is_next).cloned().collect();
+        let left = pieces.len().saturating_sub(from + batch.len());
+        if left > 0 {
+            self.lock().insert((backup, group), Kept::Encoded(pieces));
+        }
+        Ok((batch, left as u64))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, Group), Kept>> {
+        self.0.lock().expect("no holder panics")
+    }
+}
+
+impl Errand for ToBackup {
+    fn message(self) -> Message {
+        Message::Backup(self)
+    }
+
+    async fn run(self, local: &Local, _deadline: Instant) -> Result<Answer, Error> {
+        let not_led = |group: Group| Error::NotLed { reason: group.to_string() };
+        match self {
+            ToBackup::Hold { backup } => {
+                let term = local.groups.term(Group::Meta).filter(|_| local.meta.is_up());
+                local.meta.hold_reports(backup, term.ok_or_else(|| not_led(Group::Meta))?);
+                Ok(Answer::Heard)
+            }
+            ToBackup::Cut { backup, group } => {
+                if let Group::Shard(shard) = group
+                    && !local.door(shard)?.is_up()
+                {
+                    return Err(not_led(group));
+                }
+                let cut = local.groups.cut(group).await.ok_or_else(|| not_led(group))?;
+                // After the ledger was cut: until then nothing came into it.
+                if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
+                    let reason = "the backup took too long, or the catalogue's leader changed".to_owned();
+                    return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
+                }
+                local.cuts.keep(backup, group, cut.pieces);
+                Ok(Answer::Cut(cut.position))
+            }
+            ToBackup::Fetch { backup, group, from } => {
+                let (pieces, left) = local.cuts.fetch(&*local.offload, (backup, group), from).await?;
+                Ok(Answer::Pieces(pieces, left))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ports::offload::InlineOffload;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_state_is_kept_until_all_of_it_is_fetched_and_not_for_ever() {
+        let cuts = Cuts::default();
+        let (half, group) = (vec![7; BACKUP_BATCH_BYTES / 2], Group::Meta);
+        let pieces = vec![half.clone(), half.clone(), vec![8]];
+        let state = pieces.clone();
+        cuts.keep(1, group, Box::new(move || state));
+        let fetch = async |from| cuts.fetch(&InlineOffload, (1, group), from).await;
+        assert_eq!(fetch(0).await.unwrap(), (pieces[..2].to_vec(), 1));
+        assert_eq!(fetch(2).await.unwrap(), (pieces[2..].to_vec(), 0));
+        assert!(fetch(0).await.is_err());
+        cuts.keep(1, group, Box::new(|| vec![vec![1]]));
+        sleep(Duration::from_millis(BACKUP_KEPT_MS + 1)).await;
+        assert!(fetch(0).await.is_err());
+    }
+}

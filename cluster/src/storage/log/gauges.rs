@@ -1,0 +1,17 @@
+//! The gauges of the write-ahead log.
+
+use crate::storage::log::LogStatus;
+use crate::types::metrics::Spread;
+
+/// The node's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogFigures {
+    /// Its size, and whether it can be written.
+    pub status: LogStatus,
+    /// Bytes that wait to be written.
+    pub waiting_bytes: usize,
+    /// Bytes written since the node started.
+    pub written_bytes: u64,
+    /// How long it took to write and sync a batch.
+    pub syncs: Spread,
+}

@@ -1,0 +1,133 @@
+//! What a node is told at its start.
+
+use std::time::Duration;
+
+use proffer_engine::level::Level;
+
+use crate::types::error::StartError;
+use crate::types::limits::{
+    ERASE_WITHIN_S, LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_BEFORE_UNPINNING, LOG_SEGMENT_BYTES, SHARDS_MAX,
+};
+use crate::types::timing::Timing;
+
+/// A node's configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// How an empty disk begins; one that is of a cluster stays in it.
+    pub begin: Begin,
+    /// What an acknowledgement promises.
+    pub durability: Durability,
+    /// How much of its log the node keeps. Nobody has to change that: the simulator does, so that snapshots take the place of logs in runs of a minute.
+    pub log: LogSizes,
+    /// The time after which erased data has left this node's log and snapshots.
+    pub erase_within: Duration,
+    /// What a read at a leader rests on.
+    pub reads: Reads,
+    /// How fast the cluster notices that a node is gone: the same on all nodes.
+    pub timing: Timing,
+    /// Whether the well-known key lets everybody in: a node does not enter a cluster where it is otherwise. `None`: it enters either.
+    pub is_open: Option<bool>,
+    /// The highest feature level that this node can.
+    pub level: Level,
+    /// Name of the node, in the names of its actors: unique in the process.
+    pub node: String,
+    /// Where other nodes reach this one.
+    pub peer_address: String,
+    /// Where its HTTP interface is reached, for those who ask where a node is.
+    pub http_address: String,
+    /// Nodes of one zone fail together; replicas of a shard are spread over zones.
+    pub zone: String,
+}
+
+/// What a read at a shard's leader rests on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reads {
+    /// A quorum has acknowledged the leader so lately that no other leads yet: costs nothing, and counts on clocks that run evenly.
+    #[default]
+    Lease,
+    /// A quorum is asked for each turn of reads, after they came: a round trip more, and no clock.
+    Quorum,
+}
+
+/// How an empty disk begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Begin {
+    /// With a new cluster of one node.
+    Bootstrap {
+        /// Shards of the cluster, 1–256, for ever.
+        shards: u16,
+    },
+    /// By asking any node of a cluster at these addresses to be let in.
+    Join(Vec<String>),
+    /// Not at all.
+    Neither,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Config {
+            begin: Begin::Bootstrap { shards: 16 },
+            durability: Durability::Fsync,
+            log: LogSizes::default(),
+            erase_within: Duration::from_secs(ERASE_WITHIN_S),
+            reads: Reads::Lease,
+            timing: Timing::Fast,
+            is_open: None,
+            level: Level::NEWEST,
+            node: "n1".to_owned(),
+            peer_address: "127.0.0.1:7170".to_owned(),
+            http_address: "127.0.0.1:7070".to_owned(),
+            zone: String::new(),
+        }
+    }
+}
+
+impl Config {
+    /// A node that founds a cluster of so many shards, and is named `node`.
+    pub fn founding(node: &str, shards: u16) -> Self {
+        Config { begin: Begin::Bootstrap { shards }, node: node.to_owned(), ..Config::default() }
+    }
+
+    /// Accepts what can be started.
+    pub(crate) fn check(&self) -> Result<(), StartError> {
+        match &self.begin {
+            Begin::Bootstrap { shards } if !(1..=SHARDS_MAX).contains(shards) => {
+                Err(StartError::Config(format!("shards must be from 1 to {SHARDS_MAX}, not {shards}")))
+            }
+            Begin::Join(addresses) if addresses.is_empty() => {
+                Err(StartError::Config("to join a cluster takes the address of one of its nodes".to_owned()))
+            }
+            Begin::Bootstrap { .. } | Begin::Join(_) | Begin::Neither => Ok(()),
+        }
+    }
+}
+
+/// What an acknowledgement promises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// The entry is synced: it outlives a power cut.
+    Fsync,
+    /// The entry is written: it outlives the process, and not a power cut. States ([`Log::save_state`]) are synced all the same.
+    Memory,
+}
+
+/// How much of a log is kept, and in what pieces. In bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogSizes {
+    /// A segment is closed before a batch would take it past this.
+    pub segment: u64,
+    /// A group is due for a snapshot when so much was appended after its newest one.
+    pub snapshot: u64,
+    /// Groups that pin the oldest segment are due for one above so much of the whole log.
+    pub unpinning: u64,
+}
+
+impl Default for LogSizes {
+    fn default() -> Self {
+        LogSizes {
+            segment: LOG_SEGMENT_BYTES,
+            snapshot: LOG_BYTES_BEFORE_SNAPSHOT,
+            unpinning: LOG_BYTES_BEFORE_UNPINNING,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The values that a cluster is founded with, and that never change.
+
+use std::hash::Hasher;
+
+use bincode::{Decode, Encode};
+use proffer_engine::time::Span;
+use siphasher::sip::SipHasher13;
+
+/// What a cluster is created with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Founding {
+    /// Key of the routing hash.
+    pub secret: [u8; 16],
+    /// Number of shards.
+    pub shards: u16,
+    /// How it came out of a backup, if it did: beside the one that the backup was taken of it is another cluster.
+    pub restored: Option<Restored>,
+}
+
+/// How a cluster came out of a backup, the last time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Restored {
+    /// Drawn then.
+    pub number: u64,
+    /// What was done in this time is lost: since the backup was taken, until it was restored.
+    pub lost: Span,
+}
+
+impl Founding {
+    /// Of a cluster that begins with nothing.
+    pub fn new(secret: [u8; 16], shards: u16) -> Self {
+        Founding { secret, shards, restored: None }
+    }
+
+    /// The cluster's id: its nodes are told apart by it from those of others. SipHash-1-3 under the secret, which it does not give away.
+    pub fn cluster_id(&self) -> u128 {
+        let half = |number: u8| {
+            let mut hasher = SipHasher13::new_with_key(&self.secret);
+            hasher.write(b"proffer cluster id");
+            if let Some(restored) = self.restored {
+                hasher.write_u64(restored.number);
+            }
+            hasher.write_u8(number);
+            u128::from(hasher.finish())
+        };
+        half(0) << 64 | half(1)
+    }
+}

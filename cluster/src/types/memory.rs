@@ -1,0 +1,35 @@
+//! The memory use of the process.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::types::limits::MEMORY_LOW_PERCENT;
+
+/// The memory of the process, as its composition root measures it. Both numbers are 0 until then.
+#[derive(Debug, Default)]
+pub struct Memory {
+    used: AtomicU64,
+    limit: AtomicU64,
+}
+
+impl Memory {
+    /// Records a measurement, in bytes.
+    pub fn set(&self, used: u64, limit: u64) {
+        self.limit.store(limit, Ordering::Relaxed);
+        self.used.store(used, Ordering::Relaxed);
+    }
+
+    /// Returns the bytes in use and the limit.
+    pub fn get(&self) -> (u64, u64) {
+        (self.used.load(Ordering::Relaxed), self.limit.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn is_low(&self) -> bool {
+        let (used, limit) = self.get();
+        limit > 0 && used >= limit / 100 * MEMORY_LOW_PERCENT
+    }
+
+    /// Returns a sentence for operators if memory is low.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.is_low().then(|| "low on memory: the shards led here take no new customers and no more data".to_owned())
+    }
+}

@@ -1,0 +1,18 @@
+//! Plain types that all other folders use: configuration, errors, group ids, limits, timing, shard hashing, counters and
+//! fault-injection points.
+
+pub mod activity;
+pub mod config;
+pub mod error;
+pub mod fault_injection;
+pub(crate) mod format;
+pub mod founding;
+pub mod group;
+pub mod limits;
+pub(crate) mod memory;
+pub mod metrics;
+pub(crate) mod shard_command;
+pub mod sharding;
+pub(crate) mod task;
+pub mod throttle;
+pub(crate) mod timing;

@@ -1,0 +1,8 @@
+//! The command in a shard's log entries.
+
+use std::sync::Arc;
+
+use proffer_engine::profile::command::ShardCommand;
+
+/// A shard's command as it travels: shared between the leader, its log and its machine.
+pub(crate) type Command = Arc<ShardCommand>;

@@ -1,0 +1,281 @@
+//! Gives a tenant's costly work a duty cycle while other tenants are busy (docs/limits.md).
+//!
+//! Low priority alone does not protect them: such work also takes the log, the shards' turns and the processors' caches.
+//! So a pause follows each piece of work. It grows with the work's duration and with the calls that others made meanwhile.
+//!
+//! Calls about customers differ too much for a threshold: an attacker would stay just below it. So they pay by their processor time.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::{Mutex as Queue, OwnedMutexGuard};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::types::error::Error;
+use crate::types::limits::{
+    BULK_PAUSE_MAX, BUSY_CALLS_PER_PROCESSOR, CALL_PAUSE_CREDIT, CALL_PAUSE_FACTOR, CALL_PAUSE_MAX, CALL_TIME_FREE,
+    COMPUTATION_PAUSE_FACTOR, EDIT_PAUSE_MAX, LOAD_SAMPLE_TIME, PAUSE_PER_FOREIGN_CALL,
+};
+
+/// A kind of costly work. Each has its own pauses, so a tenant's import does not delay its decisions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// An import, a replay or a what-if.
+    Bulk,
+    /// One part of a bulk write to a shard.
+    Part,
+    /// A change of the catalogue, or one part of a large one.
+    Edit,
+    /// One decision of a batch.
+    Batch,
+    /// A long decision, a dry run or an explanation.
+    Background,
+    /// A call with a large body, or one that is about no customer.
+    Large,
+}
+
+impl Work {
+    const COUNT: usize = Work::Large as usize + 1;
+
+    /// Returns the pause as a multiple of the work's duration, and the longest pause. `proffer-chaos --tenants` shows the effect.
+    fn pause(self) -> (u32, Duration) {
+        match self {
+            Work::Bulk => (15, BULK_PAUSE_MAX),
+            Work::Edit => (15, EDIT_PAUSE_MAX),
+            // These mostly wait for their commit.
+            Work::Part => (7, CALL_PAUSE_MAX),
+            Work::Batch => (1, CALL_PAUSE_MAX),
+            Work::Background => (9, CALL_PAUSE_MAX),
+            Work::Large => (19, CALL_PAUSE_MAX),
+        }
+    }
+}
+
+/// The throttle of one tenant on one node.
+#[derive(Debug)]
+pub struct Throttle {
+    /// Calls about customers, of all tenants.
+    all_calls: Arc<AtomicU64>,
+    own_calls: AtomicU64,
+    /// The quota `throttled`, as of the tenant's last call.
+    is_on: AtomicBool,
+    debts: [Mutex<Debt>; Work::COUNT],
+    queues: [Arc<Queue<()>>; Work::COUNT],
+    processors: u32,
+    call_debt: Mutex<CallDebt>,
+    /// For calls of clients, and for forwarded calls. With one queue, two nodes could wait for each other.
+    call_queues: [Arc<Queue<()>>; 2],
+}
+
+#[derive(Debug)]
+struct CallDebt {
+    /// The pauses that the tenant owes end then.
+    paid_at: Instant,
+    /// The load of other tenants, from 0 to 1. It is 1 from [`BUSY_CALLS_PER_PROCESSOR`] on.
+    load: f64,
+    /// The time of that measurement, and the count of their calls then.
+    sampled: (Instant, u64),
+}
+
+#[derive(Debug, Default)]
+struct Debt {
+    paused_until: Option<Instant>,
+    /// Calls of others up to this count have been paid for.
+    paid_calls: u64,
+}
+
+/// A piece of work under way. Dropping it starts the pause.
+#[derive(Debug)]
+pub struct Permit {
+    throttle: Arc<Throttle>,
+    work: Work,
+    begun: Instant,
+    foreign_calls: u64,
+    _queued: Option<OwnedMutexGuard<()>>,
+}
+
+impl Throttle {
+    pub(crate) fn new(all_calls: Arc<AtomicU64>, processors: usize) -> Arc<Self> {
+        let (own_calls, debts, queues, call_queues) = Default::default();
+        let (is_on, processors, now) = (true.into(), processors.try_into().unwrap_or(u32::MAX), Instant::now());
+        let call_debt = Mutex::new(CallDebt { paid_at: now, load: 0.0, sampled: (now, all_calls.load(Relaxed)) });
+        Arc::new(Throttle { all_calls, own_calls, is_on, debts, queues, processors, call_debt, call_queues })
+    }
+
+    /// Turns all pauses on or off.
+    pub fn switch(&self, is_on: bool) {
+        if self.is_on.load(Relaxed) != is_on {
+            self.is_on.store(is_on, Relaxed);
+        }
+    }
+
+    /// Counts a call of this tenant about a customer.
+    pub fn count_call(&self) {
+        self.own_calls.fetch_add(1, Relaxed);
+        self.all_calls.fetch_add(1, Relaxed);
+    }
+
+    /// Lets a call about a customer begin. While the tenant owes more than its credit, calls wait, and run one at a time.
+    ///
+    /// Hold the result until the call ends, and pass its processor time to [`Throttle::charge`].
+    pub async fn admit_call(&self, is_forwarded: bool) -> Option<OwnedMutexGuard<()>> {
+        let mut queued = None;
+        if self.calls_paused_until().is_some() {
+            queued = Some(Arc::clone(&self.call_queues[usize::from(is_forwarded)]).lock_owned().await);
+            if let Some(end) = self.calls_paused_until() {
+                sleep_until(end).await;
+            }
+        }
+        let mut debt = self.call_debt();
+        debt.paid_at = debt.paid_at.checked_sub(self.call_pause(CALL_TIME_FREE, &debt)).unwrap_or(debt.paid_at);
+        queued
+    }
+
+    /// Adds the pause for `time` of processor time.
+    pub fn charge(&self, time: Duration) {
+        let (mut debt, now) = (self.call_debt(), Instant::now());
+        let paid_at = debt.paid_at.max(now) + self.call_pause(time, &debt);
+        debt.paid_at = paid_at.min(now + CALL_PAUSE_CREDIT + CALL_PAUSE_MAX);
+    }
+
+    /// Returns the pause that a long computation has to make after `time` of processor time.
+    pub fn computation_pause(&self, time: Duration) -> Duration {
+        (time * COMPUTATION_PAUSE_FACTOR).mul_f64(self.call_debt().load).min(CALL_PAUSE_MAX)
+    }
+
+    fn call_pause(&self, time: Duration, debt: &CallDebt) -> Duration {
+        (time * CALL_PAUSE_FACTOR / self.processors).mul_f64(debt.load)
+    }
+
+    fn calls_paused_until(&self) -> Option<Instant> {
+        self.if_pending(self.call_debt().paid_at.checked_sub(CALL_PAUSE_CREDIT)?)
+    }
+
+    /// Waits out a pause, if there is one. Work that had to wait then runs one piece at a time. Parts and edits always do.
+    pub async fn acquire(self: Arc<Self>, work: Work) -> Permit {
+        let mut queued = None;
+        if matches!(work, Work::Part | Work::Edit) || self.paused_until(work).is_some() {
+            queued = Some(Arc::clone(&self.queues[work as usize]).lock_owned().await);
+            if let Some(end) = self.paused_until(work) {
+                sleep_until(end).await;
+            }
+        }
+        Permit { begun: Instant::now(), foreign_calls: self.foreign_calls(), throttle: self, work, _queued: queued }
+    }
+
+    /// As [`Throttle::acquire`], but leaves half of the time until `deadline` for the work.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] if the wait is longer.
+    pub(crate) async fn acquire_within(self: Arc<Self>, work: Work, deadline: Instant) -> Result<Permit, Error> {
+        let patience = deadline.saturating_duration_since(Instant::now()) / 2;
+        let retry_after_ms = CALL_PAUSE_MAX.as_millis().try_into().unwrap_or(u64::MAX);
+        timeout(patience, self.acquire(work)).await.map_err(|_late| Error::Overloaded { retry_after_ms })
+    }
+
+    fn paused_until(&self, work: Work) -> Option<Instant> {
+        self.if_pending(self.debt(work).paused_until?)
+    }
+
+    fn if_pending(&self, end: Instant) -> Option<Instant> {
+        (self.is_on.load(Relaxed) && end > Instant::now()).then_some(end)
+    }
+
+    /// Locks the debt of calls, with a recent measurement of the others' load.
+    fn call_debt(&self) -> MutexGuard<'_, CallDebt> {
+        let mut debt = self.call_debt.lock().expect("no holder panics");
+        let ((then, calls_then), now) = (debt.sampled, Instant::now());
+        if now - then >= LOAD_SAMPLE_TIME {
+            let calls = self.foreign_calls();
+            let rate = calls.saturating_sub(calls_then) as f64 / (now - then).as_secs_f64();
+            debt.load = (rate / f64::from(self.processors) / BUSY_CALLS_PER_PROCESSOR).min(1.0);
+            debt.sampled = (now, calls);
+        }
+        debt
+    }
+
+    /// A race with an own call makes it too small for a moment. `paid_calls` keeps that from being charged again and again.
+    fn foreign_calls(&self) -> u64 {
+        self.all_calls.load(Relaxed).saturating_sub(self.own_calls.load(Relaxed))
+    }
+
+    fn debt(&self, work: Work) -> MutexGuard<'_, Debt> {
+        self.debts[work as usize].lock().expect("no holder panics")
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let (mut debt, calls) = (self.throttle.debt(self.work), self.throttle.foreign_calls());
+        let unpaid = calls.saturating_sub(self.foreign_calls.max(debt.paid_calls));
+        if unpaid == 0 {
+            return;
+        }
+        let (now, (factor, longest)) = (Instant::now(), self.work.pause());
+        let pause = ((now - self.begun) * factor).min(PAUSE_PER_FOREIGN_CALL * unpaid.try_into().unwrap_or(u32::MAX));
+        let end = debt.paused_until.map_or(now, |end| end.max(now)) + pause;
+        *debt = Debt { paused_until: Some(end.min(now + longest)), paid_calls: calls };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_grows_with_the_calls_of_others_up_to_the_duty_cycle() {
+        let all = Arc::default();
+        let [own, other] = [(); 2].map(|()| Throttle::new(Arc::clone(&all), 2));
+        for (caller, calls, work_ms, pause_ms) in
+            [(&own, 99, 10, 0), (&other, 1, 10, 20), (&other, 99, 10, 90), (&other, 99, 900, 500)]
+        {
+            let permit = Arc::clone(&own).acquire(Work::Background).await;
+            (0..calls).for_each(|_| caller.count_call());
+            tokio::time::advance(Duration::from_millis(work_ms)).await;
+            drop(permit);
+            let ended = Instant::now();
+            Arc::clone(&own).acquire(Work::Bulk).await;
+            Arc::clone(&other).acquire(Work::Background).await;
+            assert_eq!(ended.elapsed(), Duration::ZERO, "other work and other tenants do not wait");
+            Arc::clone(&own).acquire(Work::Background).await;
+            assert_eq!(ended.elapsed(), Duration::from_millis(pause_ms));
+        }
+    }
+
+    /// Returns the calls that a tenant makes in a second. Each takes `micros` of processor time, and others make `foreign` calls a second.
+    async fn rate(micros: u64, foreign: u32, processors: usize) -> f64 {
+        let all = Arc::default();
+        let [own, other] = [(); 2].map(|()| Throttle::new(Arc::clone(&all), processors));
+        let (begun, mut counted, mut calls) = (Instant::now(), 0, 0);
+        while begun.elapsed() < Duration::from_secs(12) {
+            let _turn = own.admit_call(false).await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            while f64::from(counted) < f64::from(foreign) * begun.elapsed().as_secs_f64() {
+                other.count_call();
+                counted += 1;
+            }
+            own.charge(Duration::from_micros(micros));
+            calls += u32::from(begun.elapsed() > Duration::from_secs(2));
+        }
+        f64::from(calls) / 10.0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_pause_in_proportion_to_their_processor_time_beyond_the_free_part() {
+        const UNTHROTTLED: f64 = 1_000.0;
+        for (micros, foreign, processors, expected) in [
+            (100, 4_000, 2, UNTHROTTLED),
+            (200, 4_000, 2, 167.0),
+            (600, 4_000, 2, 33.3),
+            (600, 8_000, 2, 33.3),
+            (600, 400, 2, 333.0),
+            (600, 40, 2, UNTHROTTLED),
+            (600, 8_000, 4, 66.7),
+        ] {
+            let rate = rate(micros, foreign, processors).await;
+            assert!((rate / expected - 1.0).abs() < 0.15, "{micros} µs beside {foreign} calls a second: {rate}");
+        }
+    }
+}

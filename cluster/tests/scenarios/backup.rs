@@ -1,0 +1,159 @@
+//! A cluster is copied while it works, and another one begins with the copy.
+
+use std::io::Cursor;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use proffer_engine::catalog::Op;
+use proffer_engine::value::Value;
+use tokio::time::{sleep, timeout};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::cluster::{Cluster, address, age, put};
+use super::merging::{pair, show};
+use super::world::*;
+use crate::catalogue::state::MetaState;
+use crate::client::handle::Handle;
+use crate::maintenance::backup::{ArchiveError, Contents, check, restore};
+use crate::node::start::launch;
+use crate::ports::fatal::RecordedFatal;
+use crate::ports::memory_disk::MemoryDisk;
+use crate::storage::identity::first_replicas;
+use crate::storage::log::GroupId;
+use crate::storage::snapshots::Snapshots;
+use crate::types::config::Config;
+use crate::types::error::{Error, StartError};
+use crate::types::group::Group;
+
+const LIMIT: u64 = 60;
+
+/// One that is sound, as the command line gets it.
+async fn take(node: &Handle) -> (Vec<u8>, Contents) {
+    for _ in 0..20 {
+        let mut backup = node.back_up().await.unwrap();
+        let mut file = Vec::new();
+        while let Some(bytes) = backup.next().await.unwrap() {
+            file.extend(bytes);
+        }
+        match check(&file[..]) {
+            Ok(contents) => return (file, contents),
+            Err(ArchiveError::Torn(_)) => sleep(Duration::from_secs(2)).await,
+            Err(error) => panic!("{error}"),
+        }
+    }
+    panic!("no backup is sound");
+}
+
+async fn restored(file: Vec<u8>, disk: &Arc<MemoryDisk>) -> Result<Contents, StartError> {
+    let (ports, _) = ports(Arc::clone(disk) as _, 93);
+    restore(ports, Cursor::new(file), None).await.map(|(contents, _)| contents)
+}
+
+async fn begin(name: &str, disk: &Arc<MemoryDisk>) -> Handle {
+    let (ports, _) = ports(Arc::clone(disk) as _, 94);
+    let handle = launch(Config { node: name.to_owned(), ..Config::default() }, ports).await.unwrap();
+    let settled = timeout(Duration::from_secs(60), handle.settled()).await;
+    assert!(settled.is_ok() && handle.status().ready, "{:?} {:#?}", handle.status(), handle.report());
+    handle
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and_no_more() {
+    let cluster = Cluster::of("copied", 3).await;
+    change(cluster.node(1), command(Op::CreateTenant)).await;
+    let changed = change(cluster.node(1), offer("one", 50, vec![global_cap(LIMIT)])).await;
+    for node in &cluster.nodes {
+        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+    }
+    for number in 0..20 {
+        cluster.at(1, number, async |node| put(node, number, number as f64).await).await.unwrap();
+    }
+    let working = async {
+        for number in 0..30 {
+            cluster.at(1 + number % 3, number, async |node| decide(node, number).await).await.unwrap();
+        }
+    };
+    let (_, (file, contents)) = tokio::join!(working, take(cluster.node(2)));
+    assert_eq!(contents.cluster, cluster.node(1).report().cluster);
+    let disk = Arc::new(MemoryDisk::new());
+    assert_eq!(restored(file.clone(), &disk).await.unwrap(), contents);
+
+    let snapshots = Snapshots::open(Arc::clone(&disk) as _, Arc::new(RecordedFatal::default())).unwrap();
+    for ((group, replica), cut) in first_replicas(3).zip(&contents.groups) {
+        let chunks = snapshots.load(GroupId(replica)).unwrap().snapshot.unwrap().chunks;
+        let pieces: Vec<Vec<u8>> = chunks.map(Result::unwrap).collect();
+        match group {
+            Group::Shard(_) => assert_eq!(xxh3_128(&pieces.concat()), cut.hash, "{group}"),
+            Group::Meta => {
+                let state = MetaState::decode_chunks(pieces.into_iter()).unwrap();
+                let lead = cluster.node(cluster.catalogue_leader().await).examine(Group::Meta).await.unwrap();
+                let source = MetaState::decode_chunks(lead.pieces.into_iter()).unwrap();
+                assert!(state.catalog().records().eq(source.catalog().records()));
+                assert_eq!((state.revision(), state.roster().nodes().count()), (source.revision(), 0));
+            }
+        }
+    }
+    let again = restored(file, &disk).await.unwrap_err().to_string();
+    assert!(again.contains("empty directory"), "{again}");
+
+    let other = begin("copy", &disk).await;
+    assert_ne!(other.report().cluster, contents.cluster, "the two never take each other for their own");
+    for number in 0..20 {
+        assert_eq!(age(&other, number).await.unwrap(), Some(Value::Number(number as f64)));
+    }
+    let (mut empty, mut number) = (0, 100);
+    while empty < 10 {
+        let taken = decide(&other, number).await.unwrap().decision.propositions.len();
+        (empty, number) = (if taken == 0 { empty + 1 } else { 0 }, number + 1);
+        sleep(Duration::from_millis(if taken == 0 { 400 } else { 0 })).await;
+    }
+    let report = other.budget(&tenant(), key_of(&other, "one"), false, soon()).await.unwrap();
+    let account = &report.accounts[0];
+    let taken: u64 = account.shards.iter().map(|shard| shard.reserved + shard.spent).sum();
+    assert_eq!((account.pool, account.in_flight, taken), (0, 0, LIMIT), "{report:?}");
+    let changed = change(&other, offer("two", 60, vec![])).await;
+    assert!(changed.revision.0 > 1 << 32, "revisions that were given after the copy was taken are not given again");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
+    let cluster = Cluster::of("copied-merging", 3).await;
+    change(cluster.node(1), command(Op::CreateTenant)).await;
+    let changed = change(cluster.node(1), offer("one", 50, vec![])).await;
+    for node in &cluster.nodes {
+        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+    }
+    let pairs: Vec<(usize, usize)> = (0..24).map(|turn| pair(&cluster, turn)).collect();
+    for (source, target) in &pairs {
+        show(&cluster, 1, *source, 2).await;
+        show(&cluster, 1, *target, 1).await;
+    }
+    // Some shards are cut later than others.
+    cluster.network.slow(&address(1), &address(2), Duration::from_millis(25));
+    for (round, pairs) in pairs.chunks(6).enumerate() {
+        let merging = join_all(pairs.iter().zip(1..).map(async |((source, target), wait)| {
+            sleep(Duration::from_millis(wait)).await;
+            let (from, into) = (customer(*source), customer(*target));
+            let merge = async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await;
+            cluster.at(1, *target, merge).await
+        }));
+        let (_, (file, _)) = tokio::join!(merging, take(cluster.node(1)));
+        let disk = Arc::new(MemoryDisk::new());
+        restored(file, &disk).await.unwrap();
+        let other = begin(&format!("copy-{round}"), &disk).await;
+        // What was under way goes on, or is taken back.
+        sleep(Duration::from_secs(10)).await;
+        for (source, target) in pairs {
+            let shown = async |number: usize| match other.get_profile(&tenant(), &customer(number), soon()).await {
+                Ok(profile) => profile.map_or(0, |profile| profile.exposures.len()),
+                Err(Error::Moved { .. }) => 0,
+                Err(error) => panic!("{error}"),
+            };
+            let found = (shown(*source).await, shown(*target).await);
+            assert!(found == (2, 1) || found == (0, 3), "{source} and {target}: {found:?}");
+        }
+        other.shutdown().await;
+    }
+}
