@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
+use crate::imports;
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace holds this crate").to_owned()
 }
@@ -38,6 +40,15 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
         let allowed = allowed.get(name.as_str()).unwrap_or_else(|| panic!("{name} has no place in the layers"));
         assert!(ours.iter().all(|dependency| allowed.contains(&dependency.as_str())), "{name} depends on {ours:?}");
     }
+}
+
+#[test]
+fn folders_of_the_cluster_import_only_earlier_ones() {
+    assert_order(
+        "cluster",
+        "types ports storage catalogue requests learning raft transport lease inbox shard meta actors routing
+         membership client maintenance node",
+    );
 }
 
 #[test]
@@ -117,6 +128,14 @@ fn serde_lives_at_the_edges() {
     for layer in ["engine/src", "cluster/src"] {
         assert_eq!(sources_naming(layer, "serde"), BTreeSet::new());
     }
+}
+
+/// Fails unless each top-level module of the crate imports only those before it in `order`.
+fn assert_order(name: &str, order: &str) {
+    let sources = root().join(name).join("src");
+    let order: Vec<&str> = order.split_whitespace().collect();
+    let faults = imports::faults(&order, &|path| std::fs::read_to_string(sources.join(path)).ok());
+    assert!(faults.is_empty(), "{name}: {faults:#?}");
 }
 
 /// Source files under `folder` that contain `word` outside comments.

@@ -1,6 +1,7 @@
 //! Tests of the whole product, one file a subject.
 
 mod coverage;
+mod imports;
 mod layers;
 mod packages;
 mod simulation;
