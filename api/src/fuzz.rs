@@ -14,10 +14,10 @@ use proffer_engine::value::Value;
 use proffer_fuzz::Choices;
 
 use crate::forwarding::wire::{ForwardedAnswer, ForwardedCall, Forwarding};
+use crate::handlers::catalogue::import::read_catalogue;
 use crate::limits::{BULK_LINES_MAX, RECOMMENDATION_ID_BYTES_MAX};
 use crate::problem::Problem;
-use crate::recommendation::{Refused, Token, TokenArm, TokenKey, TokenKeys, TokenProposition, customer_hash};
-use crate::v1::import::read_catalogue;
+use crate::tokens::recommendation::{Refused, Token, TokenArm, TokenKey, TokenKeys, TokenProposition, customer_hash};
 use crate::wire::lines::{self, BadLines};
 use crate::wire::profile::PutProfile;
 use crate::wire::recommend::Recommend;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use axum::http::HeaderValue;
+use axum::http::{HeaderName, HeaderValue};
 use proffer_cluster::ports::entropy::Entropy;
 use proffer_engine::time::Timestamp;
 
@@ -53,6 +53,9 @@ impl RequestIds {
 fn is_sane(id: &[u8]) -> bool {
     (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
 }
+
+/// Names a request in logs and to its client.
+pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
 //! Who is let in when a node starts: the first key of a cluster, the well-known one of development, or whomever the cluster knows.
 
 use anyhow::{anyhow, bail};
-use proffer_api::key::{KeyText, Pepper};
+use proffer_api::auth::key::{KeyText, Pepper};
 use proffer_cluster::requests::Changed;
 use proffer_cluster::{Error, Handle};
 use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Refusal, Role, WELL_KNOWN_KEY};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
-use proffer_api::jwt::Issuer;
+use proffer_api::auth::jwt::Issuer;
 
 /// Whose tokens let in.
 #[derive(Clone, Debug, PartialEq, Eq)]

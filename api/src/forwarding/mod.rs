@@ -5,10 +5,8 @@
 //! and asks again after a link broke if the call may be repeated. A node in between does neither: it answers at once that it
 //! does not lead, or passes the call on if it knows who does and it has been forwarded once only.
 //!
-//! Map: `wire` is what travels, [`answering`] the other end, [`ways`] what is needed of the cluster.
+//! [`wire`] holds the bytes that travel, and [`crate::server::answering`] is the other end.
 
-pub mod answering;
-pub mod ways;
 pub mod wire;
 
 use std::future::Future;
@@ -23,13 +21,14 @@ use proffer_engine::keys::{CustomerId, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::{Instrument, debug_span};
 
-use crate::access::{Home, Repeat, Route, Weight};
-use crate::asked::Asked;
-use crate::forwarding::answering::Unfinished;
+use crate::auth::access::{Home, Repeat, Route, Weight};
+use crate::context::handler_error::Unanswered;
+use crate::context::request::Asked;
 use crate::forwarding::wire::{ForwardedAnswer, ForwardedCall, response};
-use crate::layers::REQUEST_ID;
+use crate::ids::REQUEST_ID;
 use crate::limits::{FORWARDS_MAX, LAST_WORD, LOOK_AGAIN, LOST_RETRY_AFTER_MS, MOVES_MAX};
 use crate::problem::Problem;
+use crate::wire::forwarded::Unfinished;
 
 /// Headers of a call that the node which answers it needs, and those by which it is followed (W3C Trace Context), also if this node follows none.
 /// What else a client sends changes no answer.
@@ -43,37 +42,6 @@ static HEADERS: [HeaderName; 8] = [
     HeaderName::from_static("traceparent"),
     HeaderName::from_static("tracestate"),
 ];
-
-/// Why a handler did not answer.
-#[derive(Debug, PartialEq)]
-pub enum Unanswered {
-    /// The client is told this.
-    Problem(Problem),
-    /// This node leads the customer's shard.
-    Elsewhere(u64),
-    /// The customer's shard is not led here, nor elsewhere as far as is known: nothing was begun.
-    NotLed(String),
-    /// The customer's profile was merged into this one: nothing was begun.
-    Moved(CustomerId),
-}
-
-impl From<Problem> for Unanswered {
-    fn from(problem: Problem) -> Self {
-        Unanswered::Problem(problem)
-    }
-}
-
-impl From<Error> for Unanswered {
-    fn from(error: Error) -> Self {
-        if let Error::NotLed { reason } = error {
-            Unanswered::NotLed(reason)
-        } else if let Error::Moved { into } = error {
-            Unanswered::Moved(into)
-        } else {
-            Unanswered::Problem(error.into())
-        }
-    }
-}
 
 /// What became of a call sent to another node.
 enum Sent {

@@ -11,9 +11,10 @@ use proffer_cluster::types::metrics::{Counter, Spread, Stage};
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::model::quotas::TableUse;
 
-use super::{Meters, Pen};
-use crate::App;
-use crate::v1::cluster::{META, NodeName, spare_nodes};
+use super::Pen;
+use crate::context::app::App;
+use crate::context::request_meters::Meters;
+use crate::handlers::admin::cluster::{META, NodeName, spare_nodes};
 use crate::wire::answer::empty_reason;
 
 /// Writes all there are.

@@ -1,9 +1,8 @@
 //! `GET /metrics`: what operators watch, in Prometheus' text format. What each is for stands in `docs/metrics.md`, which a test holds to
 //! this.
 
+mod encoder;
 mod families;
-mod pen;
-mod requests;
 
 use std::sync::Arc;
 
@@ -11,27 +10,17 @@ use axum::body::Body;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use proffer_cluster::client::gauges::Figures;
-use proffer_cluster::types::metrics::Counter;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::prometheus_text::{CONTENT_TYPE, encode};
 use prometheus_client::registry::Registry;
 
-use crate::App;
-use crate::asked::Asked;
-use crate::routes::Answered;
-use pen::Pen;
-pub use requests::{Place, Requests};
-
-/// What this layer counts itself.
-#[derive(Debug, Default)]
-pub struct Meters {
-    /// Requests of clients.
-    pub requests: Requests,
-
-    /// Handlers that panicked; `/readyz?verbose` shows it too.
-    pub panics: Counter,
-}
+use crate::auth::access::{Content, MONITOR, Route, route};
+use crate::context::app::App;
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::gate::Routes;
+use encoder::Pen;
 
 /// What one scrape is written from.
 #[derive(Debug)]
@@ -57,4 +46,14 @@ pub async fn scrape(asked: Arc<Asked>) -> Answered {
     let mut response = Response::new(Body::from(text));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
     Ok(response)
+}
+
+/// Adds `GET /metrics`.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(
+        Route { in_trouble: true, ..route("GET", "/metrics", MONITOR) }
+            .says("What this node counts, in Prometheus' format")
+            .answers(&[200], Content::Text),
+        scrape,
+    )
 }

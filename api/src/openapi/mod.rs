@@ -3,26 +3,25 @@
 
 mod shapes;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proffer_engine::model::Status;
-use schemars::generate::{SchemaGenerator, SchemaSettings};
-use schemars::{JsonSchema, Schema};
+use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::App;
-use crate::access::{Access, Content, Home, Repeat, Route, Takes, routes};
-use crate::asked::Queried;
+use crate::auth::access::{Access, Content, Home, Repeat, Route, Takes};
+use crate::context::app::App;
+use crate::context::request::Queried;
+use crate::handlers::admin::cluster::META;
+use crate::handlers::insights::budget::LINEARIZABLE;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_MAX};
 use crate::problem::{Document, Problem};
-use crate::v1::budget::LINEARIZABLE;
-use crate::v1::cluster::META;
 use shapes::{Shapes, Use};
 
 /// What the members of queries mean, wherever they are taken.
@@ -59,19 +58,6 @@ const QUERY: &[(&str, &str)] = &[
     ("wait", "`all`: answer when the write is in force on every node."),
 ];
 
-/// The document. Made once.
-pub fn document() -> &'static Value {
-    static DOCUMENT: LazyLock<Value> = LazyLock::new(make);
-    &DOCUMENT
-}
-
-/// `GET /api/v1/openapi.json`.
-pub async fn serve_document(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
-    static BYTES: LazyLock<Bytes> =
-        LazyLock::new(|| serde_json::to_vec(document()).expect("a JSON value can be written").into());
-    Ok(page(BYTES.clone().into(), "application/json"))
-}
-
 /// `GET /api/v1/docs`: the same for people, without anything from elsewhere.
 pub async fn serve_page(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
     const PAGE: &str = include_str!("page.html");
@@ -89,7 +75,7 @@ pub async fn serve_page(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
     Ok(response)
 }
 
-fn page(body: Body, content_type: &'static str) -> Response {
+pub(crate) fn page(body: Body, content_type: &'static str) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::OK;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -97,16 +83,12 @@ fn page(body: Body, content_type: &'static str) -> Response {
     response
 }
 
-/// How a type that writes answers looks.
-pub fn looks<T: JsonSchema + ?Sized>(generator: &mut SchemaGenerator) -> Schema {
-    generator.subschema_for::<T>()
-}
-
-fn make() -> Value {
+/// Returns the document that describes `routes`.
+pub(crate) fn describe(routes: &[Route]) -> Value {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     let mut generator = settings.with(|s| s.definitions_path = "/components/schemas".into()).into_generator();
     let problem = generator.subschema_for::<Document>().to_value();
-    let written: Vec<Vec<Value>> = routes()
+    let written: Vec<Vec<Value>> = routes
         .iter()
         .map(|route| match route.contract.answers {
             Content::Json(looks) | Content::Lines(looks) => vec![looks(&mut generator).to_value()],
@@ -123,9 +105,9 @@ fn make() -> Value {
         .collect();
     let mut shapes = Shapes::beside(generator.take_definitions(true));
     let answers: Vec<Option<Value>> =
-        routes().iter().zip(written).map(|(route, written)| answer(route, written, &mut shapes)).collect();
+        routes.iter().zip(written).map(|(route, written)| answer(route, written, &mut shapes)).collect();
     let mut paths: Map<String, Value> = Map::new();
-    for (route, answer) in routes().iter().zip(answers) {
+    for (route, answer) in routes.iter().zip(answers) {
         let item = paths.entry(route.path).or_insert_with(|| json!({}));
         item[route.method.to_lowercase()] = operation(route, answer, &mut shapes);
     }
@@ -305,6 +287,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::server::routes::{document, routes};
 
     #[test]
     fn every_reference_leads_somewhere_and_names_are_given_once() {

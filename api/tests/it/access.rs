@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
-use proffer_api::access::{Access, routes};
+use proffer_api::auth::access::Access;
+use proffer_api::server::routes::routes;
 use proffer_engine::catalog::Role;
 
 use crate::node::Node;

@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use axum::body::Body;
 use axum::http::Request;
-use proffer_api::access::{Route, routes};
+use proffer_api::auth::access::Route;
+use proffer_api::server::routes::routes;
 use proffer_engine::catalog::Role;
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex};
 
 use boon::{Compiler, SchemaIndex, Schemas};
-use proffer_api::openapi::document;
+use proffer_api::server::routes::document;
 use serde_json::{Value, json};
 
 use crate::node::{Node, Reply};

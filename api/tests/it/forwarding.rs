@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
-use proffer_api::forwarding::answering::Answering;
-use proffer_api::forwarding::ways::Ways;
+use proffer_api::context::leader_directory::Ways;
 use proffer_api::forwarding::wire::Forwarding;
+use proffer_api::server::answering::Answering;
 use proffer_cluster::Error;
 use proffer_cluster::ports::propose::Pending;
 use proffer_cluster::requests::{Forwarded, Place};

@@ -1,7 +1,8 @@
 //! Two tenants on one cluster: what one has does not exist for the other.
 
 use axum::http::StatusCode;
-use proffer_api::access::{Access, routes};
+use proffer_api::auth::access::Access;
+use proffer_api::server::routes::routes;
 use proffer_api::wire::value::read;
 use proffer_engine::catalog::{EntityKind, Op, Role};
 use serde_json::json;

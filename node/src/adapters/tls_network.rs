@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use proffer_api::connections::Connections;
+use proffer_api::admission::connections::Connections;
 use proffer_cluster::ports::network::{Caller, Network, Proof, Stream};
 use proffer_cluster::ports::propose::Pending;
 use proffer_cluster::transport::refusals::RefusalLog;

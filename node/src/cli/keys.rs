@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use clap::builder::PossibleValuesParser;
 use hyper::Method;
-use proffer_api::key::KeyText;
+use proffer_api::auth::key::KeyText;
 use proffer_cluster::ports::clock::Clock;
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use proffer_api::key::KeyText;
-use proffer_api::rates::Rates;
+use proffer_api::admission::rates::Rates;
+use proffer_api::auth::key::KeyText;
 use proffer_cluster::Timing;
 use proffer_cluster::types::config::{Begin, Durability, Reads};
 use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};

@@ -1,0 +1,5 @@
+//! Limits on connections, request rates and load.
+
+pub mod connections;
+pub(crate) mod load;
+pub mod rates;

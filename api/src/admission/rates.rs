@@ -1,0 +1,270 @@
+//! How often one client may call, looked at before anything else of a call is read: by the address that it comes from, and by the key that it
+//! shows (docs/adr/0033). Each node counts for itself.
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use axum::extract::Request;
+use axum::http::{HeaderName, HeaderValue};
+use governor::middleware::StateInformationMiddleware;
+use governor::state::keyed::DashMapStateStore;
+use governor::{Quota, RateLimiter, clock};
+use proffer_cluster::ports::clock::Clock;
+use proffer_cluster::types::metrics::Counter;
+
+use crate::auth::jwt::{self, Issuer};
+use crate::limits::RATES_FORGET_EVERY;
+use crate::problem::Problem;
+use crate::wire::forwarded::Came;
+
+/// What is left to a client, and what it may at most, as draft-ietf-httpapi-ratelimit-headers-10 writes them.
+const LEFT: HeaderName = HeaderName::from_static("ratelimit");
+const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
+
+/// Calls a second that are taken from one client, on average and at once; `None`: however many come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rates {
+    /// From one address; of IPv6 from one network of 64 bits, which one machine may have for itself.
+    pub by_address: Option<NonZeroU32>,
+    /// With one key, or with tokens that name one caller.
+    pub by_key: Option<NonZeroU32>,
+}
+
+/// Where a request comes from: whoever accepts connections puts it among the request's extensions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Client(pub IpAddr);
+
+/// Counts the calls of each client.
+pub struct Throttle {
+    limits: Vec<Limit>,
+    /// Drawn when the node starts: nobody can choose a key that counts for another's.
+    hasher: RandomState,
+    /// Whose tokens are taken.
+    issuer: Option<Arc<ArcSwap<Issuer>>>,
+}
+
+/// What came of counting a call.
+#[derive(Debug, Default)]
+pub struct Counted {
+    /// What its answer says of the limits, if there are any.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    /// [`Problem::Busy`] if there were too many: the call is to be answered with that and no more.
+    pub refused: Option<Problem>,
+}
+
+/// What clients are told apart by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum By {
+    Address,
+    Key,
+}
+
+struct Limit {
+    by: By,
+    most: NonZeroU32,
+    clients: RateLimiter<u64, DashMapStateStore<u64>, Boottime, StateInformationMiddleware>,
+    clock: Boottime,
+    asked: AtomicUsize,
+    refused: Counter,
+}
+
+#[derive(Clone)]
+struct Boottime(Arc<dyn Clock>);
+
+impl clock::Clock for Boottime {
+    type Instant = Duration;
+
+    fn now(&self) -> Duration {
+        self.0.boottime()
+    }
+}
+
+impl By {
+    fn word(self) -> &'static str {
+        match self {
+            By::Address => "address",
+            By::Key => "key",
+        }
+    }
+}
+
+/// The address, without what one machine of IPv6 chooses itself.
+pub(crate) fn network(address: IpAddr) -> u128 {
+    match address.to_canonical() {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits() >> 64 << 64,
+    }
+}
+
+impl Throttle {
+    /// With these limits, by this clock.
+    pub fn new(rates: Rates, clock: &Arc<dyn Clock>, issuer: Option<Arc<ArcSwap<Issuer>>>) -> Self {
+        let limit = |(by, most): (By, Option<NonZeroU32>)| {
+            let (most, clock) = (most?, Boottime(Arc::clone(clock)));
+            let clients = RateLimiter::new(Quota::per_second(most), DashMapStateStore::default(), clock.clone());
+            Some(Limit { by, most, clients, clock, asked: AtomicUsize::new(0), refused: Counter::default() })
+        };
+        let limits = [(By::Address, rates.by_address), (By::Key, rates.by_key)].into_iter().filter_map(limit).collect();
+        Throttle { limits, hasher: RandomState::new(), issuer }
+    }
+
+    /// Whose call it is; `None`: nobody's who could be told apart.
+    fn client(&self, limit: &Limit, request: &Request) -> Option<u64> {
+        let (hasher, headers) = (&self.hasher, request.headers());
+        match (limit.by, headers.get("x-api-key")) {
+            (By::Address, _) => Some(hasher.hash_one(network(request.extensions().get::<Client>()?.0))),
+            (By::Key, Some(key)) => Some(hasher.hash_one(key.as_bytes())),
+            (By::Key, None) => {
+                let (issuer, token) = (self.issuer.as_ref()?.load(), jwt::shown(headers)?);
+                // Tokens are renewed, their callers stay. One that lets nobody in takes nothing of whom it names.
+                let caller = issuer.identity(token, limit.clock.0.wall());
+                Some(caller.map_or_else(|_| hasher.hash_one(token), |caller| hasher.hash_one(caller.name)))
+            }
+        }
+    }
+
+    /// Counts a call; but not probes, nor what another node has counted.
+    pub fn count(&self, request: &Request) -> Counted {
+        let is_probe = ["/livez", "/readyz"].contains(&request.uri().path());
+        if is_probe || request.extensions().get::<Came>().is_some() {
+            return Counted::default();
+        }
+        let (mut left, mut policy, mut refused) = (Vec::new(), Vec::new(), None);
+        for limit in &self.limits {
+            let Some(client) = self.client(limit, request) else { continue };
+            let remaining = limit.count(client).unwrap_or_else(|problem| {
+                refused = Some(problem);
+                0
+            });
+            let word = limit.by.word();
+            left.push(format!("\"{word}\";r={remaining}"));
+            policy.push(format!("\"{word}\";q={};w=1", limit.most));
+            if refused.is_some() {
+                // It takes nothing of what others leave.
+                break;
+            }
+        }
+        let header =
+            |items: &[String]| HeaderValue::from_str(&items.join(", ")).expect("words and numbers are visible");
+        let headers = match left.is_empty() {
+            true => Vec::new(),
+            false => vec![(LEFT, header(&left)), (POLICY, header(&policy))],
+        };
+        Counted { headers, refused }
+    }
+
+    /// How many calls were refused, by what clients are told apart by.
+    pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.limits.iter().map(|limit| (limit.by.word(), limit.refused.get()))
+    }
+}
+
+impl Limit {
+    /// How many more this client may make now. O(1), but for one call in [`RATES_FORGET_EVERY`].
+    fn count(&self, client: u64) -> Result<u32, Problem> {
+        if self.asked.fetch_add(1, Ordering::Relaxed) % RATES_FORGET_EVERY == RATES_FORGET_EVERY - 1 {
+            // Whoever calls with another key each time leaves no more than a second's worth of them.
+            self.clients.retain_recent();
+        }
+        let taken = self.clients.check_key(&client);
+        taken.map(|state| state.remaining_burst_capacity()).map_err(|until| {
+            self.refused.add(1);
+            let wait = until.wait_time_from(clock::Clock::now(&self.clock));
+            let (most, word) = (self.most, self.by.word());
+            Problem::Busy {
+                message: format!("more than {most} calls a second with one {word}"),
+                retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use proffer_cluster::ports::clock::ManualClock;
+    use proffer_engine::time::Timestamp;
+
+    use super::*;
+
+    fn request(address: &str, key: &str, path: &str) -> Request {
+        let request = Request::builder().uri(path).header("X-API-Key", key);
+        request.extension(Client(address.parse().unwrap())).body(Body::empty()).unwrap()
+    }
+
+    fn throttle(by_address: u32, by_key: u32) -> (Throttle, Arc<ManualClock>) {
+        let clock = Arc::new(ManualClock::new(Timestamp(5)));
+        let rates = Rates { by_address: NonZeroU32::new(by_address), by_key: NonZeroU32::new(by_key) };
+        (Throttle::new(rates, &(Arc::clone(&clock) as Arc<dyn Clock>), None), clock)
+    }
+
+    /// The header that says what is left, or after how many milliseconds to call again.
+    fn count(throttle: &Throttle, address: &str, key: &str) -> Result<String, u64> {
+        let Counted { headers, refused } = throttle.count(&request(address, key, "/api/v1/recommend"));
+        let left = headers.first().map_or("", |(_, left)| left.to_str().unwrap());
+        match refused {
+            None => Ok(left.to_owned()),
+            Some(problem) => {
+                assert!(left.ends_with("r=0"), "{left}");
+                Err(problem.retry_after_ms().unwrap())
+            }
+        }
+    }
+
+    #[test]
+    fn a_client_has_its_calls_back_after_a_while_and_takes_none_of_anothers() {
+        let (throttle, clock) = throttle(0, 2);
+        let ask = |key: &str| count(&throttle, "10.0.0.1", key);
+        assert_eq!(ask("a").unwrap(), "\"key\";r=1");
+        assert_eq!(ask("a").unwrap(), "\"key\";r=0");
+        assert_eq!(ask("a"), Err(500));
+        assert_eq!(ask("b").unwrap(), "\"key\";r=1");
+        clock.advance(Duration::from_millis(499));
+        assert_eq!(ask("a"), Err(1));
+        clock.advance(Duration::from_millis(1));
+        assert_eq!(ask("a").unwrap(), "\"key\";r=0");
+        assert_eq!(throttle.refused().collect::<Vec<_>>(), [("key", 2)]);
+    }
+
+    #[test]
+    fn whoever_has_many_addresses_of_one_network_is_one_client() {
+        let (throttle, _) = throttle(2, 0);
+        let ask = |address: &str| count(&throttle, address, "a").is_ok();
+        assert!(ask("2001:db8::1") && ask("2001:db8::2") && !ask("2001:db8:0:0:5::3"));
+        assert!(ask("2001:db8:0:1::1") && ask("10.0.0.1") && ask("::ffff:10.0.0.1") && !ask("10.0.0.1"));
+        assert!(ask("10.0.0.2"));
+    }
+
+    #[test]
+    fn probes_and_what_another_node_has_counted_are_free() {
+        let (throttle, _) = throttle(1, 1);
+        let is_free = |request: &Request| {
+            let Counted { headers, refused } = throttle.count(request);
+            headers.is_empty() && refused.is_none()
+        };
+        assert_eq!(count(&throttle, "10.0.0.1", "a").unwrap(), "\"address\";r=0, \"key\";r=0");
+        assert!(count(&throttle, "10.0.0.1", "a").is_err());
+        assert!(is_free(&request("10.0.0.1", "a", "/livez")));
+        let mut forwarded = request("10.0.0.1", "a", "/api/v1/recommend");
+        let least_revision = proffer_engine::keys::Revision(0);
+        let deadline = tokio::time::Instant::now();
+        forwarded.extensions_mut().insert(Came { forwards: 1, least_revision, deadline, moved: None });
+        assert!(is_free(&forwarded));
+    }
+
+    #[test]
+    fn clients_that_do_not_come_back_are_forgotten() {
+        let (throttle, clock) = throttle(0, 5);
+        for key in 0..3 * RATES_FORGET_EVERY {
+            assert!(count(&throttle, "10.0.0.1", &key.to_string()).is_ok());
+            clock.advance(Duration::from_millis(1));
+        }
+        let kept = throttle.limits[0].clients.len();
+        assert!(kept <= RATES_FORGET_EVERY + 1_000, "{kept}");
+    }
+}

@@ -1,0 +1,63 @@
+//! The state that all handlers share.
+
+use std::sync::Arc;
+
+use proffer_cluster::Handle;
+use proffer_cluster::types::metrics::Counter;
+use proffer_engine::keys::TenantId;
+use proffer_engine::model::quotas::TableUse;
+
+use crate::admission::load::Load;
+use crate::admission::rates::Throttle;
+use crate::auth::access::Route;
+use crate::auth::key::Pepper;
+use crate::context::config::Config;
+use crate::context::fairness::Fairness;
+use crate::context::leader_directory::Ways;
+use crate::context::request_meters::{Meters, Requests};
+use crate::ids::RequestIds;
+use crate::tokens::traces::Traces;
+
+/// What all handlers share.
+pub struct App {
+    pub(crate) handle: Handle,
+    /// To the nodes that lead what this one does not.
+    pub(crate) ways: Arc<dyn Ways>,
+    pub(crate) config: Config,
+    pub(crate) request_ids: RequestIds,
+    pub(crate) pepper: Pepper,
+    /// The tenants' shares of this node.
+    pub(crate) fairness: Fairness,
+    /// How many calls are taken on at a time.
+    pub(crate) load: Arc<Load>,
+    /// How often each client has called lately.
+    pub(crate) throttle: Throttle,
+    /// What is counted for whoever watches the node.
+    pub(crate) meters: Meters,
+    /// Traces of decisions made here.
+    pub(crate) traces: Traces,
+}
+
+impl App {
+    pub(crate) fn new(handle: Handle, config: Config, routes: &'static [Route]) -> Self {
+        let request_ids = RequestIds::new(&*config.entropy);
+        let pepper = Pepper::of_cluster(&handle.secret());
+        let fairness = Fairness::new(config.offload.processors());
+        let ways = Arc::new(handle.clone());
+        let meters = Meters { requests: Requests::new(routes), panics: Counter::default() };
+        let traces = Traces::default();
+        let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
+        App { handle, ways, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters, traces }
+    }
+
+    /// Returns a tenant's use of the tables that each node has for itself.
+    pub(crate) fn usage(&self, tenant: &TenantId) -> impl Iterator<Item = TableUse> {
+        self.fairness.usage(tenant).into_iter().chain([self.traces.usage(tenant)])
+    }
+}
+
+impl std::fmt::Debug for App {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("App").field("config", &self.config).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,70 @@
+//! What the composition root decides for the HTTP face.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use proffer_cluster::ports::clock::Clock;
+use proffer_cluster::ports::entropy::Entropy;
+use proffer_cluster::ports::offload::Offload;
+
+use crate::admission::connections::Connections;
+use crate::admission::rates::Rates;
+use crate::auth::jwt::Issuer;
+use crate::limits::REQUEST_TIMEOUT;
+use crate::spans::Spans;
+use crate::tokens::recommendation::TokenKeys;
+
+/// Configuration of [`crate::router`].
+#[derive(Clone)]
+pub struct Config {
+    /// Time of commands and of the expiry of ids.
+    pub clock: Arc<dyn Clock>,
+    /// Ids of new entities and of requests.
+    pub entropy: Arc<dyn Entropy>,
+    /// Runs the long work of bulk requests.
+    pub offload: Arc<dyn Offload>,
+    /// A runtime of low priority for heavy calls. Without one, all calls run on their caller's.
+    pub background: Option<tokio::runtime::Handle>,
+    /// Sign `recommendationId`s; the same on every node, or one node does not accept what another one proposed.
+    pub token_keys: TokenKeys,
+    /// Time an ordinary request may take.
+    pub request_timeout: Duration,
+    /// Who is connected.
+    pub connections: Arc<Connections>,
+    /// How often one client may call.
+    pub rates: Rates,
+    /// Has calls followed, if somebody wants that.
+    pub spans: Option<Arc<dyn Spans>>,
+    /// Whose tokens let in too; the same on every node. Whoever follows its keys puts new ones in their place.
+    pub issuer: Option<Arc<ArcSwap<Issuer>>>,
+}
+
+impl Config {
+    /// The defaults around what has none.
+    pub fn new(
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+        offload: Arc<dyn Offload>,
+        token_keys: TokenKeys,
+    ) -> Self {
+        Config {
+            clock,
+            entropy,
+            offload,
+            token_keys,
+            request_timeout: REQUEST_TIMEOUT,
+            connections: Arc::default(),
+            rates: Rates::default(),
+            spans: None,
+            background: None,
+            issuer: None,
+        }
+    }
+}
+
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Config").field("request_timeout", &self.request_timeout).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,355 @@
+//! Divides a node between tenants (docs/limits.md).
+//!
+//! A tenant that is alone gets everything. Beside another, it runs a few calls at a time at full priority. The rest of its calls
+//! get the processor time that is left, and its costly calls are throttled.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
+
+use axum::http::{HeaderMap, header};
+use proffer_cluster::ports::clock::Clock;
+use proffer_cluster::types::metrics::Counter;
+use proffer_cluster::types::throttle::{Permit, Throttle, Work};
+use proffer_engine::catalog::Role;
+use proffer_engine::keys::TenantId;
+use proffer_engine::model::quotas::TableUse;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::Instrument;
+
+use crate::admission::load;
+use crate::auth::access::{ADMIN, Home, Route, Weight};
+use crate::context::app::App;
+use crate::context::request::Asked;
+use crate::limits::{
+    BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, DISCARD_TIME_PER_MIB,
+    EDIT_PAUSE, FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT,
+    OVERFLOW_CALLS_PER_PROCESSOR, SMALL_BODY_BYTES, TURN_WAIT, UPLOADS_PER_TENANT,
+};
+use crate::problem::Problem;
+
+/// A number of places that calls hold.
+#[derive(Debug)]
+pub struct Pool {
+    free: Arc<Semaphore>,
+    size: usize,
+}
+
+impl Pool {
+    fn new(size: usize) -> Self {
+        Pool { free: Arc::new(Semaphore::new(size)), size }
+    }
+
+    /// Returns the number of places that are held.
+    pub fn used(&self) -> usize {
+        self.size - self.free.available_permits()
+    }
+
+    fn try_take(&self, count: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.free).try_acquire_many_owned(count.try_into().ok()?).ok()
+    }
+
+    async fn take(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.free).acquire_owned().await.expect("nobody closes a pool")
+    }
+}
+
+/// The places of one tenant.
+#[derive(Debug)]
+struct Share {
+    /// Ordinary calls, from their head to their answer. A large body takes several.
+    open: Pool,
+    /// Bulk calls, from their head to their answer.
+    uploads: Pool,
+    /// Bulk calls whose body has arrived.
+    bulk: Pool,
+    throttled_bulk: Arc<Queue<()>>,
+    batches: Pool,
+    /// Calls at full priority, beside another tenant.
+    foreground: Pool,
+    /// Further calls, at low priority.
+    overflow: Pool,
+    /// Calls that always run at low priority.
+    heavy: Pool,
+    /// Paces catalogue writes. Admins have their own, so that they can revoke the key of a flooding editor.
+    edits: [Pool; 2],
+    throttle: OnceLock<Arc<Throttle>>,
+    /// The calls so far fit into `callsPerSecond` at this time (the generic cell rate algorithm).
+    rate_fits_at: Mutex<Instant>,
+}
+
+impl Share {
+    /// Counts a call against the quota `callsPerSecond`. A second's worth may come at once. Returns the wait for the next if it is refused.
+    fn count_against(&self, rate: u32) -> Result<(), Duration> {
+        let (second, now) = (Duration::from_secs(1), Instant::now());
+        let mut fits_at = self.rate_fits_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = now.max(*fits_at) + second / rate;
+        if next > now + second {
+            return Err(next - now - second);
+        }
+        *fits_at = next;
+        Ok(())
+    }
+}
+
+/// The places of a node.
+#[derive(Debug)]
+pub struct Fairness {
+    shares: RwLock<BTreeMap<TenantId, Arc<Share>>>,
+    processors: usize,
+    /// Bulk calls of tenants whose body has arrived.
+    pub bulk: Pool,
+    /// Batches and samples.
+    pub batches: Pool,
+    /// Long calls of operators. No tenant can take these.
+    operators: Pool,
+    /// Large bodies that are read only to be dropped take turns.
+    discards: Queue<()>,
+    /// Bulk calls that were refused.
+    pub bulk_shed: Counter,
+    /// Batches that were refused.
+    pub batches_shed: Counter,
+    /// Other calls that were refused for their tenant's share.
+    pub tenant_shed: Counter,
+}
+
+/// The places that one call holds. Work that outlives its caller keeps them.
+#[derive(Debug)]
+pub struct Ticket {
+    share: Arc<Share>,
+    /// Dropped before the places, so that the next call finds the pause.
+    _permit: Option<Permit>,
+    /// The turn of a call that had to queue.
+    turn: Option<OwnedMutexGuard<()>>,
+    places: Vec<OwnedSemaphorePermit>,
+    _open: Option<OwnedSemaphorePermit>,
+    _load: Option<load::Place>,
+    /// The call runs at low priority.
+    pub is_background: bool,
+    /// The call pays for its processor time.
+    is_metered: bool,
+}
+
+impl Ticket {
+    /// Returns true if the call may have waited in a queue.
+    pub fn may_have_waited(&self) -> bool {
+        self.is_background || self.turn.is_some()
+    }
+
+    /// Returns a meter if the call pays for its processor time.
+    pub fn meter(&self, app: &App) -> Option<Meter> {
+        let throttle = Arc::clone(self.share.throttle.get().filter(|_| self.is_metered)?);
+        Some(Meter { throttle, clock: Arc::clone(&app.config.clock) })
+    }
+}
+
+/// Charges processor time to a tenant.
+pub struct Meter {
+    throttle: Arc<Throttle>,
+    clock: Arc<dyn Clock>,
+}
+
+impl Meter {
+    /// Runs `work` and charges its time.
+    pub fn charge<T>(&self, work: impl FnOnce() -> T) -> T {
+        let begun = self.clock.thread_time();
+        let result = work();
+        self.throttle.charge(self.clock.thread_time().saturating_sub(begun));
+        result
+    }
+}
+
+fn busy(shed: &Counter, what: &str) -> Problem {
+    shed.add(1);
+    Problem::Busy { message: format!("too many {what} are under way"), retry_after_ms: BULK_RETRY_AFTER_MS }
+}
+
+impl Fairness {
+    /// The places of a node with so many processors.
+    pub fn new(processors: usize) -> Self {
+        let (shares, discards, bulk_shed, batches_shed, tenant_shed) = Default::default();
+        let [bulk, batches, operators] = [BULK_REQUESTS_MAX, BATCHES_MAX, BULK_REQUESTS_MAX].map(Pool::new);
+        Fairness { shares, processors, bulk, batches, operators, discards, bulk_shed, batches_shed, tenant_shed }
+    }
+
+    fn share(&self, tenant: &TenantId) -> Arc<Share> {
+        if let Some(share) = self.shares.read().unwrap_or_else(PoisonError::into_inner).get(tenant) {
+            return Arc::clone(share);
+        }
+        let share = Share {
+            open: Pool::new(OPEN_CALLS_PER_TENANT),
+            uploads: Pool::new(UPLOADS_PER_TENANT),
+            bulk: Pool::new(BULK_REQUESTS_MAX / 2),
+            throttled_bulk: Arc::default(),
+            batches: Pool::new(BATCHES_PER_TENANT),
+            foreground: Pool::new(FOREGROUND_CALLS_PER_PROCESSOR * self.processors),
+            overflow: Pool::new(OVERFLOW_CALLS_PER_PROCESSOR * self.processors),
+            heavy: Pool::new(HEAVY_CALLS_PER_TENANT),
+            throttle: OnceLock::new(),
+            rate_fits_at: Mutex::new(Instant::now()),
+            edits: [1, 1].map(Pool::new),
+        };
+        Arc::clone(
+            self.shares.write().unwrap_or_else(PoisonError::into_inner).entry(tenant.clone()).or_insert(share.into()),
+        )
+    }
+
+    /// Returns a tenant's use of the places that refuse when they are full.
+    pub fn usage(&self, tenant: &TenantId) -> [TableUse; 3] {
+        let share = self.share(tenant);
+        [("openCalls", &share.open), ("uploads", &share.uploads), ("batches", &share.batches)]
+            .map(|(table, pool)| TableUse { table, used: pool.used() as u64, limit: pool.size as u64 })
+    }
+
+    /// Admits a call before its body is read. A slow client holds only places of its own tenant.
+    pub fn admit(&self, tenant: &TenantId, route: &Route, headers: &HeaderMap) -> Result<Ticket, Problem> {
+        let share = self.share(tenant);
+        let open = match route.weight {
+            Weight::Bulk => {
+                let pool = if route.is_of_tenant() { &share.uploads } else { &self.operators };
+                Some(pool.try_take(1).ok_or_else(|| busy(&self.bulk_shed, "bulk requests"))?)
+            }
+            // A key that fills its tenant's places must not keep anybody from revoking it.
+            Weight::Ordinary if !route.is_of_tenant() || route.method == "DELETE" && route.access == ADMIN => None,
+            Weight::Ordinary => {
+                let declared =
+                    headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+                let bytes = if headers.contains_key(header::TRANSFER_ENCODING) {
+                    BODY_BYTES_MAX
+                } else {
+                    declared.unwrap_or(0)
+                };
+                Some(
+                    share
+                        .open
+                        .try_take(1 + bytes.min(BODY_BYTES_MAX) / SMALL_BODY_BYTES)
+                        .ok_or_else(|| busy(&self.tenant_shed, "calls of this tenant"))?,
+                )
+            }
+        };
+        Ok(Ticket {
+            share,
+            places: Vec::new(),
+            _permit: None,
+            turn: None,
+            _open: open,
+            _load: None,
+            is_background: false,
+            is_metered: false,
+        })
+    }
+
+    /// Waits until a call whose body has arrived may work, and sets its priority.
+    pub async fn schedule(&self, ticket: &mut Ticket, route: &Route, asked: &Asked) -> Result<(), Problem> {
+        let (share, activity, is_of_customer) =
+            (&*ticket.share, asked.handle().activity(), route.home != Home::Anywhere);
+        if !route.is_of_tenant() {
+            return Ok(());
+        }
+        let throttle = share.throttle.get_or_init(|| asked.handle().throttle(asked.tenant()));
+        let quotas = asked.view.catalog.quotas();
+        throttle.switch(quotas.throttled);
+        if route.weight == Weight::Bulk {
+            ticket.is_background = true;
+            ticket.places.push(share.bulk.take().await);
+            if activity.is_contended(asked.view.number) && quotas.throttled {
+                // A throttled import takes long. One at a time leaves the node's other places to other tenants.
+                ticket.turn = Some(Arc::clone(&share.throttled_bulk).lock_owned().await);
+            }
+            ticket._permit = Some(Box::pin(Arc::clone(throttle).acquire(Work::Bulk)).await);
+            ticket.places.push(self.bulk.take().await);
+            return Ok(());
+        }
+        ticket.is_background = asked.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.authors;
+        // A forwarded call was counted and has waited at its first node. Two nodes that waited for each other's places would stop.
+        let is_forwarded = asked.came.is_some();
+        if is_of_customer && !is_forwarded && quotas.calls_per_second > 0 {
+            share
+                .count_against(quotas.calls_per_second)
+                .map_err(|wait| self.over_rate(quotas.calls_per_second, wait))?;
+        }
+        if is_of_customer {
+            throttle.count_call();
+        }
+        let is_contended =
+            if is_of_customer { activity.note(asked.view.number) } else { activity.is_contended(asked.view.number) };
+        if is_contended && is_of_customer && !ticket.is_background {
+            ticket.is_metered = true;
+            ticket.turn = Box::pin(self.wait(throttle.admit_call(is_forwarded))).await?;
+        }
+        if is_contended && !is_forwarded {
+            if !route.authors && ticket.is_background {
+                ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
+            }
+            if route.authors {
+                let _turn =
+                    Box::pin(self.wait(share.edits[usize::from(asked.identity.roles.contains(&Role::Admin))].take()))
+                        .await?;
+                Box::pin(sleep(EDIT_PAUSE)).await;
+            } else if ticket.is_background {
+                ticket.places.push(Box::pin(self.wait(share.heavy.take())).await?);
+            } else if let Some(place) = share.foreground.try_take(1) {
+                ticket.places.push(place);
+            } else {
+                ticket.is_background = true;
+                ticket.places.push(Box::pin(self.wait(share.overflow.take())).await?);
+            }
+        }
+        // Operators and authors get in above all when too much is asked.
+        ticket._load = is_of_customer.then(|| asked.app.load.take()).transpose()?;
+        Ok(())
+    }
+
+    fn over_rate(&self, rate: u32, wait: Duration) -> Problem {
+        self.tenant_shed.add(1);
+        let message = format!("the tenant's quota callsPerSecond allows {rate} calls a second at this node");
+        Problem::Busy { message, retry_after_ms: u64::from(wait.subsec_millis()) + 1_000 * wait.as_secs() + 1 }
+    }
+
+    /// Waits for the time of one MiB of an unwanted body. Refused uploads thus cost little, however many there are.
+    pub async fn pace_discard(&self) {
+        let _turn = self.discards.lock().await;
+        sleep(DISCARD_TIME_PER_MIB).await;
+    }
+
+    async fn wait<T>(&self, turn: impl Future<Output = T>) -> Result<T, Problem> {
+        timeout(TURN_WAIT, turn).await.map_err(|_late| {
+            self.tenant_shed.add(1);
+            let message =
+                "other tenants are busy, and the calls of this tenant exceed its share of the node".to_owned();
+            Problem::Busy { message, retry_after_ms: BULK_RETRY_AFTER_MS }
+        })
+    }
+
+    /// Takes the place of a backup.
+    pub fn admit_backup(&self) -> Result<impl Send + use<>, Problem> {
+        self.operators.try_take(1).ok_or_else(|| busy(&self.batches_shed, "backups"))
+    }
+
+    /// Takes the places of a batch or a sample.
+    pub fn admit_batch(&self, tenant: &TenantId) -> Result<impl Send + use<>, Problem> {
+        self.share(tenant)
+            .batches
+            .try_take(1)
+            .zip(self.batches.try_take(1))
+            .ok_or_else(|| busy(&self.batches_shed, "batches"))
+    }
+}
+
+/// Runs `work` on another runtime. It ends when this is dropped, and its panic is the caller's.
+pub async fn run_on<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl Future<Output = Result<T, Problem>> + Send + 'static,
+) -> Result<T, Problem> {
+    let mut task = JoinSet::new();
+    task.spawn_on(work.in_current_span(), runtime);
+    match task.join_next().await {
+        Some(Ok(result)) => result,
+        Some(Err(ended)) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
+        Some(Err(_)) | None => Err(Problem::Timeout),
+    }
+}

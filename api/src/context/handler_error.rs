@@ -1,0 +1,41 @@
+//! The result of a handler.
+
+use axum::response::Response;
+use proffer_cluster::Error;
+use proffer_engine::keys::CustomerId;
+
+use crate::problem::Problem;
+
+/// Why a handler did not answer.
+#[derive(Debug, PartialEq)]
+pub enum Unanswered {
+    /// The client is told this.
+    Problem(Problem),
+    /// This node leads the customer's shard.
+    Elsewhere(u64),
+    /// The customer's shard is not led here, nor elsewhere as far as is known: nothing was begun.
+    NotLed(String),
+    /// The customer's profile was merged into this one: nothing was begun.
+    Moved(CustomerId),
+}
+
+impl From<Problem> for Unanswered {
+    fn from(problem: Problem) -> Self {
+        Unanswered::Problem(problem)
+    }
+}
+
+impl From<Error> for Unanswered {
+    fn from(error: Error) -> Self {
+        if let Error::NotLed { reason } = error {
+            Unanswered::NotLed(reason)
+        } else if let Error::Moved { into } = error {
+            Unanswered::Moved(into)
+        } else {
+            Unanswered::Problem(error.into())
+        }
+    }
+}
+
+/// What a handler answers.
+pub type Answered = Result<Response, Unanswered>;

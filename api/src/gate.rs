@@ -1,0 +1,562 @@
+//! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalogue revision
+//! and a time limit.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{RawPathParams, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on};
+use futures_util::future::BoxFuture;
+use proffer_cluster::catalogue::keyring::Identity;
+use proffer_cluster::{Handle, Outcome};
+use proffer_engine::keys::Revision;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::auth::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
+use crate::auth::jwt::{self, Issuer};
+use crate::auth::key::is_damaged;
+use crate::context::app::App;
+use crate::context::fairness;
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, Queried, discard, read_body, tenant_view};
+use crate::context::request_meters::Place;
+use crate::forwarding;
+use crate::limits::{
+    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
+    LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
+};
+use crate::problem::Problem;
+use crate::response::{CATALOG_REVISION, Pause};
+use crate::wire::forwarded::Came;
+use crate::wire::resolve;
+use crate::wire::value::parsed_bytes;
+
+/// A handler of any route.
+type Handler = dyn Fn(Arc<Asked>) -> BoxFuture<'static, Answered> + Send + Sync;
+
+/// Of two such headers, a proxy and this node might believe different ones.
+const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
+
+/// Collects routes.
+#[derive(Debug)]
+pub struct Routes {
+    router: Router<Arc<App>>,
+    /// Those served, in order.
+    pub declared: Vec<Route>,
+}
+
+impl Routes {
+    /// None yet.
+    pub fn new() -> Self {
+        Routes { router: Router::new(), declared: Vec::new() }
+    }
+
+    /// Serves `route` behind the gate.
+    ///
+    /// # Panics
+    /// If it is served already.
+    pub fn on<F>(self, route: Route, handler: impl Fn(Arc<Asked>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Answered> + Send + 'static,
+    {
+        self.add_gated(route, Arc::new(move |asked| Box::pin(handler(asked))))
+    }
+
+    /// Adds a route. It is not generic, so the gate is compiled once for all routes.
+    fn add_gated(mut self, route: Route, handler: Arc<Handler>) -> Self {
+        let place = Place(self.declared.len());
+        self.declared.push(route);
+        let gated = move |State(app): State<Arc<App>>,
+                          params: Result<RawPathParams, RawPathParamsRejection>,
+                          request: Request| {
+            let handler = Arc::clone(&handler);
+            async move {
+                let (parts, mut body) = request.into_parts();
+                let came = parts.extensions.get::<Came>().cloned();
+                let (begun, is_forwarded) = (Instant::now(), came.is_some());
+                let deadline = begun + time_limit(&app, &route);
+                let deadline = came.as_ref().map_or(deadline, |came| came.deadline.min(deadline));
+                let expects = waits_to_be_asked(&parts);
+                let answering = async {
+                    let mut asked = pass(Arc::clone(&app), &route, deadline, came, params, parts, &mut body).await?;
+                    let everywhere = route.authors && is_everywhere(&mut asked.query)?;
+                    asked.query.only(route.contract.query)?;
+                    let is_background = asked.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
+                    let answer = match app.config.background.as_ref().filter(|_| is_background) {
+                        Some(runtime) => {
+                            fairness::run_on(runtime, Box::pin(async move { work(asked, &route, &*handler).await }))
+                                .await?
+                        }
+                        None => work(asked, &route, &*handler).await?,
+                    };
+                    if everywhere {
+                        let revision = revision_of(&answer).unwrap_or_else(|| app.handle.revision());
+                        wait_everywhere(&app, revision, deadline).await?;
+                    }
+                    Ok(answer)
+                };
+                let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
+                discard(&app, expects, &mut body).await;
+                let response = finish(&app, &route, answered);
+                if !is_forwarded {
+                    app.meters.requests.note(place, response.status(), begun.elapsed());
+                }
+                response
+            }
+        };
+        self.router = self.router.route(route.path, on(filter(&route), gated));
+        self
+    }
+
+    /// Serves an open route without the gate.
+    ///
+    /// # Panics
+    /// If it is served already.
+    pub fn open<F>(
+        mut self,
+        route: Route,
+        handler: impl Fn(Arc<App>, Queried) -> F + Clone + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Response, Problem>> + Send,
+    {
+        debug_assert!(route.access == Access::Open, "it asks for a key");
+        self.declared.push(route);
+        let open = move |State(app): State<Arc<App>>, request: Request| {
+            let handler = handler.clone();
+            async move {
+                let query = Queried::read(request.uri());
+                match query.and_then(|query| query.only(route.contract.query).map(|()| query)) {
+                    Ok(mut query) => {
+                        // Reasons name tenants and nodes.
+                        let monitoring = Route { access: MONITOR, in_trouble: true, ..route };
+                        if query.flag("verbose") == Ok(true)
+                            && !knows_no_keys(&app.handle)
+                            && admit(&app, &monitoring, request.headers()).is_err()
+                        {
+                            query.take("verbose");
+                        }
+                        handler(app, query).await.unwrap_or_else(Problem::into_response)
+                    }
+                    Err(problem) => problem.into_response(),
+                }
+            }
+        };
+        self.router = self.router.route(route.path, on(filter(&route), open));
+        self
+    }
+
+    /// The router, with a problem for whatever else is asked.
+    pub fn finish(self) -> Router<Arc<App>> {
+        self.router
+            .fallback(|State(app): State<Arc<App>>, request: Request| async move {
+                let problem = Problem::not_found(request.uri().path());
+                unwanted(&app, request, problem).await
+            })
+            .method_not_allowed_fallback(|State(app): State<Arc<App>>, request: Request| async move {
+                unwanted(&app, request, Problem::MethodNotAllowed).await
+            })
+    }
+}
+
+async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response, Problem> {
+    if route.weight == Weight::Bulk {
+        let is_catalogue =
+            matches!(route.contract.takes, Takes::Catalogue) && access::allows(WRITE, &asked.identity.roles);
+        let limit = if is_catalogue { PARSED_CATALOGUE_BYTES_MAX } else { PARSED_BYTES_MAX };
+        if parsed_bytes(&asked.body) > limit {
+            return Err(Problem::invalid(
+                "",
+                format!(
+                    "has more values than fit into {} MiB of memory: send it in parts, as `proffer import` does",
+                    limit >> 20
+                ),
+            ));
+        }
+        return Box::pin(answer_until_revoked(asked, route, handler)).await;
+    }
+    let meter = asked.ticket.as_ref().and_then(|ticket| ticket.meter(&asked.app));
+    let mut answer = pin!(forwarding::answer(asked, route, handler));
+    match meter {
+        Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await,
+        None => answer.await,
+    }
+}
+
+/// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
+async fn answer_until_revoked(asked: Asked, route: &Route, handler: &Handler) -> Result<Response, Problem> {
+    let (app, headers, deadline) = (Arc::clone(&asked.app), asked.headers.clone(), asked.deadline);
+    let revoked = async {
+        loop {
+            let next = Revision(app.handle.revision().0 + 1);
+            if admit(&app, route, &headers).is_err_and(|problem| !problem.retryable()) {
+                break;
+            }
+            if app.handle.wait_for_revision(next, deadline).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = revoked => Err(Problem::Unavailable {
+            message: "the key or token stopped being valid during the call; a part may be applied".to_owned(),
+            retry_after_ms: LOST_RETRY_AFTER_MS,
+            outcome: Outcome::Unknown,
+        }),
+        answer = forwarding::answer(asked, route, handler) => answer,
+    }
+}
+
+/// Adds the catalogue revision to a success. A refusal has none, because it may go to a stranger.
+fn finish(app: &App, route: &Route, answered: Result<Response, Problem>) -> Response {
+    let mut response = answered.unwrap_or_else(Problem::into_response);
+    if response.status().is_success() {
+        response.headers_mut().entry(CATALOG_REVISION).or_insert_with(|| app.handle.revision().0.into());
+    } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        response.extensions_mut().insert(Pause(if route.weight == Weight::Bulk {
+            BULK_BUSY_PAUSE
+        } else {
+            BUSY_PAUSE
+        }));
+    }
+    response
+}
+
+/// The answer to a request that no route takes, or is to take.
+pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem {
+    let (parts, mut body) = request.into_parts();
+    discard(app, waits_to_be_asked(&parts), &mut body).await;
+    problem
+}
+
+/// Whether the client sends its body only when it is read.
+fn waits_to_be_asked(parts: &Parts) -> bool {
+    parts.headers.contains_key(header::EXPECT)
+}
+
+fn filter(route: &Route) -> MethodFilter {
+    let method = Method::from_bytes(route.method.as_bytes()).ok().and_then(|method| method.try_into().ok());
+    method.expect("routes have standard methods only")
+}
+
+fn time_limit(app: &App, route: &Route) -> Duration {
+    match route.weight {
+        Weight::Ordinary if route.authors => app.config.request_timeout * AUTHOR_PATIENCE,
+        Weight::Ordinary => app.config.request_timeout,
+        Weight::Bulk if route.access == LOAD => IMPORT_TIMEOUT,
+        Weight::Bulk => BULK_TIMEOUT,
+    }
+}
+
+async fn pass(
+    app: Arc<App>,
+    route: &Route,
+    deadline: Instant,
+    came: Option<Came>,
+    params: Result<RawPathParams, RawPathParamsRejection>,
+    parts: Parts,
+    body: &mut Body,
+) -> Result<Asked, Problem> {
+    if let Some(came) = &came {
+        // The node before has let the caller in by this catalogue: one without it might not.
+        app.handle.wait_for_revision(came.least_revision, deadline).await?;
+    }
+    if !route.in_trouble {
+        app.handle.leased(deadline).await?;
+    }
+    let caller = admit(&app, route, &parts.headers)?;
+    if parts.headers.len() > parts.headers.keys_len()
+        && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
+    {
+        return Err(Problem::invalid(&format!("/headers/{name}"), "is given twice"));
+    }
+    let mut ticket = app.fairness.admit(&caller.tenant, route, &parts.headers)?;
+    if !route.conditional && parts.headers.contains_key(header::IF_MATCH) {
+        let message = "is for PUT of entities and settings: without it this would do what it was to prevent";
+        return Err(Problem::invalid("/headers/If-Match", message));
+    }
+    let makes = route.authors && route.method == "POST";
+    if makes && parts.headers.contains_key("idempotency-key") {
+        let message =
+            "is honoured by calls about customers only: look whether the first call did it before you repeat one";
+        return Err(Problem::invalid("/headers/Idempotency-Key", message));
+    }
+    let params = params.map_err(|_| Problem::invalid("/path", "must be UTF-8"))?;
+    let mut path: Vec<(String, String)> =
+        params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let query = Queried::read(&parts.uri)?;
+    let least_revision = least_revision(&parts.headers)?;
+    if let Some(revision) = least_revision {
+        app.handle.wait_for_revision(revision, deadline).await?;
+    }
+    let body = match route.weight {
+        Weight::Ordinary => read_body(&parts.headers, body, BODY_BYTES_MAX).await?,
+        Weight::Bulk => Box::pin(timeout(BULK_TIMEOUT, read_body(&parts.headers, body, BULK_BODY_BYTES_MAX)))
+            .await
+            .map_err(|_late| Problem::Timeout)??,
+    };
+    // Once more: while the caller took its time the key may have been revoked.
+    let identity = admit(&app, route, &parts.headers)?;
+    let view = tenant_view(&app, &identity)?;
+    if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
+        && let Some(kind) = crate::auth::access::kind_at(route.path)
+    {
+        *reference = resolve::id_of(&view.catalog, kind, reference)?;
+    }
+    let Parts { method, uri, headers, .. } = parts;
+    let about = OnceLock::new();
+    let moved = came.as_ref().and_then(|came| came.moved.clone());
+    let mut asked = Asked {
+        app,
+        identity,
+        view,
+        deadline,
+        path,
+        query,
+        headers,
+        body,
+        method,
+        uri,
+        least_revision,
+        came,
+        moved,
+        about,
+        keyed: OnceLock::new(),
+        ticket: None,
+    };
+    asked.app.fairness.schedule(&mut ticket, route, &asked).await?;
+    if ticket.may_have_waited() {
+        // Its key and its catalogue have to be those of now.
+        asked.view = tenant_view(&asked.app, &*admit(&asked.app, route, &asked.headers)?)?;
+    }
+    asked.ticket = Some(Arc::new(ticket));
+    Ok(asked)
+}
+
+/// Whether a write is to be answered when it is in force on every node.
+fn is_everywhere(query: &mut Queried) -> Result<bool, Problem> {
+    match query.take("wait").as_deref() {
+        None => Ok(false),
+        Some("all") => Ok(true),
+        Some(_) => Err(Problem::invalid("/query/wait", "must be all")),
+    }
+}
+
+/// The revision that a write made.
+fn revision_of(written: &Response) -> Option<Revision> {
+    written.headers().get(CATALOG_REVISION)?.to_str().ok()?.parse().ok().map(Revision)
+}
+
+/// Waits until what was written is in force wherever decisions are made.
+pub async fn wait_everywhere(app: &App, revision: Revision, deadline: Instant) -> Result<(), Problem> {
+    let last = deadline.checked_sub(LAST_WORD).unwrap_or(deadline);
+    let waited = timeout_at(last, app.handle.wait_everywhere(revision, last)).await;
+    if matches!(waited, Ok(Ok(()))) {
+        return Ok(());
+    }
+    Err(Problem::Unavailable {
+        message: format!("revision {revision} is written, and not yet in force on every node"),
+        retry_after_ms: LOST_RETRY_AFTER_MS,
+        outcome: Outcome::Applied,
+    })
+}
+
+/// Who calls, if that is allowed.
+pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
+    let identity = authenticate(app, route, headers)?;
+    if let Access::Roles(roles) = route.access
+        && !access::allows(route.access, &identity.roles)
+    {
+        let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
+        return Err(Problem::Forbidden(format!(
+            "{:?} has no role that allows this; it needs one of: {roles}",
+            identity.name
+        )));
+    }
+    if route.reads_customers {
+        access::check_reads_customers(&identity.roles)?;
+    }
+    Ok(identity)
+}
+
+fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
+    // A node that takes no tokens does not read the header: clients may send it for what is before the node.
+    let token = app.config.issuer.as_ref().and_then(|issuer| Some((issuer.load(), jwt::shown(headers)?)));
+    let identity = match (headers.get("x-api-key"), token) {
+        (Some(key), None) => holder(app, route, key.as_bytes())?,
+        (None, Some((issuer, token))) => Arc::new(named(app, route, &issuer, token)?),
+        (None, None) => return Err(Problem::Unauthenticated("the header X-API-Key is missing")),
+        (Some(_), Some(_)) => {
+            return Err(Problem::invalid("/headers/Authorization", "comes with X-API-Key: show a token or a key"));
+        }
+    };
+    match headers.get("x-tenant-id") {
+        Some(tenant) if tenant.as_bytes() != identity.tenant.0.as_bytes() => {
+            Err(Problem::Forbidden("the caller belongs to another tenant than X-Tenant-Id".to_owned()))
+        }
+        _ => Ok(identity),
+    }
+}
+
+/// Who holds an API key.
+fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
+    if is_damaged(key) {
+        return Err(Problem::Unauthenticated("the key in X-API-Key is not whole: copy it again"));
+    }
+    let mac = app.pepper.mac(key);
+    let identity = match route.in_trouble {
+        true => app.handle.last_known_api_key(&mac),
+        false => app.handle.verify_api_key(&mac)?,
+    };
+    identity.ok_or(Problem::Unauthenticated("X-API-Key names no key, or one that was revoked or has expired"))
+}
+
+/// Whom a token names.
+fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
+    let now = if route.in_trouble { app.handle.time()? } else { app.handle.leased_time()? };
+    let identity = issuer.identity(token, now)?;
+    let is_known = app.handle.tenant(&identity.tenant).is_some();
+    is_known.then_some(identity).ok_or(Problem::Unauthenticated("the token names a tenant that does not exist"))
+}
+
+fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
+    let Some(given) = headers.get("x-min-catalog-revision") else { return Ok(None) };
+    let revision = given.to_str().ok().and_then(|text| text.parse().ok()).map(Revision);
+    let fault = || Problem::invalid("/headers/X-Min-Catalog-Revision", "must be a catalogue revision");
+    revision.map(Some).ok_or_else(fault)
+}
+
+/// Returns true before the node has any catalogue, as after a restart without a majority.
+/// It can check no key then, and its reasons name no tenant, so it tells them to anybody.
+pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
+    handle.revision().0 == 0
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use axum::middleware::from_fn_with_state;
+    use proffer_cluster::ports::clock::ManualClock;
+    use proffer_cluster::ports::entropy::SeededEntropy;
+    use proffer_cluster::ports::fatal::RecordedFatal;
+    use proffer_cluster::ports::memory_disk::MemoryDisk;
+    use proffer_cluster::ports::memory_network::MemoryNetwork;
+    use proffer_cluster::ports::offload::InlineOffload;
+    use proffer_cluster::types::config::Durability;
+    use proffer_cluster::{Ports, start};
+    use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Role};
+    use proffer_engine::keys::TenantId;
+    use proffer_engine::time::Timestamp;
+    use tower::ServiceExt;
+
+    use super::*;
+    use crate::auth::access::{READ, bulk, route};
+    use crate::auth::key::Pepper;
+    use crate::context::config::Config;
+    use crate::limits::UPLOADS_PER_TENANT;
+    use crate::server::middleware;
+    use crate::tokens::recommendation::{TokenKey, TokenKeys};
+
+    pub(crate) async fn app(request_timeout: Duration) -> Arc<App> {
+        let (clock, entropy) = (Arc::new(ManualClock::new(Timestamp(1))), Arc::new(SeededEntropy::new(1)));
+        let ports = Ports {
+            disk: Arc::new(MemoryDisk::new()),
+            offload: Arc::new(InlineOffload),
+            clock: clock.clone(),
+            entropy: entropy.clone(),
+            network: Arc::new(MemoryNetwork::new().host("here")),
+            fatal: Arc::new(RecordedFatal::default()),
+        };
+        let node = format!("routes-{}", request_timeout.as_millis());
+        let config =
+            proffer_cluster::Config { durability: Durability::Memory, ..proffer_cluster::Config::founding(&node, 1) };
+        let handle = start(config, ports).await.unwrap();
+        while !handle.status().ready {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let tenant = TenantId::new("default");
+        let actor = Actor::system("test");
+        let key = Op::CreateApiKey(NewApiKey {
+            id: "key".to_owned(),
+            name: "key".to_owned(),
+            roles: vec![Role::Viewer, Role::Editor, Role::CustomerReader],
+            mac: Pepper::of_cluster(&handle.secret()).mac(b"key"),
+            expires_at: Timestamp::FOREVER,
+            is_from_file: false,
+        });
+        for op in [Op::CreateTenant, key] {
+            let command = CommandV1 { tenant: tenant.clone(), actor: actor.clone(), at: Timestamp(1), op };
+            let deadline = Instant::now() + Duration::from_secs(5);
+            handle.change(Command::V1(command), deadline).await.unwrap();
+        }
+        let keys = TokenKeys::new(TokenKey::new(1, &[0; 32]), Vec::new());
+        let config = Config { request_timeout, ..Config::new(clock, entropy, Arc::new(InlineOffload), keys) };
+        Arc::new(App::new(handle, config, crate::server::routes::routes()))
+    }
+
+    async fn call(app: &Arc<App>, routes: Routes) -> Response {
+        let surround = from_fn_with_state(Arc::clone(app), middleware::surround);
+        let router = routes.router.layer(surround).with_state(Arc::clone(app));
+        let request = Request::builder().uri("/api/v1/tags").header("X-API-Key", "key");
+        router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_panic_is_counted_and_answered_with_a_problem() {
+        let app = app(Duration::from_secs(2)).await;
+        let routes = Routes::new().on(route("GET", "/api/v1/tags", READ), |_| async { panic!("on purpose") });
+        let response = call(&app, routes).await;
+        assert_eq!(response.status(), StatusCode::INTERNAL_SERVER_ERROR);
+        assert_eq!(response.headers()["content-type"], "application/problem+json");
+        assert!(response.headers().contains_key("x-request-id"));
+        assert_eq!(app.meters.panics.get(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_handler_that_takes_too_long_is_answered_with_a_problem() {
+        let app = app(Duration::from_millis(20)).await;
+        let routes = Routes::new().on(route("GET", "/api/v1/tags", READ), |_| std::future::pending());
+        let response = call(&app, routes).await;
+        assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(response.headers()["content-type"], "application/problem+json");
+        assert_eq!(response.headers()["retry-after"], "1");
+    }
+
+    #[tokio::test]
+    async fn bulk_requests_beyond_the_places_are_refused_before_their_body_is_read_and_leave_theirs_when_done() {
+        let app = app(Duration::from_secs(3)).await;
+        let answer = |length: usize| {
+            let routes = Routes::new().on(bulk("POST", "/api/v1/import", LOAD), |asked| async move {
+                assert!(asked.ticket.is_some());
+                Ok(StatusCode::NO_CONTENT.into_response())
+            });
+            let router = routes.router.with_state(Arc::clone(&app));
+            let request = Request::builder().method("POST").uri("/api/v1/import").header("X-API-Key", "key");
+            router.oneshot(request.header("Content-Length", length).body(Body::empty()).unwrap())
+        };
+        let under_way: Vec<_> = (0..UPLOADS_PER_TENANT)
+            .map(|_| {
+                app.fairness
+                    .admit(&TenantId::new("default"), &bulk("POST", "/api/v1/import", LOAD), &HeaderMap::new())
+                    .unwrap()
+            })
+            .collect();
+        let too_large = BULK_BODY_BYTES_MAX + 1;
+        let refused = answer(too_large).await.unwrap();
+        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!(refused.headers()["retry-after"], "1");
+        drop(under_way);
+        for _ in 0..2 * UPLOADS_PER_TENANT {
+            assert_eq!(answer(0).await.unwrap().status(), StatusCode::NO_CONTENT);
+            assert_eq!(answer(too_large).await.unwrap().status(), StatusCode::PAYLOAD_TOO_LARGE);
+        }
+    }
+}

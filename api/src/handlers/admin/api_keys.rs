@@ -1,0 +1,194 @@
+//! `/api-keys`: who is let in (docs/adr/0027). A key is told once, by the call that makes it.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::{ApiKey, NewApiKey, Op, Role, TenantCatalog};
+use proffer_engine::keys::{Revision, TenantId};
+use proffer_engine::model::moment::Moment;
+use proffer_engine::record;
+use proffer_engine::time::{Calendar, SECOND_MS, Timestamp};
+use proffer_engine::value::Value;
+
+use crate::auth::access::{MONITOR, allows};
+use crate::auth::key::KeyText;
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::limits::OVERLAP_SECONDS_MAX;
+use crate::problem::Problem;
+use crate::response::{at_revision, json, no_content};
+
+record! {
+    /// Body of a new key.
+    pub struct Create {
+        /// What lists call it.
+        pub name: String => "name",
+        /// What it may do.
+        pub roles: Vec<Role> => "roles",
+        /// The first instant at which it lets nobody in.
+        pub expires_at: Option<Moment> => "expiresAt" = None,
+    }
+}
+
+record! {
+    /// Body of `rotate`.
+    pub struct Rotate {
+        /// How long the secrets before may still be used.
+        pub overlap_seconds: u32 => "overlapSeconds" = 86_400,
+        /// When the new one expires, if not when the last one would have.
+        pub expires_at: Option<Moment> => "expiresAt" = None,
+    }
+}
+
+/// A key as lists show it.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ApiKey")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Listed<'a> {
+    id: &'a str,
+    name: &'a str,
+    roles: Vec<&'static str>,
+    created_at: String,
+    /// When its newest secret was made.
+    rotated_at: String,
+    expires_at: Option<String>,
+    /// Until when any of the secrets before works.
+    earlier_until: Option<String>,
+}
+
+impl<'a> From<&'a ApiKey> for Listed<'a> {
+    fn from(key: &'a ApiKey) -> Self {
+        Listed {
+            id: &key.id,
+            name: &key.name,
+            roles: key.roles.iter().map(|role| role.as_str()).collect(),
+            created_at: iso(key.created_at),
+            rotated_at: iso(key.secret.created_at),
+            expires_at: end(key.secret.until),
+            earlier_until: key.earlier.iter().map(|secret| secret.until).max().and_then(end),
+        }
+    }
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ApiKeys")]
+pub(super) struct List<'a> {
+    items: Vec<Listed<'a>>,
+}
+
+/// The one answer that holds a whole key.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Told<'a> {
+    id: &'a str,
+    key: &'a str,
+}
+
+fn end(until: Timestamp) -> Option<String> {
+    (until != Timestamp::FOREVER).then(|| iso(until))
+}
+
+/// `GET /api/v1/api-keys`.
+pub async fn list(asked: Arc<Asked>) -> Answered {
+    let catalog = authored(&asked, asked.tenant())?;
+    Ok(json(StatusCode::OK, &List { items: catalog.api_keys().map(Listed::from).collect() }))
+}
+
+/// `GET /api/v1/api-keys/{id}`.
+pub async fn get(asked: Arc<Asked>) -> Answered {
+    let catalog = authored(&asked, asked.tenant())?;
+    Ok(json(StatusCode::OK, &Listed::from(known(&asked, &catalog)?)))
+}
+
+/// `POST /api/v1/api-keys`.
+pub async fn create(asked: Arc<Asked>) -> Answered {
+    create_for(&asked, asked.tenant(), Role::ALL).await
+}
+
+/// Makes a key of a tenant, with some of these roles.
+pub async fn create_for(asked: &Asked, tenant: &TenantId, allowed: &[Role]) -> Answered {
+    let body: Create = typed(&asked.json()?)?;
+    check_rights(asked, &body.roles)?;
+    if let Some(role) = body.roles.iter().find(|role| !allowed.contains(role)) {
+        let message =
+            format!("the tenant {tenant} has an administrator, who makes its keys with the role {}", role.as_str());
+        return Err(Problem::Forbidden(message).into());
+    }
+    let key = KeyText::draw(asked.now(), &*asked.app.config.entropy);
+    let op = Op::CreateApiKey(NewApiKey {
+        id: key.id().to_owned(),
+        name: body.name,
+        roles: body.roles,
+        mac: asked.app.pepper.mac(key.as_str().as_bytes()),
+        expires_at: body.expires_at.map_or(Timestamp::FOREVER, |moment| instant(asked, &moment)),
+        is_from_file: false,
+    });
+    let changed = asked.handle().change(asked.command_for(tenant, op), asked.deadline).await?;
+    Ok(tell(StatusCode::CREATED, &key, changed.revision))
+}
+
+/// `POST /api/v1/api-keys/{id}/rotate`: another secret, and an end to those before.
+pub async fn rotate(asked: Arc<Asked>) -> Answered {
+    let body = if asked.body.is_empty() { Value::Map(Arc::default()) } else { asked.json()? };
+    let body: Rotate = typed(&body)?;
+    if body.overlap_seconds > OVERLAP_SECONDS_MAX {
+        return Err(Problem::invalid("/overlapSeconds", format!("must be at most {OVERLAP_SECONDS_MAX}")).into());
+    }
+    let id = changeable(&asked)?;
+    let key = KeyText::draw_for(&id, &*asked.app.config.entropy);
+    let op = Op::RotateApiKey {
+        id,
+        mac: asked.app.pepper.mac(key.as_str().as_bytes()),
+        expires_at: body.expires_at.map(|moment| instant(&asked, &moment)),
+        earlier_until: asked.handle().time()?.plus_ms(i64::from(body.overlap_seconds) * SECOND_MS),
+    };
+    let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
+    Ok(tell(StatusCode::OK, &key, changed.revision))
+}
+
+/// `DELETE /api/v1/api-keys/{id}`: answered when it lets nobody in any more, at any node.
+pub async fn revoke(asked: Arc<Asked>) -> Answered {
+    let op = Op::RevokeApiKey { id: changeable(&asked)? };
+    let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
+    Ok(at_revision(no_content(), changed.revision))
+}
+
+/// Where a tenant's keys are: they are in force at once, whatever decides.
+pub(super) fn authored(asked: &Asked, tenant: &TenantId) -> Result<Arc<TenantCatalog>, Problem> {
+    asked.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))
+}
+
+/// The key that the path names.
+fn known<'a>(asked: &Asked, catalog: &'a TenantCatalog) -> Result<&'a ApiKey, Problem> {
+    let id = asked.param("id");
+    catalog.api_key(id).ok_or_else(|| Problem::not_found(format!("API key {id:?}")))
+}
+
+/// The same for who wants to change it.
+fn changeable(asked: &Asked) -> Result<String, Problem> {
+    let catalog = authored(asked, asked.tenant())?;
+    let key = known(asked, &catalog)?;
+    check_rights(asked, &key.roles)?;
+    Ok(key.id.clone())
+}
+
+/// Operators have power over all tenants: who is one is not for the administrators of a tenant to say.
+fn check_rights(asked: &Asked, roles: &[Role]) -> Result<(), Problem> {
+    if allows(MONITOR, roles) && !asked.identity.roles.contains(&Role::Operator) {
+        return Err(Problem::Forbidden(
+            "only an operator makes and ends keys with the role operator or monitor".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+fn instant(asked: &Asked, moment: &Moment) -> Timestamp {
+    Calendar::of(asked.view.catalog.settings()).resolve_end(moment)
+}
+
+fn tell(status: StatusCode, key: &KeyText, revision: Revision) -> Response {
+    let response = json(status, &Told { id: key.id(), key: key.as_str() });
+
+    at_revision(response, revision)
+}

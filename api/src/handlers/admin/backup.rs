@@ -1,0 +1,43 @@
+//! `GET /cluster/backup`: everything that the cluster holds, as one file.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use proffer_cluster::maintenance::backup::Backup;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::handlers::admin::cluster::caller;
+use crate::handlers::lines::{Lines, stream_as};
+use crate::response::json;
+use crate::wire::erasures::Erasures;
+
+/// `GET /cluster/backup`. It is whole if it ends as it says: `proffer backup verify` tells.
+pub async fn take(asked: Arc<Asked>) -> Answered {
+    let place = asked.app.fairness.admit_backup()?;
+    let backup = asked.handle().back_up().await?;
+    tracing::warn!(by = caller(&asked), "a copy of everything is taken");
+    Ok(stream_as("application/octet-stream", File(backup), place))
+}
+
+struct File(Backup);
+
+impl Lines for File {
+    async fn next(&mut self) -> Option<Bytes> {
+        match self.0.next().await {
+            Ok(bytes) => bytes.map(Bytes::from),
+            Err(error) => {
+                tracing::error!(%error, "a backup broke off: its file ends before it should");
+                None
+            }
+        }
+    }
+}
+
+/// `GET /cluster/erasures`.
+pub async fn erasures(asked: Arc<Asked>) -> Answered {
+    let listed_at = asked.handle().time()?;
+    let erasures = asked.handle().erasures(asked.deadline).await?;
+    Ok(json(StatusCode::OK, &Erasures::new(&erasures, listed_at)))
+}

@@ -1,0 +1,95 @@
+//! `GET /cluster/doctor`: whether the cluster is well.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::maintenance::doctor::Comparison;
+use proffer_cluster::routing::message::Condition;
+use proffer_cluster::types::group::Group;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::handlers::admin::cluster::{NodeName, ShardName};
+use crate::limits::LAST_WORD;
+use crate::response::json;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Diagnosis {
+    /// What is wrong, a sentence each.
+    findings: Vec<String>,
+    nodes: Vec<Node>,
+    /// Each with its replicas after one entry of its log.
+    shards: Vec<Shard>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "NodeCondition")]
+#[serde(rename_all = "camelCase")]
+struct Node {
+    node: NodeName,
+    answers: bool,
+    /// Milliseconds by which its clock is ahead of cluster time.
+    clock_ahead_ms: Option<i64>,
+    disk_free_bytes: Option<u64>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ShardReplicas")]
+struct Shard {
+    shard: ShardName,
+    entry: Option<u64>,
+    replicas: Vec<Replica>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Replica {
+    node: NodeName,
+    /// Of all that it holds. Nothing if it did not get there in time.
+    state_hash: Option<String>,
+    /// Whether most hold something else.
+    deviates: bool,
+}
+
+impl From<(u64, Option<Condition>)> for Node {
+    fn from((node, condition): (u64, Option<Condition>)) -> Self {
+        let (answers, condition) = (condition.is_some(), condition.as_ref());
+        Node {
+            node: NodeName(node),
+            answers,
+            clock_ahead_ms: condition.and_then(|condition| condition.clock_ahead_ms),
+            disk_free_bytes: condition.and_then(|condition| condition.free_bytes),
+        }
+    }
+}
+
+impl From<Comparison> for Shard {
+    fn from(comparison: Comparison) -> Self {
+        let deviating = comparison.deviating();
+        let replica = |(node, hash): (u64, Option<u128>)| Replica {
+            node: NodeName(node),
+            state_hash: hash.map(|hash| format!("{hash:032x}")),
+            deviates: deviating.contains(&node),
+        };
+        Shard {
+            shard: match comparison.group {
+                Group::Meta => ShardName::Meta(super::cluster::META),
+                Group::Shard(shard) => ShardName::Number(shard.0),
+            },
+            entry: comparison.index,
+            replicas: comparison.hashes.into_iter().map(replica).collect(),
+        }
+    }
+}
+
+/// `GET /cluster/doctor`. One at a time is enough for anybody, and is what bulk requests are limited to: each node encodes all it holds.
+pub async fn diagnose(asked: Arc<Asked>) -> Answered {
+    let deadline = asked.deadline.checked_sub(LAST_WORD).unwrap_or(asked.deadline);
+    let diagnosis = asked.handle().diagnose(deadline).await;
+    let answer = Diagnosis {
+        findings: diagnosis.findings(),
+        nodes: diagnosis.nodes.into_iter().map(Node::from).collect(),
+        shards: diagnosis.groups.into_iter().map(Shard::from).collect(),
+    };
+    Ok(json(StatusCode::OK, &answer))
+}

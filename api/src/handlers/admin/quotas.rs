@@ -1,0 +1,76 @@
+//! Quotas of tenants, and their use (docs/limits.md).
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::catalogue::view::TenantView;
+use proffer_engine::catalog::Op;
+use proffer_engine::keys::TenantId;
+use proffer_engine::model::quotas::{Quotas, TableUse};
+use proffer_engine::model::record::Field;
+
+use crate::auth::access::{Content, MONITOR, OPERATE, TENANT, Takes, route, write};
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::gate::Routes;
+use crate::problem::Problem;
+use crate::response::{at_revision, json};
+use crate::wire::value::Json;
+
+pub(super) fn serve(routes: Routes) -> Routes {
+    let (quotas, content) = ("/cluster/tenants/{tenant}/quotas", Content::Read(Quotas::shape));
+    routes
+        .on(route("GET", "/api/v1/quotas", TENANT).says("The tenant's quotas").answers(&[200], content), get)
+        .on(route("GET", "/api/v1/usage", TENANT).says("The tenant's use of each table").tells::<Usage>(), usage)
+        .on(route("GET", quotas, MONITOR).says("A tenant's quotas").answers(&[200], content), get)
+        .on(
+            write("PUT", quotas, OPERATE)
+                .says("Replaces the quotas given; null puts back a default")
+                .takes(Takes::Members(Quotas::shape))
+                .answers(&[200], content),
+            put,
+        )
+        .on(
+            route("GET", "/cluster/tenants/{tenant}/usage", MONITOR)
+                .says("A tenant's use of each table")
+                .tells::<Usage>(),
+            usage,
+        )
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct Usage {
+    items: Vec<UsedTable>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct UsedTable {
+    table: &'static str,
+    /// For a table that shards divide: the use of the fullest shard, times the number of shards.
+    used: u64,
+    limit: u64,
+}
+
+/// Returns the tenant of the path, else the caller's.
+fn tenant(asked: &Asked) -> Result<Arc<TenantView>, Problem> {
+    let Some((_, name)) = asked.path.first() else { return Ok(Arc::clone(&asked.view)) };
+    asked.handle().tenant(&TenantId::new(name)).ok_or_else(|| Problem::not_found(format!("tenant {name:?}")))
+}
+
+async fn get(asked: Arc<Asked>) -> Answered {
+    Ok(json(StatusCode::OK, &Json(&tenant(&asked)?.catalog.quotas().write())))
+}
+
+async fn put(asked: Arc<Asked>) -> Answered {
+    let command = asked.command_for(&tenant(&asked)?.tenant, Op::UpdateQuotas { patch: asked.json()? });
+    let changed = asked.handle().change(command, asked.deadline).await?;
+    Ok(at_revision(get(asked).await?, changed.revision))
+}
+
+async fn usage(asked: Arc<Asked>) -> Answered {
+    let view = tenant(&asked)?;
+    let mut tables = asked.handle().usage(&view, asked.deadline).await?;
+    tables.extend(asked.app.usage(&view.tenant));
+    let items = tables.into_iter().map(|TableUse { table, used, limit }| UsedTable { table, used, limit }).collect();
+    Ok(json(StatusCode::OK, &Usage { items }))
+}

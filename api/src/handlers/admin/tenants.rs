@@ -1,0 +1,69 @@
+//! `/cluster/tenants`: operators make tenants, and let the first administrator of each in.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::{Op, Role};
+use proffer_engine::keys::TenantId;
+use proffer_engine::record;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::handlers::admin::api_keys::{authored, create_for};
+use crate::response::{at_revision, json};
+
+record! {
+    /// Body of a new tenant.
+    pub struct Create {
+        /// Its name, for ever.
+        pub tenant: String => "tenant",
+    }
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "Tenants")]
+pub(super) struct List {
+    items: Vec<Listed>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "Tenant")]
+#[serde(rename_all = "camelCase")]
+struct Listed {
+    tenant: String,
+    created_at: String,
+    api_keys: usize,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Created<'a> {
+    tenant: &'a str,
+}
+
+/// `GET /cluster/tenants`.
+pub async fn list(asked: Arc<Asked>) -> Answered {
+    let views = asked.handle().tenants().into_iter().filter_map(|tenant| asked.handle().tenant(&tenant));
+    let items = views.map(|view| Listed {
+        tenant: view.tenant.to_string(),
+        created_at: iso(view.catalog.created_at()),
+        api_keys: view.catalog.api_keys().count(),
+    });
+    Ok(json(StatusCode::OK, &List { items: items.collect() }))
+}
+
+/// `POST /cluster/tenants`.
+pub async fn create(asked: Arc<Asked>) -> Answered {
+    let Create { tenant } = typed(&asked.json()?)?;
+    let command = asked.command_for(&TenantId::new(&tenant), Op::CreateTenant);
+    let changed = asked.handle().change(command, asked.deadline).await?;
+    Ok(at_revision(json(StatusCode::CREATED, &Created { tenant: &tenant }), changed.revision))
+}
+
+/// `POST /cluster/tenants/{tenant}/api-keys`: other operators' keys, and those of a tenant that has no administrator yet, or lost all.
+pub async fn create_key(asked: Arc<Asked>) -> Answered {
+    let tenant = TenantId::new(asked.param("tenant"));
+    let now = asked.handle().time()?;
+    let is_administered = authored(&asked, &tenant)?.api_keys().any(|key| key.lets_an_admin_in(now));
+    create_for(&asked, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
+}

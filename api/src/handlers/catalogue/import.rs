@@ -1,0 +1,594 @@
+//! `POST /import` and `POST /import/{kind}`: entities, profiles and rows in bulk. All of it is tried on a copy of the catalogue
+//! before the first write, kind by kind in the order in which they refer to each other; a line whose id or name exists updates
+//! it, so that a rerun is harmless.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
+use proffer_engine::keys::{CustomerId, Revision};
+use proffer_engine::model::algorithm::ModelType;
+use proffer_engine::model::fault::{Fault, Faults};
+use proffer_engine::model::record::Field;
+use proffer_engine::profile::patch::ProfilePatch;
+use proffer_engine::value::Value;
+
+use crate::auth::access::{Access, allows};
+use crate::context::handler_error::Answered;
+use crate::context::request::{Accepted, Asked};
+use crate::handlers::catalogue::matching::{Spellings, existing};
+use crate::handlers::catalogue::rows;
+use crate::handlers::customers::preferences;
+use crate::handlers::customers::profiles::{self, Replaces};
+use crate::handlers::paced::run_paced;
+use crate::handlers::warnings;
+use crate::ids::entity_id;
+use crate::limits::{BULK_LINES_MAX, CATALOGUE_DEPTH_MAX, IMPORT_CHANGES_MAX};
+use crate::problem::Problem;
+use crate::response::{at_revision, json};
+use crate::wire::lines::{self, BadLines, Line};
+use crate::wire::value::{self, Json};
+
+const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
+
+/// What lines say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    Entity(EntityKind),
+    Profiles,
+    OptOuts,
+    /// Rows of the schema of this id or name.
+    Rows(String),
+}
+
+impl Kind {
+    /// `offers`, `profiles`, `rows:customer`.
+    fn parse(word: &str) -> Option<Kind> {
+        match word.strip_prefix("rows:") {
+            Some("") => None,
+            Some(schema) => Some(Kind::Rows(schema.to_owned())),
+            None if word == "profiles" => Some(Kind::Profiles),
+            None if word == "opt-outs" => Some(Kind::OptOuts),
+            None => EntityKind::parse(word).map(Kind::Entity),
+        }
+    }
+
+    /// Place in the order of writing.
+    fn place(&self) -> usize {
+        match self {
+            Kind::Entity(kind) => kind.place(),
+            Kind::Profiles | Kind::OptOuts => EntityKind::ALL.len(),
+            Kind::Rows(_) => EntityKind::ALL.len() + 1,
+        }
+    }
+}
+
+/// Lines of one kind.
+pub(crate) struct Batch {
+    pub(crate) name: String,
+    kind: Kind,
+    pub(crate) lines: Vec<Line>,
+}
+
+#[derive(Debug, Default, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Imported {
+    kind: String,
+    dry_run: bool,
+    lines: usize,
+    created: usize,
+    /// Lines of what was there.
+    updated: usize,
+    /// Those of them that say nothing new: they are not written.
+    unchanged: usize,
+    /// Of a dry run: what the others would change, of very many the first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    changes: Vec<Change>,
+    /// Things that are valid, and likely not what was meant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+    /// The customer attributes that the lines read.
+    #[serde(skip)]
+    reads: BTreeSet<String>,
+    /// The entities that the lines change.
+    #[serde(skip)]
+    ids: Vec<String>,
+}
+
+/// What a line would change.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ImportedChange")]
+struct Change {
+    line: usize,
+    id: String,
+    /// The members that would be other ones, as they are; null of what does not exist.
+    before: serde_json::Value,
+    /// The same as they would be.
+    after: serde_json::Value,
+}
+
+/// What was found in trying a batch.
+#[derive(Default)]
+struct Tried {
+    created: usize,
+    unchanged: usize,
+    changes: Vec<Change>,
+    warnings: BTreeSet<String>,
+    ids: Vec<String>,
+    reads: BTreeSet<String>,
+}
+
+#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ImportedCatalogue {
+    dry_run: bool,
+    kinds: Vec<Imported>,
+}
+
+/// `POST /api/v1/import/{kind}?dryRun=`: NDJSON of one kind.
+pub async fn import(asked: Arc<Asked>) -> Answered {
+    let dry_run = asked.query.flag("dryRun")?;
+    let name = asked.param("kind").to_owned();
+    let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("kind {name:?}")))?;
+    check_role(&asked, std::slice::from_ref(&kind))?;
+    let plan = run_paced(&asked, move |asked, pace| {
+        let mut bad = BadLines::default();
+        let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad, pace);
+        Plan::of(asked, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
+    })
+    .await?;
+    let (mut imported, revision) = plan.carry_out(&asked).await?;
+    let imported = imported.pop().expect("one batch has one result");
+    Ok(at_revision(json(StatusCode::OK, &imported), revision))
+}
+
+/// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
+pub async fn import_catalogue(asked: Arc<Asked>) -> Answered {
+    let dry_run = asked.query.flag("dryRun")?;
+    let plan = run_paced(&asked, move |asked, pace| {
+        let mut bad = BadLines::default();
+        let batches = read_catalogue(asked.bytes(Accepted::Json)?, &mut bad)?;
+        check_role(asked, batches.iter().map(|batch| &batch.kind))?;
+        Plan::of(asked, batches, Naming::KindsAndLines, bad, dry_run, pace)
+    })
+    .await?;
+    let (kinds, revision) = plan.carry_out(&asked).await?;
+    Ok(at_revision(json(StatusCode::OK, &ImportedCatalogue { dry_run, kinds }), revision))
+}
+
+fn check_role<'a>(asked: &Asked, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
+    let is_authored = |kind: &Kind| matches!(kind, Kind::Entity(_));
+    if kinds.into_iter().any(is_authored) && !allows(AUTHORS, &asked.identity.roles) {
+        return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
+    }
+    Ok(())
+}
+
+/// The batches of a body, in the order of writing.
+pub(crate) fn read_catalogue(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>, Problem> {
+    let body = value::read_nested(body, CATALOGUE_DEPTH_MAX)?;
+    let Value::Map(members) = &body else {
+        return Err(Problem::invalid("", format!("must be an object of lists by kind, not {}", body.kind())));
+    };
+    let mut faults = Faults::new();
+    let mut batches = Vec::with_capacity(members.len());
+    for (name, items) in members.iter() {
+        match (Kind::parse(name), items) {
+            (Some(kind), Value::List(items)) => {
+                bad.of_kind(name);
+                batches.push(Batch { name: name.to_string(), kind, lines: read_items(items, bad) });
+            }
+            (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
+            (None, _) => {
+                let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
+                faults.add_at(
+                    name,
+                    format!("unknown kind; the kinds are profiles, opt-outs, rows:SCHEMA, {}", kinds.join(", ")),
+                );
+            }
+        }
+    }
+    if batches.iter().map(|batch| batch.lines.len()).sum::<usize>() > BULK_LINES_MAX {
+        faults.add(format!("must have at most {BULK_LINES_MAX} lines"));
+    }
+    batches.sort_by_key(|batch| batch.kind.place());
+    if faults.is_empty() { Ok(batches) } else { Err(Problem::Invalid(faults.into_vec())) }
+}
+
+fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {
+    let mut lines = Vec::with_capacity(items.len());
+    for (item, number) in items.iter().zip(1..) {
+        if item.as_map().is_some() {
+            lines.push(Line { number, value: item.clone() });
+        } else {
+            bad.add(number, vec![whole(&format!("must be an object, not {}", item.kind()))]);
+        }
+    }
+    lines
+}
+
+/// What a batch will write.
+enum Writes {
+    Entities(Vec<Command>),
+    Profiles(Vec<(CustomerId, ProfilePatch)>),
+    /// Resolved again when they are written, because what they name may just have been made.
+    OptOuts,
+    /// Of this schema; checked again when it is written, because the schema may just have been made.
+    Rows(String),
+}
+
+/// How places in the body are named.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Naming {
+    Lines,
+    KindsAndLines,
+}
+
+/// What was tried and found good.
+struct Plan {
+    batches: Vec<(Batch, Writes)>,
+    imported: Vec<Imported>,
+    naming: Naming,
+    /// Nothing of it is to be written: what it would change is told instead.
+    dry_run: bool,
+}
+
+impl Plan {
+    /// Tries all of it.
+    fn of(
+        asked: &Asked,
+        batches: Vec<Batch>,
+        naming: Naming,
+        mut bad: BadLines,
+        dry_run: bool,
+        pace: &dyn Fn(),
+    ) -> Result<Plan, Problem> {
+        let mut trial =
+            Trial::of(asked, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, asked.query.flag("replace")?, pace);
+        let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
+        for mut batch in batches {
+            if naming == Naming::KindsAndLines {
+                bad.of_kind(&batch.name);
+            }
+            if batch.kind == Kind::Entity(EntityKind::Model) {
+                batch.lines.sort_by_key(|line| trial.leaves_scoring(line));
+            }
+            let lines = batch.lines.len();
+            let (writes, Tried { created, unchanged, changes, warnings, reads, ids }) =
+                trial.plan(&mut batch, &mut bad)?;
+            let updated = lines.saturating_sub(created);
+            let kind = batch.name.clone();
+            plan.imported.push(Imported {
+                kind,
+                dry_run,
+                lines,
+                created,
+                updated,
+                unchanged,
+                changes,
+                warnings: warnings.into_iter().collect(),
+                reads,
+                ids,
+            });
+            plan.batches.push((batch, writes));
+        }
+        bad.into_result()?;
+        Ok(plan)
+    }
+
+    /// Writes it, unless it was only to be tried.
+    async fn carry_out(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
+        let (mut imported, revision) = self.write(asked).await?;
+        for kind in &mut imported {
+            if let Some(written) = EntityKind::parse(&kind.kind).filter(|_| !kind.dry_run) {
+                kind.warnings.extend(warnings::of_work(asked, written, &kind.ids).await);
+            }
+            kind.warnings.extend(warnings::of_names(asked, std::mem::take(&mut kind.reads)).await);
+        }
+        Ok((imported, revision))
+    }
+
+    async fn write(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
+        let Plan { batches, imported, naming, dry_run } = self;
+        let mut revision = asked.handle().revision();
+        if dry_run {
+            return Ok((imported, revision));
+        }
+        let asked_for = imported.iter().map(|of| of.lines - of.unchanged).sum();
+        let mut applied = 0;
+        for (Batch { name, lines, .. }, writes) in batches {
+            let kind = (naming == Naming::KindsAndLines).then_some(name.as_str());
+            let written = match writes {
+                Writes::Entities(commands) => write_entities(asked, commands, kind, &lines, &mut revision).await,
+                Writes::Profiles(writes) => {
+                    let written = asked.handle().patch_profiles(asked.tenant(), writes, asked.deadline).await;
+                    written.map_err(|error| part_written(error, kind, &lines))
+                }
+                Writes::OptOuts => write_opt_outs(asked, kind, &lines).await,
+                Writes::Rows(schema) => write_rows(asked, &schema, kind, &lines).await,
+            };
+            match written {
+                Ok(count) => applied += count,
+                Err(Problem::Partial { cause, applied: part, lines, .. }) => {
+                    return Err(Problem::Partial { cause, applied: applied + part, asked: asked_for, lines });
+                }
+                Err(cause) if applied > 0 => {
+                    let lines = Vec::new();
+                    return Err(Problem::Partial { cause: Box::new(cause), applied, asked: asked_for, lines });
+                }
+                Err(problem) => return Err(problem),
+            }
+        }
+        Ok((imported, revision))
+    }
+}
+
+/// Writes what was tried. Somebody else may have written in between: then a line may be refused, and those after it are not.
+async fn write_entities(
+    asked: &Asked,
+    commands: Vec<Command>,
+    kind: Option<&str>,
+    lines: &[Line],
+    revision: &mut Revision,
+) -> Result<usize, Problem> {
+    let asked_for = commands.len();
+    let mut applied = 0;
+    let (mut refused, mut cause) = (Vec::new(), None);
+    for (index, change) in asked.handle().change_many(commands, asked.deadline).await?.into_iter().enumerate() {
+        match change {
+            Ok(changed) => {
+                applied += 1;
+                *revision = (*revision).max(changed.revision);
+            }
+            Err(error) => {
+                let is_better = |known: &proffer_cluster::Error| !known.retryable() && error.retryable();
+                if cause.as_ref().is_none_or(is_better) {
+                    cause = Some(error.clone());
+                }
+                refused.push((index, error));
+            }
+        }
+    }
+    match cause {
+        None => Ok(applied),
+        Some(cause) => {
+            let error = proffer_cluster::Error::Partial { applied, asked: asked_for, refused, cause: Box::new(cause) };
+            Err(part_written(error, kind, lines))
+        }
+    }
+}
+
+async fn write_opt_outs(asked: &Asked, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+    let mut bad = BadLines::default();
+    let mut patches = plan_opt_outs(asked, &asked.renewed()?.view.catalog, lines, &mut bad, &|| ());
+    bad.into_result()?;
+    let write = |patches| asked.handle().patch_profiles(asked.tenant(), patches, asked.deadline);
+    let mut written = write(patches.clone()).await;
+    // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
+    if let Err(proffer_cluster::Error::Partial { refused, .. }) = &written {
+        for (index, error) in refused {
+            if let proffer_cluster::Error::Moved { into } = error {
+                patches[*index].0 = into.clone();
+            }
+        }
+        written = write(patches).await;
+    }
+    written.map_err(|error| part_written(error, kind, lines))
+}
+
+async fn write_rows(asked: &Asked, schema: &str, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+    let view = asked.handle().tenant(asked.tenant());
+    let catalog = &view.as_ref().unwrap_or(&asked.view).catalog;
+    let schema = rows::schema(asked, catalog, schema)?;
+    let mut bad = BadLines::default();
+    let rows = rows::check(catalog, &schema, lines, asked.query.flag("replace")?, &mut bad, &|| ())?;
+    bad.into_result()?;
+    rows::write(asked, rows, kind, lines).await
+}
+
+/// What is said of a bulk write that failed, with the lines that were refused.
+pub fn part_written(error: proffer_cluster::Error, kind: Option<&str>, lines: &[Line]) -> Problem {
+    let proffer_cluster::Error::Partial { applied, asked, refused, cause } = error else { return error.into() };
+    let mut bad = BadLines::default();
+    if let Some(kind) = kind {
+        bad.of_kind(kind);
+    }
+    for (index, error) in refused {
+        bad.add(lines.get(index).map_or(index + 1, |line| line.number), Problem::from(error).into_faults());
+    }
+    Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: bad.into_listed() }
+}
+
+/// A fault of a whole line.
+pub fn whole(message: &str) -> Fault {
+    Fault { pointer: String::new(), message: message.to_owned() }
+}
+
+/// A copy of the tenant's catalogue that takes every line first: what refers to an earlier line finds it there.
+struct Trial<'a> {
+    asked: &'a Asked,
+    catalog: Catalog,
+    revision: Revision,
+    /// So many changes of a kind are told.
+    told: usize,
+    /// Parts that a line gives are replaced, not merged.
+    replace: bool,
+    pace: &'a dyn Fn(),
+}
+
+impl<'a> Trial<'a> {
+    fn of(asked: &'a Asked, told: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
+        let view = &asked.view;
+        let catalog = Catalog::trial(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
+        Trial { asked, catalog, revision: Revision(view.revision.0 + 1), told, replace, pace }
+    }
+
+    fn tenant(&self) -> &TenantCatalog {
+        self.catalog.tenant(self.asked.tenant()).expect("the trial is of this tenant")
+    }
+
+    /// Whether a line is of a model that names others: it comes after them.
+    fn leaves_scoring(&self, line: &Line) -> bool {
+        let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
+        if let Some(word) = text("modelType") {
+            return word == ModelType::ChampionChallenger.as_str();
+        }
+        let known = existing(self.tenant(), EntityKind::Model, text("id"), text("name"));
+        let known = known.ok().flatten().and_then(|id| self.tenant().models().by_id(&id));
+        known.is_some_and(|row| row.body.model_type == ModelType::ChampionChallenger)
+    }
+
+    /// What a batch writes; lines that change nothing are taken out of it.
+    fn plan(&mut self, batch: &mut Batch, bad: &mut BadLines) -> Result<(Writes, Tried), Problem> {
+        Ok(match &batch.kind {
+            Kind::Entity(kind) => {
+                let (commands, tried) = self.plan_entities(*kind, &mut batch.lines, bad);
+                (Writes::Entities(commands), tried)
+            }
+            Kind::Profiles => (
+                Writes::Profiles(plan_profiles(self.asked, &batch.lines, self.replace, bad, self.pace)),
+                Tried::default(),
+            ),
+            Kind::OptOuts if self.replace => {
+                return Err(Problem::invalid("/query/replace", "is not for opt-outs: lift one with optedOut false"));
+            }
+            Kind::OptOuts => {
+                plan_opt_outs(self.asked, self.tenant(), &batch.lines, bad, self.pace);
+                (Writes::OptOuts, Tried::default())
+            }
+            Kind::Rows(schema) => {
+                let found = rows::schema(self.asked, self.tenant(), schema)?;
+                rows::check(self.tenant(), &found, &batch.lines, self.replace, bad, self.pace)?;
+                (Writes::Rows(schema.clone()), Tried::default())
+            }
+        })
+    }
+
+    /// Returns the members that a line sets. The objects of an offer are merged: a new `schedule.endDate` keeps `schedule.startDate`.
+    fn patch_of(&self, kind: EntityKind, id: &str, line: &Line) -> Value {
+        let Some(offer) = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer) else {
+            return line.value.clone();
+        };
+        // The write may come minutes later. A line that repeats "not excluded" must not lift an exclusion made meanwhile.
+        let is_news = |name: &str, value: &Value| {
+            name != "emergencyExcluded"
+                || offer.body.emergency_excluded
+                || !matches!(value, Value::Bool(false) | Value::Null)
+        };
+        let stored = (!self.replace).then(|| offer.body.write());
+        let merged = |name: &str, patch: &Value| match stored.as_ref().and_then(Value::as_map) {
+            Some(stored) => stored.get(name).unwrap_or(&Value::Null).merge_patch(patch),
+            None => patch.clone(),
+        };
+        let members = line.members().iter().filter(|(name, value)| is_news(name, value));
+        Value::map(members.map(|(name, patch)| (name, merged(name, patch))))
+    }
+
+    /// One command a line: an update of what has the line's id or name, else a create.
+    fn plan_entities(&mut self, kind: EntityKind, lines: &mut Vec<Line>, bad: &mut BadLines) -> (Vec<Command>, Tried) {
+        let mut commands = Vec::with_capacity(lines.len());
+        let mut tried = Tried::default();
+        let mut seen = BTreeSet::new();
+        let [mut names, mut categories] = [kind, EntityKind::Category].map(|kind| Spellings::of(self.tenant(), kind));
+        for line in std::mem::take(lines) {
+            (self.pace)();
+            let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
+            let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
+            if let Some(identity) = id.or(name)
+                && !seen.insert((id.is_some(), identity.to_owned()))
+            {
+                bad.add(line.number, vec![whole(&format!("{identity:?} appears twice"))]);
+                continue;
+            }
+            let existing = match existing(self.tenant(), kind, id, name) {
+                Ok(existing) => existing,
+                Err(message) => {
+                    bad.add(line.number, vec![whole(&message)]);
+                    continue;
+                }
+            };
+            let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
+            let twin = new_name.and_then(|name| names.check(self.tenant(), "name", name));
+            if let Some(fault) = twin.or_else(|| categories.check(self.tenant(), "category", text("category")?)) {
+                bad.add(line.number, vec![fault]);
+                continue;
+            }
+            let op = match existing {
+                Some(id) => Op::Update { kind, patch: self.patch_of(kind, &id, &line), id, expected: None },
+                None => {
+                    tried.created += 1;
+                    let fresh = || entity_id(kind.id_prefix(), self.asked.now(), &*self.asked.app.config.entropy);
+                    Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
+                }
+            };
+            let command = self.asked.command(op);
+            match self.catalog.apply(self.revision, &command) {
+                Ok(changed) => {
+                    tried.warnings.extend(self.tenant().warning(kind, &changed.id));
+                    tried.reads.extend(self.tenant().attributes_read(kind, &changed.id));
+                    let change = self.tenant().trail().last().expect("every change leaves an entry");
+                    if !tells_news(&change.before) && !tells_news(&change.after) {
+                        tried.unchanged += 1;
+                        continue;
+                    }
+                    tried.warnings.extend(
+                        name.filter(|_| id.is_none()).and_then(|name| warnings::of_move(kind, name, &change.before)),
+                    );
+                    if tried.changes.len() < self.told {
+                        tried.changes.push(Change::of(line.number, change));
+                    }
+                    tried.ids.push(changed.id);
+                    commands.push(command);
+                    lines.push(line);
+                }
+                Err(refusal) => bad.add(line.number, Problem::from(refusal).into_faults()),
+            }
+        }
+        (commands, tried)
+    }
+}
+
+impl Change {
+    fn of(line: usize, entry: &TrailEntry) -> Self {
+        let json = |value| serde_json::to_value(Json(value)).expect("a value is JSON");
+        Change { line, id: entry.id.clone(), before: json(&entry.before), after: json(&entry.after) }
+    }
+}
+
+/// Whether there is anything in it but what each write changes.
+fn tells_news(members: &Value) -> bool {
+    members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
+}
+
+fn plan_profiles(
+    asked: &Asked,
+    lines: &[Line],
+    replace: bool,
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Vec<(CustomerId, ProfilePatch)> {
+    let replaces = if replace { Replaces::Both } else { Replaces::Nothing };
+    let read = |line: &Line, faults: &mut Faults| {
+        if line.members().get("customerId").is_none_or(Value::is_null) {
+            faults.add_at("customerId", "is required");
+        }
+        let (customer, patch) = profiles::read_patch(asked, &line.value, replaces, faults)?;
+        Some((customer?, patch))
+    };
+    lines.iter().inspect(|_| pace()).filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
+}
+
+fn plan_opt_outs(
+    asked: &Asked,
+    catalog: &TenantCatalog,
+    lines: &[Line],
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Vec<(CustomerId, ProfilePatch)> {
+    lines
+        .iter()
+        .inspect(|_| pace())
+        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(asked, catalog, &line.value, faults)))
+        .collect()
+}

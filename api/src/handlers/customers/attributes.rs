@@ -1,0 +1,36 @@
+//! `GET /attributes`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::response::json;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Attributes {
+    items: Vec<Attribute>,
+    next_cursor: Option<String>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct Attribute {
+    name: String,
+    /// Numbers of profiles, by type: text, date, number, boolean, list, object.
+    types: BTreeMap<&'static str, u64>,
+}
+
+/// Lists a page of attributes by name. It reads every profile.
+pub async fn list(asked: Arc<Asked>) -> Answered {
+    let after = asked.query.get("cursor").unwrap_or_default();
+    let (counts, has_more) = asked.handle().attributes(asked.tenant(), after, asked.deadline).await?;
+    let next_cursor = counts.keys().next_back().filter(|_| has_more).cloned();
+    let items = counts.into_iter().map(|(name, types)| Attribute {
+        name,
+        types: types.into_iter().map(|(of_type, count)| (of_type.as_str(), count)).collect(),
+    });
+    Ok(json(StatusCode::OK, &Attributes { items: items.collect(), next_cursor }))
+}

@@ -1,0 +1,284 @@
+//! The document itself, in the names of the API.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::handlers::customers::profiles::{Metrics, OptOutEntry, Rows, Values};
+use crate::wire::value::Number;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(in crate::handlers::customers) struct Export<'a> {
+    pub(super) customer_id: &'a str,
+    pub(super) exported_at: String,
+    pub(super) attributes: Values<'a>,
+    pub(super) segments: &'a [Arc<str>],
+    pub(super) rows: Rows<'a>,
+    pub(super) opt_outs: Vec<OptOutEntry<'a>>,
+    /// All that were ever counted, as contact policies count them.
+    pub(super) contact_counts: Vec<Count<'a>>,
+    pub(super) exposures: Vec<Shown<'a>>,
+    /// Those that are only counted any more.
+    pub(super) earlier_exposures: Option<Earlier<'a>>,
+    pub(super) outcomes: Vec<Outcome<'a>>,
+    pub(super) last_positive_outcomes: Vec<At<'a>>,
+    pub(super) caps: Vec<Cap<'a>>,
+    pub(super) reservations: Vec<Held<'a>>,
+    pub(super) policy_holds: Vec<PolicyHeld<'a>>,
+    pub(super) mandatory: Option<Mandatory<'a>>,
+    pub(super) withheld: Vec<At<'a>>,
+    pub(super) decisions: Vec<Decision<'a>>,
+    pub(super) idempotency_keys: Vec<Key<'a>>,
+    /// What behavioural metrics are worth now.
+    pub(super) metrics: Metrics<'a>,
+    /// What they are made of.
+    pub(super) metric_series: Vec<SeriesEntry<'a>>,
+    pub(super) experiments: Vec<Experiment<'a>>,
+    /// Offers given under page keys.
+    pub(super) page_offers: Vec<Mark<'a>>,
+    /// Marks of orders that were counted.
+    pub(super) orders: Vec<Mark<'a>>,
+    /// Earlier ids that arms and variants are drawn by.
+    pub(super) bucketing_ids: Vec<&'a str>,
+    /// Other ids of the same person.
+    pub(super) merged: Vec<Merged<'a>>,
+    /// Those that this node keeps, newest first.
+    pub(super) traces: Vec<TraceEntry<'a>>,
+}
+
+/// What was shown, or is counted: members that name nothing are left out.
+#[derive(Default, schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedThing")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Thing<'a> {
+    pub(super) offer_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) creative_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) channel_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) placement_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) category_id: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Shown<'a> {
+    pub(super) at: String,
+    #[serde(flatten)]
+    pub(super) thing: Thing<'a>,
+    pub(super) times: u32,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct At<'a> {
+    pub(super) at: String,
+    #[serde(flatten)]
+    pub(super) thing: Thing<'a>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Count<'a> {
+    #[serde(flatten)]
+    pub(super) of: Of<'a>,
+    pub(super) times: u64,
+}
+
+/// What is counted.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Of<'a> {
+    pub(super) scope: &'static str,
+    pub(super) id: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Earlier<'a> {
+    pub(super) until: String,
+    pub(super) counts: Vec<Count<'a>>,
+    /// How often anything else counts as shown.
+    pub(super) others_at_most: u32,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Outcome<'a> {
+    pub(super) at: String,
+    /// By the client's clock, where that said something else.
+    pub(super) timestamp: Option<String>,
+    pub(super) outcome: Option<&'a str>,
+    #[serde(flatten)]
+    pub(super) thing: Thing<'a>,
+    pub(super) conversion_value: Option<Number>,
+    pub(super) over_cap: bool,
+    pub(super) repeat: bool,
+    pub(super) times: u32,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct CapName<'a> {
+    pub(super) cap_id: u32,
+    pub(super) offer_id: Option<&'a str>,
+    pub(super) key: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedCap")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Cap<'a> {
+    #[serde(flatten)]
+    pub(super) name: CapName<'a>,
+    pub(super) used: u64,
+    #[serde(flatten)]
+    pub(super) period: Option<Period>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) used_at: Vec<String>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Period {
+    pub(super) from: String,
+    pub(super) until: String,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Held<'a> {
+    #[serde(flatten)]
+    pub(super) name: CapName<'a>,
+    pub(super) decision: String,
+    pub(super) rank: u16,
+    pub(super) scope: &'static str,
+    pub(super) amount: Number,
+    pub(super) count_on: Option<&'a str>,
+    pub(super) expires_at: String,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct PolicyHeld<'a> {
+    #[serde(flatten)]
+    pub(super) of: Of<'a>,
+    pub(super) decision: String,
+    pub(super) rank: u16,
+    pub(super) expires_at: String,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Mandatory<'a> {
+    #[serde(flatten)]
+    pub(super) day: Period,
+    pub(super) offer_ids: Vec<Option<&'a str>>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Decision<'a> {
+    pub(super) decision: String,
+    pub(super) at: String,
+    pub(super) answerable_until: String,
+    pub(super) outcomes: Vec<Answer<'a>>,
+    /// Ranks that held units which were given back.
+    pub(super) lapsed_ranks: BTreeSet<u16>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedAnswer")]
+pub(super) struct Answer<'a> {
+    pub(super) rank: u16,
+    pub(super) outcome: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Key<'a> {
+    /// XXH3-128 of the key.
+    pub(super) key_hash: String,
+    /// XXH3-64 of the body.
+    pub(super) body_hash: String,
+    pub(super) until: String,
+    /// The offers that a retry of the decision is answered with.
+    pub(super) offer_ids: Vec<Option<&'a str>>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SeriesEntry<'a> {
+    pub(super) metric: Option<&'a str>,
+    #[serde(flatten)]
+    pub(super) thing: Thing<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) property: Option<&'a str>,
+    pub(super) tallies: Vec<TallyEntry>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct TallyEntry {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) at: Option<String>,
+    #[serde(flatten)]
+    pub(super) period: Option<Period>,
+    pub(super) count: u64,
+    pub(super) sum: Number,
+    pub(super) min: Number,
+    pub(super) max: Number,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedExperiment")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Experiment<'a> {
+    /// Null if no flow was published with it.
+    pub(super) experiment_key: Option<&'a str>,
+    pub(super) arm: &'static str,
+    pub(super) moved: bool,
+    pub(super) offers: Vec<Opened<'a>>,
+    pub(super) outcomes: Vec<Reaction<'a>>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Opened<'a> {
+    pub(super) offer_id: Option<&'a str>,
+    pub(super) at: String,
+    pub(super) window_days: u16,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Reaction<'a> {
+    pub(super) offer_id: Option<&'a str>,
+    pub(super) outcome: Option<&'a str>,
+    pub(super) times: u32,
+    pub(super) conversion_value: Number,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Merged<'a> {
+    pub(super) customer_id: &'a str,
+    pub(super) at: String,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct TraceEntry<'a> {
+    pub(super) id: &'a str,
+    pub(super) decided_at: String,
+    pub(super) revision: u64,
+    /// Null beyond what one document holds: `GET /traces/{id}` has it.
+    pub(super) trace: Option<&'a str>,
+}
+
+/// A hash of a key that is remembered for some time.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedMark")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Mark<'a> {
+    pub(super) hash: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) offer_id: Option<&'a str>,
+    pub(super) until: String,
+}

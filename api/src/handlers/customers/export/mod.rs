@@ -1,0 +1,405 @@
+//! `GET /profiles/{customerId}/export`: everything that is stored of one person, in one document.
+//!
+//! Where the catalogue no longer has something, null stands for its id: a shard stores numbers, and nothing else knows what they meant.
+
+mod document;
+
+pub(super) use self::document::Export;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::requests::ProfileView;
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
+use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
+use proffer_engine::model::settings::GLOBAL_HOLDOUT;
+use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount, Window};
+use proffer_engine::profile::keyed::Keyed;
+use proffer_engine::profile::merging::Merges;
+use proffer_engine::profile::metrics::{Kept, Series, Tally};
+use proffer_engine::profile::state::{CapUse, Dealings, Exposure, Profile, Reservation, Used};
+use proffer_engine::profile::trials::{ExperimentId, Participation};
+use proffer_engine::time::{Span, Timestamp};
+
+use self::document::{
+    Answer, At, Cap, CapName, Count, Decision, Earlier, Experiment, Held, Key, Mandatory, Mark, Merged, Of, Opened,
+    Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, Thing, TraceEntry,
+};
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_opt_out, rows};
+use crate::limits::{EXPORTED_TRACE_BYTES_MAX, PAGE_TRACES_MAX};
+use crate::problem::Problem;
+use crate::response::json;
+use crate::tokens::traces::Kept as KeptTrace;
+use crate::wire::value::Number;
+
+/// `GET /api/v1/profiles/{customerId}/export`.
+pub async fn export(asked: Arc<Asked>) -> Answered {
+    let customer = customer(&asked)?;
+    let profile = asked.handle().get_profile(asked.tenant(), &customer, asked.deadline).await?;
+    let mut traces = asked.app.traces.of(asked.tenant());
+    let merges = profile.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
+    // Under an id that was merged into this one somebody else may have been decided for since.
+    let is_of_merged = |trace: &KeptTrace| {
+        let mut joined = merges.into_iter().flat_map(Merges::joined);
+        joined.any(|arrival| arrival.from == trace.customer && trace.at <= arrival.at)
+    };
+    traces.retain(|trace| trace.customer == customer || is_of_merged(trace));
+    let profile = match profile {
+        Some(profile) => profile,
+        None if traces.is_empty() => return Err(Problem::not_found(format!("profile {:?}", customer.0)).into()),
+        None => ProfileView::default(),
+    };
+    let names = Names::of(&asked.view.catalog, &profile);
+    Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, &traces, asked.now())))
+}
+
+/// What the keys in a profile stand for.
+struct Names<'a> {
+    catalog: &'a TenantCatalog,
+    caps: BTreeMap<CapKey, (&'a str, &'a CapDefinition)>,
+    experiments: BTreeMap<ExperimentId, &'a str>,
+}
+
+impl<'a> Names<'a> {
+    /// O(offers) if the profile has used a cap, O(versions of flows) if it takes part in an experiment.
+    fn of(catalog: &'a TenantCatalog, profile: &ProfileView) -> Self {
+        let mut names = Names { catalog, caps: BTreeMap::new(), experiments: BTreeMap::new() };
+        let Some(dealings) = &profile.dealings else { return names };
+        let used = dealings.cap_uses.iter().map(|of| of.cap);
+        let wanted: BTreeSet<CapKey> = used.chain(dealings.reservations.iter().map(|held| held.cap)).collect();
+        if !wanted.is_empty() {
+            let caps = catalog.offers().iter().flat_map(|offer| {
+                let of_offer = catalog.caps(offer.key).iter().filter(|cap| wanted.contains(&cap.cap));
+                of_offer.map(|cap| (cap.cap, (offer.id.as_str(), cap)))
+            });
+            names.caps = caps.collect();
+        }
+        if !dealings.trials.participations().is_empty() {
+            names.experiments.insert(ExperimentId::of(GLOBAL_HOLDOUT), GLOBAL_HOLDOUT);
+            for flow in catalog.flows().iter() {
+                let run = catalog.flow_versions(flow.key).iter().filter_map(|version| {
+                    let experiment = version.config.flow_config.experiment.as_ref()?;
+                    Some(experiment.key.as_deref().unwrap_or(&flow.body.key))
+                });
+                names.experiments.extend(run.map(|key| (ExperimentId::of(key), key)));
+            }
+        }
+        names
+    }
+
+    fn offer(&self, key: OfferKey) -> Option<&'a str> {
+        self.catalog.offers().get(key).map(|row| row.id.as_str())
+    }
+
+    fn creative(&self, key: CreativeKey) -> Option<&'a str> {
+        self.catalog.creatives().get(key).map(|row| row.id.as_str())
+    }
+
+    fn channel(&self, key: ChannelKey) -> Option<&'a str> {
+        self.catalog.channels().get(key).map(|row| row.id.as_str())
+    }
+
+    fn placement(&self, key: PlacementKey) -> Option<&'a str> {
+        self.catalog.placements().get(key).map(|row| row.id.as_str())
+    }
+
+    fn category(&self, key: CategoryKey) -> Option<&'a str> {
+        self.catalog.categories().get(key).map(|row| row.id.as_str())
+    }
+
+    fn outcome(&self, key: OutcomeKey) -> Option<&'a str> {
+        self.catalog.outcomes().word(key)
+    }
+
+    fn cap(&self, key: CapKey) -> CapName<'a> {
+        let known = self.caps.get(&key);
+        let (offer_id, name) = (known.map(|(offer, _)| *offer), known.map(|(_, cap)| cap.key.as_str()));
+        CapName { cap_id: key.0, offer_id, key: name }
+    }
+
+    fn exposure(&self, seen: &Exposure, times: u32) -> Shown<'a> {
+        let thing = Thing {
+            offer_id: self.offer(seen.offer),
+            creative_id: self.creative(seen.creative),
+            channel_id: self.channel(seen.channel),
+            placement_id: self.placement(seen.placement()),
+            category_id: seen.category().and_then(|category| self.category(category)),
+        };
+        Shown { at: iso(seen.at()), thing, times }
+    }
+
+    fn counted(&self, counted: Counted) -> Of<'a> {
+        match counted {
+            Counted::All => Of { scope: "global", id: None },
+            Counted::Offer(key) => Of { scope: "offer", id: self.offer(key) },
+            Counted::Creative(key) => Of { scope: "creative", id: self.creative(key) },
+            Counted::Category(key) => Of { scope: "category", id: self.category(key) },
+            Counted::Channel(key) => Of { scope: "channel", id: self.channel(key) },
+            Counted::Placement(key) => Of { scope: "placement", id: self.placement(key) },
+        }
+    }
+
+    fn at(&self, offer: OfferKey, at: Timestamp) -> At<'a> {
+        At { at: iso(at), thing: Thing { offer_id: self.offer(offer), ..Thing::default() } }
+    }
+
+    fn cap_use(&self, of: &CapUse) -> Cap<'a> {
+        let (used, span, times) = match &of.used {
+            Used::Lifetime(count) => (*count, None, &[][..]),
+            Used::Calendar(span, count) => (*count, Some(*span), &[][..]),
+            Used::Rolling(times) => (times.len() as u64, None, &times[..]),
+        };
+        Cap {
+            name: self.cap(of.cap),
+            used,
+            period: span.map(period),
+            used_at: times.iter().copied().map(iso).collect(),
+        }
+    }
+
+    fn reservation(&self, held: &Reservation) -> Held<'a> {
+        let is_money = self.caps.get(&held.cap).is_some_and(|(_, cap)| cap.origin == CapOrigin::BudgetDaily);
+        let (scope, amount) = match held.account {
+            TakeAccount::Profile { .. } => ("profile", 1.0),
+            TakeAccount::Global { amount, .. } => ("global", amount as f64 / if is_money { 1e6 } else { 1.0 }),
+        };
+        let count_on = match held.count_on {
+            CountEvent::Decision => Some("decision"),
+            CountEvent::Impression => Some("impression"),
+            CountEvent::Outcome(outcome) => self.outcome(outcome),
+        };
+        Held {
+            name: self.cap(held.cap),
+            decision: decision_id(held.decision),
+            rank: held.rank,
+            scope,
+            amount: Number(amount),
+            count_on,
+            expires_at: iso(held.expires_at),
+        }
+    }
+
+    fn key(&self, keyed: &Keyed) -> Key<'a> {
+        Key {
+            key_hash: format!("{:032x}", keyed.key),
+            body_hash: format!("{:016x}", keyed.body),
+            until: iso(keyed.until),
+            offer_ids: keyed.answer.decision.propositions.iter().map(|proposed| self.offer(proposed.offer)).collect(),
+        }
+    }
+
+    fn series(&self, series: &'a Series) -> SeriesEntry<'a> {
+        let group = &series.group;
+        let tallies = match &series.kept {
+            Kept::Ever(tally) => vec![entry(None, None, tally)],
+            Kept::Period(span, tally) => vec![entry(None, Some(*span), tally)],
+            Kept::Rolling(_, buckets) => buckets.iter().map(|(at, tally)| entry(Some(*at), None, tally)).collect(),
+        };
+        SeriesEntry {
+            metric: self.catalog.metrics().get(series.metric).map(|row| row.body.name.as_str()),
+            thing: Thing {
+                offer_id: group.offer.and_then(|key| self.offer(key)),
+                channel_id: group.channel.and_then(|key| self.channel(key)),
+                category_id: group.category.and_then(|key| self.category(key)),
+                ..Thing::default()
+            },
+            property: group.property.as_deref(),
+            tallies,
+        }
+    }
+
+    fn experiment(&self, part: &Participation) -> Experiment<'a> {
+        let opened = |window: &proffer_engine::profile::trials::Opened| Opened {
+            offer_id: self.offer(window.offer),
+            at: iso(window.at),
+            window_days: window.days,
+        };
+        let reaction = |heard: &proffer_engine::profile::trials::Reaction| Reaction {
+            offer_id: heard.offer.and_then(|offer| self.offer(offer)),
+            outcome: self.outcome(heard.outcome),
+            times: heard.times,
+            conversion_value: money(heard.value),
+        };
+        Experiment {
+            experiment_key: self.experiments.get(&part.experiment).copied(),
+            arm: if part.control { "control" } else { "treatment" },
+            moved: part.moved,
+            offers: part.windows.iter().map(opened).collect(),
+            outcomes: part.reactions.iter().map(reaction).collect(),
+        }
+    }
+
+    fn decisions(&self, dealings: &Dealings) -> Vec<Decision<'a>> {
+        let mut decisions: BTreeMap<DecisionId, Decision<'a>> = BTreeMap::new();
+        for record in &dealings.decisions {
+            let known = Decision {
+                decision: decision_id(record.decision),
+                at: iso(record.at),
+                answerable_until: iso(record.until),
+                outcomes: Vec::new(),
+                lapsed_ranks: BTreeSet::new(),
+            };
+            decisions.insert(record.decision, known);
+        }
+        for answer in &dealings.answers {
+            if let Some(decision) = decisions.get_mut(&answer.decision) {
+                decision.outcomes.push(Answer { rank: answer.rank, outcome: self.outcome(answer.outcome) });
+            }
+        }
+        for lapsed in &dealings.lapsed {
+            if let Some(decision) = decisions.get_mut(&lapsed.decision) {
+                decision.lapsed_ranks.insert(lapsed.rank);
+            }
+        }
+        dealings.decisions.iter().filter_map(|record| decisions.remove(&record.decision)).collect()
+    }
+}
+
+fn decision_id(decision: DecisionId) -> String {
+    format!("{:016x}", decision.0)
+}
+
+fn money(micros: Micros) -> Number {
+    Number(micros.0 as f64 / 1e6)
+}
+
+fn period(span: Span) -> Period {
+    Period { from: iso(span.from), until: iso(span.until) }
+}
+
+fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry {
+    TallyEntry {
+        at: at.map(iso),
+        period: span.map(period),
+        count: tally.count,
+        sum: Number(tally.sum as f64 / 1e6),
+        min: money(tally.least),
+        max: money(tally.most),
+    }
+}
+
+/// How often each channel, category and everything together counts as shown.
+fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) -> Vec<Count<'a>> {
+    let history = Profile {
+        exposures: profile.exposures.iter().copied().collect(),
+        dealings: profile.dealings.clone(),
+        ..Profile::default()
+    };
+    let older = profile.dealings.iter().flat_map(|dealings| dealings.older.iter().map(|(counted, _)| *counted));
+    let seen = profile.exposures.iter().flat_map(|seen| {
+        let channel = Some(seen.channel).filter(|channel| *channel != ChannelKey::NONE).map(Counted::Channel);
+        channel.into_iter().chain(seen.category().map(Counted::Category))
+    });
+    let is_wide = |counted: &Counted| matches!(counted, Counted::All | Counted::Channel(_) | Counted::Category(_));
+    let counted: BTreeSet<Counted> = older.filter(is_wide).chain(seen).chain([Counted::All]).collect();
+    let count =
+        |counted| Count { of: names.counted(counted), times: history.impressions(counted, Window::Lifetime, now) };
+    counted.into_iter().map(count).collect()
+}
+
+fn exposures<'a>(names: &Names<'a>, profile: &ProfileView) -> Vec<Shown<'a>> {
+    let crowds = profile.dealings.iter().flat_map(|dealings| dealings.crowds.iter().copied());
+    let mut seen: Vec<(Exposure, u32)> = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).collect();
+    seen.sort_by_key(|(seen, _)| seen.at());
+    seen.iter().map(|(seen, times)| names.exposure(seen, *times)).collect()
+}
+
+fn describe<'a>(
+    names: &Names<'a>,
+    customer_id: &'a str,
+    profile: &'a ProfileView,
+    traces: &'a [KeptTrace],
+    now: Timestamp,
+) -> Export<'a> {
+    static NONE: std::sync::LazyLock<Dealings> = std::sync::LazyLock::new(Dealings::default);
+    let dealings = profile.dealings.as_deref().unwrap_or(&NONE);
+    let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
+    let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
+    let mut trace_bytes = 0;
+    Export {
+        customer_id,
+        exported_at: iso(now),
+        attributes: Values(&profile.attributes),
+        segments: &profile.segments,
+        rows: rows(names.catalog, profile),
+        opt_outs: dealings.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
+        contact_counts: contact_counts(names, profile, now),
+        exposures: exposures(names, profile),
+        earlier_exposures: (!dealings.older.is_empty()).then(|| Earlier {
+            until: iso(dealings.older_until),
+            counts: dealings.older.iter().map(count).collect(),
+            others_at_most: dealings.older_rest,
+        }),
+        outcomes: dealings
+            .outcomes
+            .iter()
+            .map(|of| Outcome {
+                at: iso(of.at),
+                timestamp: (of.client_lag_ms != 0).then(|| iso(Timestamp(of.at.0.saturating_sub(of.client_lag_ms)))),
+                outcome: names.outcome(of.outcome),
+                thing: Thing {
+                    offer_id: names.offer(of.offer),
+                    category_id: of.category.and_then(|category| names.category(category)),
+                    ..Thing::default()
+                },
+                conversion_value: of.value.map(money),
+                over_cap: of.over_cap,
+                repeat: of.repeat,
+                times: of.times,
+            })
+            .collect(),
+        last_positive_outcomes: dealings.answered.iter().map(|(offer, at)| names.at(*offer, *at)).collect(),
+        caps: dealings.cap_uses.iter().map(|of| names.cap_use(of)).collect(),
+        reservations: dealings.reservations.iter().map(|held| names.reservation(held)).collect(),
+        policy_holds: dealings
+            .policy_holds
+            .iter()
+            .map(|hold| PolicyHeld {
+                of: names.counted(hold.counted),
+                decision: decision_id(hold.decision),
+                rank: hold.rank,
+                expires_at: iso(hold.expires_at),
+            })
+            .collect(),
+        mandatory: dealings.mandatory.as_ref().map(|(day, offers)| Mandatory {
+            day: period(*day),
+            offer_ids: offers.iter().map(|offer| names.offer(*offer)).collect(),
+        }),
+        withheld: dealings.ghosts.iter().map(|(ghost, at)| names.at(ghost.offer, *at)).collect(),
+        decisions: names.decisions(dealings),
+        idempotency_keys: dealings.keyed.iter().map(|keyed| names.key(keyed)).collect(),
+        metrics: Metrics { catalog: names.catalog, counted: Some(&dealings.metrics), now },
+        metric_series: dealings.metrics.series().iter().map(|series| names.series(series)).collect(),
+        experiments: dealings.trials.participations().iter().map(|part| names.experiment(part)).collect(),
+        page_offers: dealings
+            .pages
+            .iter()
+            .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
+            .collect(),
+        orders: dealings.orders.iter().map(|order| mark(order.hash, None, order.until)).collect(),
+        bucketing_ids: dealings.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
+        merged: dealings
+            .merges
+            .arrivals()
+            .iter()
+            .map(|arrival| Merged { customer_id: &arrival.from.0, at: iso(arrival.at) })
+            .collect(),
+        traces: traces
+            .iter()
+            .take(PAGE_TRACES_MAX)
+            .map(|kept| {
+                trace_bytes += kept.text.len();
+                TraceEntry {
+                    id: &kept.id,
+                    decided_at: iso(kept.at),
+                    revision: kept.revision.0,
+                    trace: (trace_bytes <= EXPORTED_TRACE_BYTES_MAX).then_some(&*kept.text),
+                }
+            })
+            .collect(),
+    }
+}

@@ -1,0 +1,131 @@
+//! `/profiles/{customerId}/preferences`: opt-outs as data.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use proffer_cluster::requests::ProfileView;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::keys::CustomerId;
+use proffer_engine::model::fault::Faults;
+use proffer_engine::model::record::Field;
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
+use proffer_engine::value::Value;
+
+use crate::auth::access::{self, CHANNEL, Repeat, Route};
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_out, patch_and_read};
+use crate::limits::EXCLUDES_MAX;
+use crate::problem::Problem;
+use crate::response::{json, no_content};
+use crate::wire::profile::{OptOutLine, OptOutScope, PatchPreferences, Preference, PutPreferences};
+use crate::wire::resolve::find;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Preferences<'a> {
+    opt_outs: Vec<OptOutEntry<'a>>,
+}
+
+/// The route of one method.
+pub const fn route(method: &'static str, repeat: Repeat) -> Route {
+    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL, repeat)
+        .tells::<Preferences<'static>>()
+}
+
+/// `GET`. An unknown customer has opted out of nothing.
+pub async fn get(asked: Arc<Asked>) -> Answered {
+    let profile = asked.handle().get_profile(asked.tenant(), &customer(&asked)?, asked.deadline).await?;
+    Ok(describe(&asked, &profile.unwrap_or_default()))
+}
+
+/// `PUT`.
+pub async fn put(asked: Arc<Asked>) -> Answered {
+    let [add] = read_lists::<PutPreferences, 1>(&asked, ["optOuts"])?;
+    write(&asked, SetPatch { clear: true, remove: Vec::new(), add }).await
+}
+
+/// `PATCH`.
+pub async fn patch(asked: Arc<Asked>) -> Answered {
+    let [add, remove] = read_lists::<PatchPreferences, 2>(&asked, ["optOut", "optIn"])?;
+    write(&asked, SetPatch { clear: false, remove, add }).await
+}
+
+/// `DELETE …/opt-outs`: lifts all of them.
+pub async fn clear(asked: Arc<Asked>) -> Answered {
+    let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
+    asked.handle().patch_profile(asked.tenant(), &customer(&asked)?, patch, asked.deadline).await?;
+    Ok(no_content())
+}
+
+async fn write(asked: &Asked, opt_outs: SetPatch<OptOut>) -> Answered {
+    let profile =
+        patch_and_read(asked, &customer(asked)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
+    Ok(describe(asked, &profile))
+}
+
+/// Leaves out opt-outs of what was deleted, so that the answer can be sent back.
+fn describe(asked: &Asked, profile: &ProfileView) -> Response {
+    let stored = profile.dealings.iter().flat_map(|dealings| &dealings.opt_outs);
+    let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &asked.view.catalog));
+    json(
+        StatusCode::OK,
+        &Preferences { opt_outs: entries.filter(|entry| entry.scope == "all" || entry.id.is_some()).collect() },
+    )
+}
+
+/// Checks the body as a `T`, and resolves its lists `members`. Unknown names are reported together with all other faults.
+fn read_lists<T: Field, const N: usize>(asked: &Asked, members: [&str; N]) -> Result<[Vec<OptOut>; N], Problem> {
+    let (body, mut faults) = (asked.json()?, Faults::new());
+    T::read(&body, &mut faults);
+    let lists = members.map(|member| {
+        faults.within(member, |faults| {
+            let items = body.as_map().and_then(|body| body.get(member)?.as_list()).unwrap_or_default();
+            if items.len() > EXCLUDES_MAX {
+                faults.add(format!("must have at most {EXCLUDES_MAX} items"));
+            }
+            let one = |(index, item): (usize, &Value)| {
+                faults.within(&index.to_string(), |faults| resolve(&asked.view.catalog, &typed(item).ok()?, faults))
+            };
+            items.iter().enumerate().filter_map(one).collect()
+        })
+    });
+    if faults.is_empty() { Ok(lists) } else { Err(Problem::Invalid(faults.into_vec())) }
+}
+
+fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults) -> Option<OptOut> {
+    let noun = preference.scope.as_str();
+    match (preference.scope, &preference.id) {
+        (OptOutScope::All, None) => Some(OptOut::All),
+        (OptOutScope::Channel, Some(id)) => find(catalog.channels(), "id", noun, id, faults).map(OptOut::Channel),
+        (OptOutScope::Category, Some(id)) => find(catalog.categories(), "id", noun, id, faults).map(OptOut::Category),
+        (OptOutScope::Offer, Some(id)) => find(catalog.offers(), "id", noun, id, faults).map(OptOut::Offer),
+        (OptOutScope::All, Some(_)) => {
+            faults.add_at("id", "is not for scope all: set scope to channel, category or offer");
+            None
+        }
+        (_, None) => {
+            faults.add_at("id", format!("is required: give the id or name of the {noun}"));
+            None
+        }
+    }
+}
+
+/// Reads one line of an import of opt-outs.
+pub fn read_line(
+    asked: &Asked,
+    catalog: &TenantCatalog,
+    line: &Value,
+    faults: &mut Faults,
+) -> Option<(CustomerId, ProfilePatch)> {
+    let OptOutLine { customer_id, scope, id, opted_out } = Field::read(line, faults)?;
+    if !opted_out && !asked.may_write_profiles() {
+        faults.add_at("optedOut", "lifting an opt-out needs the role channel or admin");
+    }
+    let mut patch = ProfilePatch::default();
+    let list = if opted_out { &mut patch.opt_outs.add } else { &mut patch.opt_outs.remove };
+    list.push(resolve(catalog, &Preference { scope, id }, faults)?);
+    Some((CustomerId(customer_id.0), patch))
+}

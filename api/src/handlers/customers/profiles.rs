@@ -1,0 +1,449 @@
+//! `/profiles/{customerId}`.
+
+use axum::http::{Method, StatusCode, Uri};
+use futures_util::future::join_all;
+use proffer_cluster::requests::{CallKey, ProfileView, ProfileWrite};
+
+use proffer_cluster::{Error, Outcome};
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::keys::CustomerId;
+use proffer_engine::limits::ATTRIBUTE_BYTES;
+use proffer_engine::model::fault::Faults;
+use proffer_engine::model::record::Field;
+use proffer_engine::profile::apply::{are_segments_storable, are_values_storable};
+use proffer_engine::profile::command::{Idempotency, OptOut};
+use proffer_engine::profile::measuring::values;
+use proffer_engine::profile::metrics;
+use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+use crate::context::handler_error::{Answered, Unanswered};
+use crate::context::request::{Asked, typed};
+use crate::forwarding::tell;
+use crate::limits::{CUSTOMER_ID_BYTES_MAX, FORGET_TIMEOUT, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
+use crate::problem::Problem;
+use crate::response::{json, no_content};
+use crate::tokens::idempotency;
+use crate::wire::field::Names;
+use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
+use crate::wire::value::{Json, looks_like};
+
+/// The customer of the path, if their shard is led here.
+pub(super) fn customer(asked: &Asked) -> Result<CustomerId, Unanswered> {
+    let id = asked.param("customerId");
+    if !(1..=CUSTOMER_ID_BYTES_MAX).contains(&id.len()) {
+        let message = format!("must be 1 to {CUSTOMER_ID_BYTES_MAX} bytes long");
+        return Err(Problem::invalid("/path/customerId", message).into());
+    }
+    asked.at_home(&CustomerId::new(id))
+}
+
+/// `PUT`: the parts given are replaced whole.
+pub async fn put(asked: Arc<Asked>) -> Answered {
+    let customer = customer(&asked)?;
+    let value = asked.json()?;
+    let body: PutProfile = typed(&value)?;
+    if body.customer_id.as_ref().is_some_and(|given| *given.0 != *asked.param("customerId")) {
+        return Err(Problem::invalid("/customerId", "differs from the path's").into());
+    }
+    let write = profile_write(&asked, customer, &value, body)?;
+    asked.handle().put_profile(write.clone(), asked.deadline).await?;
+    // It is written: that it cannot be read now (a full shard, a deadline) makes that no failure.
+    let patience = Instant::now() + READ_BACK_TIMEOUT.min(asked.deadline.saturating_duration_since(Instant::now()) / 2);
+    let read = asked.handle().get_profile(asked.tenant(), &write.customer, patience).await;
+    Ok(match read {
+        Ok(Some(profile)) => json(StatusCode::OK, &describe(&asked, &write.customer, &profile)),
+        // Nothing is stored of a customer of whom nothing is known, or it has been deleted since.
+        Ok(None) => json(StatusCode::OK, &describe(&asked, &write.customer, &alone(&write))),
+        Err(_) => json(StatusCode::OK, &Given::of(&write)),
+    })
+}
+
+/// A profile of which only what was written is known to be there.
+fn alone(write: &ProfileWrite) -> ProfileView {
+    let attributes = write.attributes.iter().flatten();
+    ProfileView {
+        attributes: attributes.map(|(name, value)| (Arc::from(name.as_str()), value.clone())).collect(),
+        segments: write.segments.iter().flatten().map(|name| Arc::from(name.as_str())).collect(),
+        rows: Vec::new(),
+        exposures: Vec::new(),
+        dealings: None,
+    }
+}
+
+/// The parts of a profile that a write gave: all that can be said of one that cannot be read back.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Given<'a> {
+    customer_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attributes: Option<BTreeMap<&'a str, Json<'a>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    segments: Option<&'a [String]>,
+}
+
+impl<'a> Given<'a> {
+    fn of(write: &'a ProfileWrite) -> Self {
+        let attributes = write.attributes.as_deref();
+        Given {
+            customer_id: &write.customer.0,
+            attributes: attributes.map(|of| of.iter().map(|(name, value)| (name.as_str(), Json(value))).collect()),
+            segments: write.segments.as_deref(),
+        }
+    }
+}
+
+/// A member that is null empties its part; one that is absent leaves it alone.
+fn profile_write(
+    asked: &Asked,
+    customer: CustomerId,
+    value: &Value,
+    body: PutProfile,
+) -> Result<ProfileWrite, Problem> {
+    let mut faults = Faults::new();
+    let given = |member: &str| value.as_map().is_some_and(|members| members.contains_key(member));
+    let attributes = body.attributes.map(|attributes| attributes.0).unwrap_or_default();
+    let segments = body.segments.map(|segments| segments.0).unwrap_or_default();
+    let attributes: Option<Vec<_>> =
+        given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
+    let segments: Option<Vec<_>> = given("segments").then(|| segments.iter().map(ToString::to_string).collect());
+    check_parts(asked, attributes.as_deref().unwrap_or_default(), segments.as_deref().unwrap_or_default(), &mut faults);
+    if !faults.is_empty() {
+        return Err(Problem::Invalid(faults.into_vec()));
+    }
+    Ok(ProfileWrite { tenant: asked.tenant().clone(), customer, attributes, segments })
+}
+
+/// Checks the sizes of what is written, and the customer's time zone.
+fn check_parts(asked: &Asked, attributes: &[(String, Value)], segments: &[String], faults: &mut Faults) {
+    if !are_values_storable(attributes) {
+        faults.add_at("attributes", TOO_LARGE);
+    }
+    if !are_segments_storable(segments) {
+        faults.add_at("segments", TOO_LARGE);
+    }
+    if let Some(name) = asked.view.catalog.settings().zone_attribute()
+        && let Some((_, zone)) = attributes.iter().find(|(known, zone)| *known == name && !zone.is_missing())
+        && zone.as_text().and_then(|zone| asked.view.snapshot.calendar().in_zone(zone)).is_none()
+    {
+        let message = "must be an IANA time zone such as Europe/Berlin: settings.customerTimeZoneAttribute names it";
+        faults.within("attributes", |faults| faults.add_at(&name, message));
+    }
+}
+
+/// `PATCH`.
+pub async fn patch(asked: Arc<Asked>) -> Answered {
+    let (customer, mut faults) = (customer(&asked)?, Faults::new());
+    let (named, patch) = read_patch(&asked, &asked.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
+    if named.is_some_and(|named| *named.0 != *asked.param("customerId")) {
+        faults.add_at("customerId", "differs from the path's");
+    }
+    if !faults.is_empty() {
+        return Err(Problem::Invalid(faults.into_vec()).into());
+    }
+    let profile = patch_and_read(&asked, &customer, patch).await?;
+    Ok(json(StatusCode::OK, &describe(&asked, &customer, &profile)))
+}
+
+/// Applies a patch, once for each idempotency key, and returns the profile.
+pub(super) async fn patch_and_read(
+    asked: &Asked,
+    customer: &CustomerId,
+    mut patch: ProfilePatch,
+) -> Result<ProfileView, Unanswered> {
+    if let Some(key) = idempotency::header(&asked.headers)? {
+        let call = idempotency::call_key("patch", key, &asked.json()?);
+        let CallKey { key, body } = asked.table_key_of(&CustomerId::new(asked.param("customerId")), call);
+        patch.idempotency =
+            Some(Idempotency { key, body, until: asked.now().plus_ms(asked.view.catalog.quotas().outcome_key_ms()) });
+    }
+    asked.handle().patch_profile(asked.tenant(), customer, patch, asked.deadline).await?;
+    let read = asked.handle().get_profile(asked.tenant(), customer, asked.deadline).await.map_err(|error| {
+        Problem::Unavailable {
+            message: format!("the change is written, and the profile cannot be read now: {error}"),
+            retry_after_ms: LOST_RETRY_AFTER_MS,
+            outcome: Outcome::Applied,
+        }
+    });
+    Ok(read?.unwrap_or_default())
+}
+
+/// The parts of a profile that a patch replaces whole, if it gives them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Replaces {
+    /// An import.
+    Nothing,
+    /// `PATCH`: a merge patch replaces lists.
+    Segments,
+    /// An import with `replace`.
+    Both,
+}
+
+/// Reads the body of a `PATCH`, or a line of an import.
+pub fn read_patch(
+    asked: &Asked,
+    value: &Value,
+    replaces: Replaces,
+    faults: &mut Faults,
+) -> Option<(Option<CustomerId>, ProfilePatch)> {
+    let (body, members) = (PatchProfile::read(value, faults)?, value.as_map()?);
+    let clears =
+        |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
+    let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
+    let patch = ProfilePatch {
+        idempotency: None,
+        clear_attributes: clears("attributes", replaces == Replaces::Both),
+        attributes: body
+            .attributes
+            .unwrap_or_default()
+            .0
+            .into_iter()
+            .map(|(name, value)| (name.to_string(), value))
+            .collect(),
+        segments: SetPatch {
+            clear: clears("segments", replaces != Replaces::Nothing),
+            remove: owned(body.remove_segments).collect(),
+            add: owned(body.segments.unwrap_or_default()).chain(owned(body.add_segments)).collect(),
+        },
+        opt_outs: SetPatch::default(),
+    };
+    check_parts(asked, &patch.attributes, &patch.segments.add, faults);
+    if !are_segments_storable(&patch.segments.remove) {
+        faults.add_at("removeSegments", TOO_LARGE);
+    }
+    Some((body.customer_id.map(|id| CustomerId(id.0)), patch))
+}
+
+/// What is said of attributes, segments or a row that a shard would refuse.
+pub const TOO_LARGE: &str = "is larger than 64 KiB as stored";
+const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so");
+
+/// `GET`.
+pub async fn get(asked: Arc<Asked>) -> Answered {
+    read(&asked).await
+}
+
+async fn read(asked: &Asked) -> Answered {
+    let customer = customer(asked)?;
+    let profile = asked.handle().get_profile(asked.tenant(), &customer, asked.deadline).await?;
+    let profile = profile.ok_or_else(|| Problem::not_found(format!("profile {:?}", customer.0)))?;
+    Ok(json(StatusCode::OK, &describe(asked, &customer, &profile)))
+}
+
+/// `DELETE`: the profile with everything it owns. Harmless when repeated.
+pub async fn delete(asked: Arc<Asked>) -> Answered {
+    let customer = customer(&asked)?;
+    let mut ids = asked.handle().delete_profile(asked.tenant(), &customer, asked.deadline).await?;
+    ids.push(customer);
+    ids.iter().for_each(|id| asked.app.traces.forget(asked.tenant(), id));
+    // Whoever led the shard before may keep some too.
+    let patience = asked.deadline.min(Instant::now() + FORGET_TIMEOUT);
+    let others = asked.app.ways.others();
+    let told = others
+        .iter()
+        .flat_map(|node| ids.iter().map(|id| tell(&asked, *node, Method::DELETE, traces_of(id), patience)));
+    join_all(told).await;
+    Ok(no_content())
+}
+
+/// `DELETE …/traces`: those of the customer that the asked node keeps.
+pub async fn forget_traces(asked: Arc<Asked>) -> Answered {
+    asked.app.traces.forget(asked.tenant(), &CustomerId::new(asked.param("customerId")));
+    Ok(no_content())
+}
+
+/// The path of that route, which takes any id.
+fn traces_of(customer: &CustomerId) -> Uri {
+    let mut path = "/api/v1/profiles/".to_owned();
+    for byte in customer.0.bytes() {
+        write!(path, "%{byte:02X}").expect("a String takes everything");
+    }
+    path.push_str("/traces");
+    path.parse().expect("percents and hex digits make a path")
+}
+
+/// `POST …/merge`: what is known of the customer `from` is this one's from now on.
+pub async fn merge(asked: Arc<Asked>) -> Answered {
+    let customer = customer(&asked)?;
+    let body: MergeProfile = typed(&asked.json()?)?;
+    let merged =
+        asked.handle().merge_profiles(asked.tenant(), &customer, &CustomerId(body.from.0), asked.deadline).await;
+    if let Err(moved @ Error::Moved { .. }) = merged {
+        // Whoever merges has to know what is whose.
+        return Err(Problem::from(moved).into());
+    }
+    merged?;
+    read(&asked).await
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Profile<'a> {
+    customer_id: &'a str,
+    attributes: Values<'a>,
+    segments: &'a [Arc<str>],
+    rows: Rows<'a>,
+    opt_outs: Vec<OptOutEntry<'a>>,
+    exposures: Exposures,
+    metrics: Metrics<'a>,
+}
+
+/// What behavioural metrics are worth now, by name: a value, or a list of groups with theirs.
+pub(super) struct Metrics<'a> {
+    pub(super) catalog: &'a TenantCatalog,
+    pub(super) counted: Option<&'a metrics::Metrics>,
+    pub(super) now: Timestamp,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MetricGroup<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offer_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    category_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    channel_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    property: Option<&'a str>,
+    value: Json<'a>,
+}
+
+looks_like! {
+    Metrics<'_> => {"type": "object"},
+    Values<'_> => {"type": "object"},
+    Rows<'_> => {"type": "object", "additionalProperties": {"type": "object"}},
+}
+
+impl Serialize for Metrics<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        let catalog = self.catalog;
+        for (metric, groups) in values(catalog, self.counted, self.now) {
+            if metric.group_by.is_empty() {
+                let whole = groups.first().map(|(_, value)| Json(value));
+                map.serialize_entry(&metric.name, &whole)?;
+                continue;
+            }
+            let groups: Vec<MetricGroup<'_>> = groups
+                .iter()
+                .map(|(group, value)| MetricGroup {
+                    offer_id: group.offer.and_then(|key| catalog.offers().get(key)).map(|row| row.id.as_str()),
+                    category_id: group
+                        .category
+                        .and_then(|key| catalog.categories().get(key))
+                        .map(|row| row.id.as_str()),
+                    channel_id: group.channel.and_then(|key| catalog.channels().get(key)).map(|row| row.id.as_str()),
+                    property: group.property.as_deref(),
+                    value: Json(value),
+                })
+                .collect();
+            map.serialize_entry(&metric.name, &groups)?;
+        }
+        map.end()
+    }
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Exposures {
+    count: usize,
+    last_at: Option<String>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OptOutEntry<'a> {
+    pub(super) scope: &'static str,
+    pub(super) id: Option<&'a str>,
+}
+
+/// Named values as an object.
+pub(super) struct Values<'a>(pub(super) &'a [(Arc<str>, Value)]);
+
+impl Serialize for Values<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut named: Vec<_> = self.0.iter().collect();
+        named.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let mut map = serializer.serialize_map(Some(named.len()))?;
+        for (name, value) in named {
+            map.serialize_entry(&**name, &Json(value))?;
+        }
+        map.end()
+    }
+}
+
+/// Rows by the name of their schema.
+pub(super) struct Rows<'a>(Vec<(&'a str, Values<'a>)>);
+
+impl Serialize for Rows<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(schema, row)| (schema, row)))
+    }
+}
+
+pub(super) fn rows<'a>(catalog: &'a TenantCatalog, profile: &'a ProfileView) -> Rows<'a> {
+    let named =
+        |(schema, row): &'a (_, Vec<_>)| Some((catalog.schemas().get(*schema)?.body.name.as_str(), Values(row)));
+    Rows(profile.rows.iter().filter_map(named).collect())
+}
+
+fn describe<'a>(asked: &'a Asked, customer: &'a CustomerId, profile: &'a ProfileView) -> Profile<'a> {
+    let catalog = &*asked.view.catalog;
+    let opt_outs = profile.dealings.as_ref().map_or(&[][..], |dealings| &dealings.opt_outs);
+    Profile {
+        customer_id: &customer.0,
+        attributes: Values(&profile.attributes),
+        segments: &profile.segments,
+        rows: rows(catalog, profile),
+        opt_outs: opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, catalog)).collect(),
+        exposures: Exposures {
+            count: profile.exposures.len(),
+            last_at: profile.exposures.last().map(|seen| iso(seen.at())),
+        },
+        metrics: Metrics {
+            catalog,
+            counted: profile.dealings.as_ref().map(|dealings| &dealings.metrics),
+            now: asked.now(),
+        },
+    }
+}
+
+pub(super) fn describe_opt_out(opt_out: OptOut, catalog: &TenantCatalog) -> OptOutEntry<'_> {
+    match opt_out {
+        OptOut::Offer(key) => OptOutEntry { scope: "offer", id: catalog.offers().get(key).map(|offer| &*offer.id) },
+        OptOut::Category(key) => {
+            OptOutEntry { scope: "category", id: catalog.categories().get(key).map(|category| &*category.id) }
+        }
+        OptOut::Channel(key) => {
+            OptOutEntry { scope: "channel", id: catalog.channels().get(key).map(|channel| &*channel.id) }
+        }
+        OptOut::All => OptOutEntry { scope: "all", id: None },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::keys::TenantId;
+
+    use super::*;
+
+    #[test]
+    fn of_a_profile_that_cannot_be_read_back_only_what_was_given_is_told() {
+        let write = ProfileWrite {
+            tenant: TenantId::new("default"),
+            customer: CustomerId::new("c"),
+            attributes: Some(vec![("b".to_owned(), Value::Number(1.0)), ("a".to_owned(), Value::Null)]),
+            segments: None,
+        };
+        let told = serde_json::to_string(&Given::of(&write)).unwrap();
+        assert_eq!(told, r#"{"customerId":"c","attributes":{"a":null,"b":1}}"#);
+    }
+}

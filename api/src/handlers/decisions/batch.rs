@@ -1,0 +1,72 @@
+//! `POST /batch-decisions`: decides for a segment or everybody and streams the answers, a line each. Caps are as exact as ever. Whoever
+//! closes the connection stops it.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::response::IntoResponse;
+use schemars::{Schema, SchemaGenerator};
+use tokio::time::Instant;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::handlers::decisions::batch_run::{Crowd, Progress, Step, Walk, Wanted};
+use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
+use crate::limits::BATCH_LINES_PROGRESS;
+use crate::tokens::idempotency;
+use crate::wire::batch::{BatchDecisions, Word};
+
+/// `POST /api/v1/batch-decisions`.
+pub async fn decide(asked: Arc<Asked>) -> Answered {
+    let value = asked.json()?;
+    let place = asked.app.fairness.admit_batch(asked.tenant())?;
+    let body: BatchDecisions = typed(&value)?;
+    let id = match idempotency::header(&asked.headers)? {
+        Some(key) => key.to_owned(),
+        None => format!("{:016x}{:016x}", asked.app.config.entropy.u64(), asked.app.config.entropy.u64()),
+    };
+    let wanted = Wanted { request: &body.request, pointer: "/request", dry_run: body.dry_run };
+    let crowd = Crowd::new(&asked, id.clone(), body.segment.map(|segment| segment.0), &wanted)?;
+    Ok(stream(Batch { id, walk: Walk::new(crowd, BATCH_LINES_PROGRESS), begun: None }, place))
+}
+
+/// How its lines look.
+pub(super) fn look(generator: &mut SchemaGenerator) -> Schema {
+    let own = [generator.subschema_for::<Word<'_>>()];
+    lines::look(&own, generator)
+}
+
+/// A batch under way.
+struct Batch {
+    id: String,
+    walk: Walk,
+    begun: Option<Instant>,
+}
+
+impl Lines for Batch {
+    async fn next(&mut self) -> Option<Bytes> {
+        let Some(begun) = self.begun else {
+            self.begun = Some(Instant::now());
+            return Some(line(&Word::Begin { batch_id: &self.id }));
+        };
+        Some(match self.walk.next().await? {
+            Step::Progress(progress) => line(&Word::from(progress)),
+            Step::Decided(customer, answer) => line_with("decision", Some(&customer), "answer", &answer),
+            Step::Failed(customer, problem) => line_with("problem", customer.as_ref(), "problem", &problem),
+            Step::BrokenOff(problem) => {
+                line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await)
+            }
+            Step::Done(Progress { decided, failed, .. }) => {
+                let (profiles, seconds) = (decided + failed, begun.elapsed().as_secs_f64());
+                let profiles_per_second = if seconds > 0.0 { profiles as f64 / seconds } else { 0.0 };
+                line(&Word::Done { profiles, decided, failed, seconds, profiles_per_second })
+            }
+        })
+    }
+}
+
+impl From<Progress> for Word<'_> {
+    fn from(Progress { decided, failed, share }: Progress) -> Self {
+        Word::Progress { profiles: decided + failed, decided, failed, share }
+    }
+}

@@ -1,0 +1,351 @@
+//! Decisions for many customers. Each is made as if it had been asked for alone, where its customer's shard is led; what becomes of the
+//! answers is for whoever goes through them.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Bytes;
+use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use proffer_cluster::requests::Listing;
+use proffer_cluster::types::throttle::Work;
+use proffer_engine::keys::CustomerId;
+use proffer_engine::model::fault::Fault;
+use proffer_engine::value::{Members, Value};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+
+use crate::auth::access::{self, Route};
+use crate::context::request::{Asked, Queried, tenant_view};
+use crate::forwarding;
+use crate::gate::admit;
+use crate::handlers::decisions::recommend;
+use crate::handlers::lines::body_of;
+use crate::limits::{BATCH_COPIES_IN_FLIGHT, BATCH_IN_FLIGHT, BATCH_RETRY, BATCH_TRIES, BATCH_UNAVAILABLE_MAX};
+use crate::problem::Problem;
+use crate::wire::resolve::{Slots, resolve};
+use crate::wire::value::Json;
+
+/// Whom it is decided for, and what is asked for each.
+pub(super) struct Crowd {
+    asked: Arc<Asked>,
+    /// Tells the calls of one crowd from those of another.
+    id: String,
+    segment: Option<Arc<str>>,
+    request: Members,
+    /// The route of one decision.
+    route: &'static Route,
+    slots: Slots,
+    /// How many are made at a time.
+    in_flight: usize,
+    /// For how many customers it is decided at most; `None`: all.
+    most: Option<u64>,
+}
+
+/// What is asked for each customer: a member of the request's body.
+pub(super) struct Wanted<'a> {
+    /// The body of `recommend` or `decisions`, without `customerId`.
+    pub(super) request: &'a Value,
+    /// Where it stands.
+    pub(super) pointer: &'a str,
+    /// Take and record nothing.
+    pub(super) dry_run: bool,
+}
+
+impl Crowd {
+    /// Everybody, or those in a segment, if what is wanted of them can be answered.
+    ///
+    /// # Errors
+    /// It cannot, or the caller may not ask for it.
+    pub(super) fn new(
+        asked: &Asked,
+        id: String,
+        segment: Option<Arc<str>>,
+        wanted: &Wanted<'_>,
+    ) -> Result<Self, Problem> {
+        let Wanted { request, pointer, dry_run } = *wanted;
+        let Value::Map(request) = request else {
+            let message = format!("must be an object, not {}", request.kind());
+            return Err(Problem::invalid(pointer, message));
+        };
+        for (member, why) in [("customerId", "is given for each of them"), ("supersedes", "is one customer's")] {
+            if request.contains_key(member) {
+                return Err(Problem::invalid(&format!("{pointer}/{member}"), why));
+            }
+        }
+        let (route, slots) = match (dry_run, request.contains_key("activities")) {
+            (true, _) => (&recommend::SIMULATE, Slots::Any),
+            (false, true) => (&recommend::DECISIONS, Slots::Activities),
+            (false, false) => (&recommend::RECOMMEND, Slots::Placements),
+        };
+        if !access::allows(route.access, &asked.identity.roles) {
+            let message = format!("the key may not call {}, which this does for each customer", route.path);
+            return Err(Problem::Forbidden(message));
+        }
+        let copies = dry_run || request.get("explain") == Some(&Value::Bool(true));
+        let in_flight = if copies { BATCH_COPIES_IN_FLIGHT } else { BATCH_IN_FLIGHT };
+        // The places of the call and its body are not held for as long as this takes.
+        let asked = Arc::new(Asked { body: Bytes::new(), ticket: None, ..asked.clone() });
+        let crowd = Crowd { id, segment, request: (**request).clone(), route, slots, in_flight, asked, most: None };
+        let value = crowd.body_for(&CustomerId::new("-"));
+        let readable = recommend::read(&value, slots, &crowd.asked);
+        let resolved = readable.and_then(|body| resolve(&body, slots, &crowd.asked.view));
+        resolved.map_err(|problem| within(pointer, problem))?;
+        Ok(crowd)
+    }
+
+    /// At most so many of them, who are as good as drawn, and the same each time; each decision with its trace.
+    pub(super) fn sampled(mut self, most: u64) -> Self {
+        self.most = Some(most);
+        self.request.insert(Arc::from("trace"), Value::Bool(true));
+        self
+    }
+
+    fn body_for(&self, customer: &CustomerId) -> Value {
+        let mut body = self.request.clone();
+        body.insert(Arc::from("customerId"), Value::Text(Arc::clone(&customer.0)));
+        Value::Map(Arc::new(body))
+    }
+
+    /// The call that decides for one customer. Who asked may have lost the right to since it began.
+    fn call(&self, customer: &CustomerId) -> Result<Asked, Problem> {
+        let key = xxh3_128(format!("{}\0{}", self.id, customer.0).as_bytes());
+        let key = HeaderValue::try_from(format!("batch-{key:032x}")).expect("it is hexadecimal");
+        let mut headers = self.asked.headers.clone();
+        headers.insert("idempotency-key", key);
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let identity = admit(&self.asked.app, self.route, &headers)?;
+        let body = serde_json::to_vec(&Json(&self.body_for(customer))).expect("values can be written");
+        Ok(Asked {
+            view: tenant_view(&self.asked.app, &identity)?,
+            identity,
+            deadline: Instant::now() + self.asked.app.config.request_timeout,
+            query: Queried::default(),
+            headers,
+            body: Bytes::from(body),
+            uri: Uri::from_static(self.route.path),
+            about: OnceLock::new(),
+            ..(*self.asked).clone()
+        })
+    }
+
+    async fn answer(&self, call: Asked) -> Result<Response, Problem> {
+        let deadline = call.deadline;
+        let answered = async {
+            match self.slots {
+                Slots::Any => forwarding::answer(call, self.route, recommend::simulate).await,
+                Slots::Activities => forwarding::answer(call, self.route, recommend::decisions).await,
+                Slots::Placements => forwarding::answer(call, self.route, recommend::recommend).await,
+            }
+        };
+        timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout))
+    }
+
+    /// Decides for one customer; again, if that may help.
+    async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
+        let _permit = self.asked.handle().throttle(self.asked.tenant()).acquire(Work::Batch).await;
+        let mut tries = 1;
+        loop {
+            let call = match self.call(&customer) {
+                Ok(call) => call,
+                Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
+                    sleep(BATCH_RETRY * tries).await;
+                    tries += 1;
+                    continue;
+                }
+                Err(problem) => return (customer, Fate::Barred(problem)),
+            };
+            let answered = self.answer(call).await.unwrap_or_else(Problem::into_response);
+            let status = answered.status();
+            let is_later = [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&status);
+            if !is_later || tries == BATCH_TRIES {
+                let body = body_of(answered).await;
+                let fate = match (status.is_success(), is_later) {
+                    (true, _) => Fate::Decided(body),
+                    (false, true) => Fate::Unavailable(body),
+                    (false, false) => Fate::Failed(body),
+                };
+                return (customer, fate);
+            }
+            sleep(BATCH_RETRY * tries).await;
+            tries += 1;
+        }
+    }
+
+    /// Some customers, and where to go on.
+    async fn list(&self, at: Listing) -> Result<(Vec<CustomerId>, Option<Listing>), Problem> {
+        let mut tries = 1;
+        loop {
+            let deadline = Instant::now() + self.asked.app.config.request_timeout;
+            let listed = self.asked.handle().customers(self.asked.tenant(), self.segment.as_deref(), at, deadline);
+            match listed.await.map_err(Problem::from) {
+                Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
+                    sleep(BATCH_RETRY * tries).await;
+                    tries += 1;
+                }
+                listed => return listed,
+            }
+        }
+    }
+}
+
+/// The faults of a request as those of the body that it is in.
+fn within(pointer: &str, problem: Problem) -> Problem {
+    if let Problem::Invalid(faults) = problem {
+        let within = |fault: Fault| Fault { pointer: format!("{pointer}{}", fault.pointer), ..fault };
+        Problem::Invalid(faults.into_iter().map(within).collect())
+    } else {
+        problem
+    }
+}
+
+/// What became of one customer, with the body of the answer.
+enum Fate {
+    Decided(Bytes),
+    Failed(Bytes),
+    /// Nobody answered, or took no more.
+    Unavailable(Bytes),
+    /// Nor will it be otherwise with any other.
+    Barred(Problem),
+}
+
+/// How far it is.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Progress {
+    /// For how many customers it was decided.
+    pub(super) decided: u64,
+    /// For how many not.
+    pub(super) failed: u64,
+    /// How much of all that is to be done was begun, from 0 to 1.
+    pub(super) share: f64,
+}
+
+/// What comes next on the way through a crowd.
+pub(super) enum Step {
+    /// Now and then.
+    Progress(Progress),
+    /// The body of one customer's answer.
+    Decided(CustomerId, Bytes),
+    /// The problem in the place of one; of nobody that is known, if this program panicked.
+    Failed(Option<CustomerId>, Bytes),
+    /// The last one: the others were not, or not all, decided for.
+    BrokenOff(Problem),
+    /// The last one, when everybody was answered for.
+    Done(Progress),
+}
+
+/// The way through a crowd. What is under way ends when it is dropped.
+pub(super) struct Walk {
+    crowd: Arc<Crowd>,
+    /// Where the listings go on, a shard after the other in turn: none has more to do than the others.
+    listings: VecDeque<Listing>,
+    shards: usize,
+    waiting: VecDeque<CustomerId>,
+    deciding: JoinSet<(CustomerId, Fate)>,
+    begun: u64,
+    decided: u64,
+    failed: u64,
+    /// Failed because nobody answered, in a row.
+    unavailable: u32,
+    /// After how many customers it is told how far it is.
+    stride: u64,
+    /// How many were answered for when that was last told.
+    told: u64,
+    is_over: bool,
+}
+
+impl Walk {
+    /// Not begun yet.
+    pub(super) fn new(crowd: Crowd, stride: u64) -> Self {
+        let listings = VecDeque::from(crowd.asked.handle().listings());
+        Walk {
+            crowd: Arc::new(crowd),
+            shards: listings.len(),
+            listings,
+            waiting: VecDeque::new(),
+            deciding: JoinSet::new(),
+            begun: 0,
+            decided: 0,
+            failed: 0,
+            unavailable: 0,
+            stride,
+            told: 0,
+            is_over: false,
+        }
+    }
+
+    /// The next step; `None` after the last.
+    pub(super) async fn next(&mut self) -> Option<Step> {
+        if self.is_over {
+            return None;
+        }
+        if self.decided + self.failed >= self.told + self.stride {
+            self.told = self.decided + self.failed;
+            return Some(Step::Progress(self.progress()));
+        }
+        let most = self.crowd.most.unwrap_or(u64::MAX);
+        while self.waiting.is_empty()
+            && self.begun < most
+            && let Some(at) = self.listings.pop_front()
+        {
+            match self.crowd.list(at).await {
+                Ok((mut customers, next)) => {
+                    if self.crowd.most.is_some() {
+                        // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
+                        customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
+                    }
+                    self.waiting.extend(customers);
+                    self.listings.extend(next);
+                }
+                Err(problem) => return Some(self.break_off(problem)),
+            }
+        }
+        let asked = &self.crowd.asked;
+        let in_flight =
+            if asked.handle().activity().is_contended(asked.view.number) { 1 } else { self.crowd.in_flight };
+        while self.deciding.len() < in_flight
+            && self.begun < most
+            && let Some(customer) = self.waiting.pop_front()
+        {
+            self.begun += 1;
+            self.deciding.spawn(Arc::clone(&self.crowd).decide(customer));
+        }
+        let Some(joined) = self.deciding.join_next().await else {
+            self.is_over = true;
+            return Some(Step::Done(Progress { share: 1.0, ..self.progress() }));
+        };
+        let Ok((customer, fate)) = joined else {
+            self.crowd.asked.app.meters.panics.add(1);
+            self.failed += 1;
+            return Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await));
+        };
+        self.unavailable = if matches!(fate, Fate::Unavailable(_)) { self.unavailable + 1 } else { 0 };
+        Some(match fate {
+            Fate::Decided(answer) => {
+                self.decided += 1;
+                Step::Decided(customer, answer)
+            }
+            Fate::Barred(problem) => self.break_off(problem),
+            Fate::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => self.break_off(Problem::Timeout),
+            Fate::Failed(problem) | Fate::Unavailable(problem) => {
+                self.failed += 1;
+                Step::Failed(Some(customer), problem)
+            }
+        })
+    }
+
+    fn break_off(&mut self, problem: Problem) -> Step {
+        self.is_over = true;
+        self.deciding.abort_all();
+        Step::BrokenOff(problem)
+    }
+
+    fn progress(&self) -> Progress {
+        let Walk { decided, failed, .. } = *self;
+        let under_way: f64 = self.listings.iter().map(|at| at.share()).sum();
+        let listed = ((self.shards - self.listings.len()) as f64 + under_way) / self.shards as f64;
+        let sampled = self.crowd.most.map_or(0.0, |most| self.begun as f64 / most as f64);
+        Progress { decided, failed, share: listed.max(sampled) }
+    }
+}

@@ -1,0 +1,65 @@
+//! `POST /events`.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::requests::Call;
+use proffer_engine::keys::CustomerId;
+use proffer_engine::model::fault::Faults;
+use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
+
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::handlers::decisions::respond::{order_id, timestamp};
+use crate::problem::Problem;
+use crate::response::json;
+use crate::tokens::idempotency;
+use crate::wire::event::Event;
+use crate::wire::resolve;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct EventAnswer {
+    recorded: bool,
+    duplicate: bool,
+}
+
+/// `POST /api/v1/events`.
+pub async fn event(asked: Arc<Asked>) -> Answered {
+    let value = asked.json()?;
+    let body: Event = typed(&value)?;
+    let named = CustomerId(body.customer_id.0.clone());
+    let customer = asked.at_home(&named)?;
+    let key = idempotency::required(&asked.headers, body.idempotency_key.as_ref())?;
+    let request = EventRequest { customer, ..read(&asked, body)? };
+    let key = asked.table_key_of(&named, idempotency::call_key("events", &key, &value));
+    let call = Call { idempotency: Some(key), ..Call::until(asked.deadline) };
+    let duplicate = asked.handle().event(request, call).await?;
+    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate }))
+}
+
+fn read(asked: &Asked, body: Event) -> Result<EventRequest, Problem> {
+    let catalog = &*asked.view.catalog;
+    let mut faults = Faults::new();
+    let offer = body.offer_id.as_ref();
+    let offer = offer.and_then(|name| resolve::find(catalog.offers(), "offerId", "offer", name, &mut faults));
+    let channel = resolve::channel(catalog, body.channel.as_ref(), body.channel_id.as_ref(), &mut faults);
+    if body.value.is_some_and(|value| value.abs() > NUMBER_MAX) {
+        faults.add_at("value", format!("must be from {} to {NUMBER_MAX}", -NUMBER_MAX));
+    }
+    // Events are not kept one by one: there is nothing that it could be kept with.
+    timestamp(body.timestamp.as_deref(), None, asked.now(), &mut faults);
+    if !faults.is_empty() {
+        return Err(Problem::Invalid(faults.into_vec()));
+    }
+    let properties = body.properties.0.into_iter().collect();
+    Ok(EventRequest {
+        tenant: asked.tenant().clone(),
+        customer: CustomerId(body.customer_id.0),
+        event_type: body.event_type.0.to_string(),
+        value: body.value,
+        offer,
+        channel,
+        order: order_id(body.order_id.as_ref(), Some(&properties)),
+        properties,
+    })
+}

@@ -1,0 +1,101 @@
+//! Decisions and their outcomes, and questions about them: why not, what if, replay.
+
+mod adobe;
+mod batch;
+mod batch_run;
+mod events;
+mod recommend;
+mod respond;
+mod traces;
+mod what_if;
+mod why_not;
+
+use proffer_engine::model::record::Field;
+
+use crate::auth::access::{BATCH, CHANNEL, CUSTOMERS, Content, READ, Repeat, Takes, bulk, customer, route};
+use crate::gate::Routes;
+use crate::response::looks;
+use crate::wire::adobe::{AdobeAnswer, AdobeRequest};
+use crate::wire::batch::BatchDecisions;
+use crate::wire::event::Event;
+use crate::wire::respond::{Release, Respond};
+
+/// Adds the routes of this folder.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(recommend::RECOMMEND, recommend::recommend)
+        .on(recommend::DECISIONS, recommend::decisions)
+        .on(
+            customer("POST", "/api/v1/adobe/decisions", CHANNEL, Repeat::Keyed)
+                .says("The same as /decisions, in the words of Adobe's API")
+                .takes(Takes::Whole(AdobeRequest::shape))
+                .tells::<AdobeAnswer<'_>>(),
+            adobe::decisions,
+        )
+        .on(
+            route("POST", "/api/v1/batch-decisions", BATCH)
+                .reading_customers()
+                .says("Decides for a segment or everybody")
+                .takes(Takes::Whole(BatchDecisions::shape))
+                .answers(&[200], Content::Lines(batch::look))
+                .keyed(),
+            batch::decide,
+        )
+        .on(recommend::SIMULATE, recommend::simulate)
+        .on(
+            customer("GET", "/api/v1/why-not", READ, Repeat::Read)
+                .reading_customers()
+                .says("Why a customer is not offered something")
+                .query(&why_not::ASKED)
+                .needs(&["customerId", "offerId"])
+                .tells::<why_not::WhyNot<'_>>(),
+            why_not::why_not,
+        )
+        .on(
+            bulk("POST", "/api/v1/replay", READ)
+                .reading_customers()
+                .says("Decides again what a trace holds, and says whether it comes to the same")
+                .takes(Takes::Whole(traces::Replay::shape))
+                .tells::<traces::Replayed<'_>>(),
+            traces::replay,
+        )
+        .on(
+            bulk("POST", "/api/v1/what-if", READ)
+                .reading_customers()
+                .says("What decisions would be after changes that are not made")
+                .takes(Takes::Whole(what_if::WhatIf::shape))
+                .answers(&[200], Content::JsonOrLines(looks::<what_if::Report>, what_if::look)),
+            what_if::what_if,
+        )
+        .on(
+            route("GET", "/api/v1/traces", CUSTOMERS).says("The last traces of this node").tells::<traces::List<'_>>(),
+            traces::list,
+        )
+        .on(
+            route("GET", "/api/v1/traces/{id}", CUSTOMERS).says("One of them, whole").tells::<traces::Entry<'_>>(),
+            traces::get,
+        )
+        .on(
+            customer("POST", "/api/v1/respond", CHANNEL, Repeat::Harmless)
+                .says("Says what a customer did with an offer")
+                .takes(Takes::Whole(Respond::shape))
+                .tells::<respond::RespondAnswer>()
+                .keyed(),
+            respond::respond,
+        )
+        .on(
+            customer("POST", "/api/v1/release", CHANNEL, Repeat::Harmless)
+                .says("Gives back units of propositions that were not shown")
+                .takes(Takes::Whole(Release::shape))
+                .tells::<respond::Released>(),
+            respond::release,
+        )
+        .on(
+            customer("POST", "/api/v1/events", CHANNEL, Repeat::Harmless)
+                .says("Says that something happened to a customer, for metrics to count")
+                .takes(Takes::Whole(Event::shape))
+                .tells::<events::EventAnswer>()
+                .keyed(),
+            events::event,
+        )
+}

@@ -1,0 +1,273 @@
+//! `POST /recommend`, `/decisions`, `/simulate`.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::Response;
+use proffer_cluster::requests::{Call, Decided, Degraded};
+use proffer_engine::calendar::iso;
+use proffer_engine::decide::decision::Funnel;
+use proffer_engine::decide::request::Request;
+use proffer_engine::keys::CustomerId;
+use proffer_engine::model::record::Field;
+use proffer_engine::model::rest::Rest;
+use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::pages::PageKey;
+use proffer_engine::value::{Members, Value};
+
+use crate::auth::access::{CHANNEL, READ, Repeat, Route, Takes, check_reads_customers, customer};
+use crate::context::handler_error::{Answered, Unanswered};
+use crate::context::request::{Asked, typed};
+use crate::handlers::decisions::respond;
+use crate::handlers::warnings;
+use crate::limits::TRACE_BYTES_ANSWERED;
+use crate::problem::Problem;
+use crate::response::json;
+use crate::tokens::recommendation::{Token, TokenArm, TokenProposition, customer_hash};
+use crate::tokens::{idempotency, traces};
+use crate::wire::answer::{Answer, Meta, RemovedList, Trace, Words, empty_reason};
+use crate::wire::recommend::Recommend;
+use crate::wire::resolve::{Slots, instant, resolve};
+
+/// Says that an answer is the first one to its idempotency key again. Not a member of the body: that has the first one's bytes.
+pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+
+/// The route of [`recommend`].
+pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL, Repeat::Keyed))
+    .says("Decides for slots that placements name, or for a list, and takes units of caps");
+/// The route of [`decisions`].
+pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL, Repeat::Keyed))
+    .says("Decides for slots that activities name, and takes units of caps");
+/// The route of [`simulate`].
+pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ, Repeat::Read))
+    .query(&["explain", "debug", "trace", "anonymous"])
+    .says("Decides as the other two would, and takes and records nothing");
+
+const fn deciding(route: Route) -> Route {
+    route.query(&["explain", "debug", "trace"]).takes(Takes::Whole(Recommend::shape)).tells::<Answer<'static>>()
+}
+
+/// `POST /api/v1/recommend`.
+pub async fn recommend(asked: Arc<Asked>) -> Answered {
+    answer(asked, Slots::Placements, false).await
+}
+
+/// `POST /api/v1/decisions`.
+pub async fn decisions(asked: Arc<Asked>) -> Answered {
+    answer(asked, Slots::Activities, false).await
+}
+
+/// `POST /api/v1/simulate`: the same, but nothing is taken or recorded, and the answer cannot be responded to.
+pub async fn simulate(asked: Arc<Asked>) -> Answered {
+    answer(asked, Slots::Any, true).await
+}
+
+async fn answer(asked: Arc<Asked>, slots: Slots, dry_run: bool) -> Answered {
+    let value = asked.json()?;
+    let mut body = read(&value, slots, &asked)?;
+    body.explain |= asked.query.flag("explain")?;
+    body.debug |= asked.query.flag("debug")?;
+    body.trace |= asked.query.flag("trace")?;
+    let named = CustomerId(body.customer_id.0.clone());
+    let customer = if asked.query.flag("anonymous")? {
+        // No call can store a profile under the empty id.
+        asked.at_home(&CustomerId::new(""))?
+    } else {
+        check_reads_customers(&asked.identity.roles)?;
+        asked.at_home(&named)?
+    };
+    let request = Request { customer, ..resolve(&body, slots, &asked.view)? };
+    let idempotency = match idempotency::header(&asked.headers)? {
+        Some(key) if !dry_run => Some(asked.key_of(&named, idempotency::call_key("decide", key, &value))),
+        Some(_) | None => None,
+    };
+    let supersedes = match &body.supersedes {
+        Some(id) => Some(superseded(&asked, id, (&named, &request.customer)).await?),
+        None => None,
+    };
+    let sampled = !dry_run && is_sampled(&asked);
+    let trace = body.trace || sampled;
+    let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
+    let at = if dry_run { instant(&body, &asked.view, asked.now()) } else { None };
+    let call = Call { deadline: asked.deadline, idempotency, supersedes, dry_run, trace, page, at, focus: None };
+    let funnels = if body.debug { slot_funnels(&asked, &request, &call).await? } else { Vec::new() };
+    let (slots, channel, customer) = (request.slots.clone(), request.channel, request.customer.clone());
+    let decided = asked.handle().decide(request, call).await?;
+    let id = if dry_run { None } else { Some(seal(&asked, &decided, &named)) };
+    let record = keep(&asked, &decided, customer, (body.trace, sampled));
+    let mut removed = None;
+    if decided.decision.explanation.is_some() {
+        let (words, warnings) =
+            (Words { catalog: &decided.view.catalog, compact: false }, warnings::of_decision(&asked, &decided).await);
+        removed = Some(RemovedList { removed: words.removed(&decided), warnings });
+    }
+    let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);
+    if decided.duplicate {
+        answer.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
+    }
+    Ok(answer)
+}
+
+/// Whether the decision is traced unasked: so many of a hundred are.
+pub(super) fn is_sampled(asked: &Asked) -> bool {
+    let percent = asked.view.catalog.settings().trace_percent.0;
+    percent > 0.0 && (asked.app.config.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
+}
+
+/// The trace of a decision, if there is one, as its answer carries it. One that was sampled, that nobody asked for or that no answer can carry is
+/// kept on this node.
+pub(super) fn keep(
+    asked: &Asked,
+    decided: &Decided,
+    customer: CustomerId,
+    (wanted, sampled): (bool, bool),
+) -> Option<String> {
+    let text = traces::seal(&asked.app.config.token_keys, decided.trace.as_ref()?);
+    let is_carried = wanted && text.len() <= TRACE_BYTES_ANSWERED;
+    if sampled || !is_carried {
+        asked.app.traces.keep(traces::Kept {
+            id: format!("{:016x}", decided.id.0),
+            tenant: asked.tenant().clone(),
+            customer,
+            at: decided.at,
+            revision: decided.decision.revision,
+            text: text.as_str().into(),
+        });
+    }
+    is_carried.then_some(text)
+}
+
+/// The body; if it cannot be read, every fault of it, names that do not exist in what can be read included.
+pub(super) fn read(value: &Value, slots: Slots, asked: &Asked) -> Result<Recommend, Problem> {
+    let mut faults = match (typed(value), value.as_map()) {
+        (Err(Problem::Invalid(faults)), Some(_)) => faults,
+        (read, _) => return read,
+    };
+    let mut rest = Rest::of(value.as_map().expect("matched above"), &faults, |_| false);
+    if rest.lacks("channel") || rest.lacks("channelId") {
+        // A placement is looked up in its channel.
+        ["placement", "placements"].into_iter().for_each(|member| rest.distrust(member));
+    }
+    if ["placement", "placements", "activities"].into_iter().any(|member| rest.lacks(member)) {
+        // How slots go together is not known.
+        rest.distrust("activities");
+    }
+    let stand_in = Members::from([(Arc::from("customerId"), Value::text("-"))]);
+    if let Some(readable) = rest.read::<Recommend>(&stand_in)
+        && let Err(Problem::Invalid(found)) = resolve(&readable, slots, &asked.view)
+    {
+        faults.extend(rest.relevant(found));
+    }
+    Err(Problem::Invalid(faults))
+}
+
+async fn superseded(asked: &Asked, id: &str, customer: (&CustomerId, &CustomerId)) -> Result<DecisionId, Unanswered> {
+    respond::open(asked, "/supersedes", id, customer).await.map(|token| token.decision)
+}
+
+/// The funnel of each slot as if it were asked for alone, for `debug`.
+async fn slot_funnels(asked: &Asked, request: &Request, whole: &Call) -> Result<Vec<Funnel>, Unanswered> {
+    let mut funnels = Vec::with_capacity(request.slots.len());
+    for slot in &request.slots {
+        let alone = Request { slots: vec![*slot], ..request.clone() };
+        let call = Call { dry_run: true, page: whole.page, at: whole.at, ..Call::until(asked.deadline) };
+        funnels.push(asked.handle().decide(alone, call).await?.decision.funnel);
+    }
+    Ok(funnels)
+}
+
+/// The `recommendationId` of a decision for `customer`.
+pub(super) fn seal(asked: &Asked, decided: &Decided, customer: &CustomerId) -> String {
+    let decision = &decided.decision;
+    let window = decided.view.catalog.outcome_window_ms();
+    let arm = match &decision.arm {
+        None => TokenArm::None,
+        Some(arm) if arm.control => TokenArm::Control,
+        Some(_) => TokenArm::Treated,
+    };
+    let propositions = decision.propositions.iter().map(|chosen| TokenProposition {
+        offer: chosen.offer,
+        creative: chosen.creative,
+        channel: chosen.channel,
+        placement: chosen.placement,
+        kind: chosen.kind,
+    });
+    asked.app.config.token_keys.seal(Token {
+        tenant: asked.tenant().clone(),
+        customer: customer_hash(customer),
+        decision: decided.id,
+        at: decided.at,
+        expires_at: decided.at.plus_ms(window),
+        revision: decision.revision,
+        flow: decision.flow.key.map(|key| (key, decision.flow.version)),
+        arm,
+        propositions: propositions.collect(),
+        ghosts: decision.ghosts.clone(),
+        audiences: decision.audiences.clone(),
+    })
+}
+
+fn write(
+    decided: &Decided,
+    body: &Recommend,
+    channel: Option<proffer_engine::keys::ChannelKey>,
+    slots: &[proffer_engine::decide::request::SlotRequest],
+    funnels: &[Funnel],
+    (id, record): (Option<&str>, Option<String>),
+    removed: Option<RemovedList<'_>>,
+) -> Response {
+    let decision = &decided.decision;
+    let catalog = &*decided.view.catalog;
+    let words = Words { catalog, compact: decision.flow.compact };
+    let explanation = decision.explanation.as_deref();
+    // What has been excluded since a first answer is left out here and only here: ranks and id are those of the first.
+    let ranked = decision.propositions.iter().zip(1..).filter(|(_, rank)| !decided.excluded.contains_key(rank));
+    let entries = ranked.filter_map(|(chosen, rank)| {
+        let index = usize::from(rank) - 1;
+        let factors = explanation.and_then(|explanation| explanation.factors.get(index));
+        let expires = decided.expires.get(index).copied().flatten();
+        words.entry(usize::from(rank), chosen, expires, factors)
+    });
+    let entries: Vec<_> = entries.collect();
+    let slot_entries = (!slots.is_empty()).then(|| {
+        let outcomes = slots.iter().zip(&decision.slots).enumerate();
+        outcomes.map(|(index, (slot, outcome))| words.slot(*slot, *outcome, funnels.get(index).copied())).collect()
+    });
+    let meta = Meta {
+        funnel: decision.funnel.into(),
+        degraded_scoring: decision.remarks.degraded,
+        empty: decision.empty.map(empty_reason),
+        control_group: decision.arm.as_ref().filter(|arm| arm.control).map(|_| true),
+        experiment: decision.arm.as_ref().map(Into::into),
+        budget_limited: decision.remarks.budget_limited,
+        degraded: decided.degraded.map(|degraded| match degraded {
+            Degraded::Contention => "contention",
+        }),
+        excluded: !decided.excluded.is_empty(),
+        withdrawn: words.withdrawn(decided),
+        trace: body.trace.then(|| Trace {
+            seed: format!("{:016x}", decided.seed),
+            decided_at: iso(decided.at),
+            revision: decision.revision.0,
+            id: format!("{:016x}", decided.id.0),
+            record,
+        }),
+    };
+    let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
+    json(
+        StatusCode::OK,
+        &Answer {
+            interaction_id: id,
+            recommendation_id: id,
+            customer_id: &body.customer_id.0,
+            decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
+            decision_flow_version: decision.flow.version,
+            channel: channel.and_then(|channel| words.channel(channel)),
+            count: entries.len(),
+            decisions: entries,
+            slots: slot_entries,
+            meta,
+            explanation: removed,
+        },
+    )
+}

@@ -1,0 +1,160 @@
+//! `POST /what-if`: what decisions would be under a changed catalogue, or by another flow. Nothing is written and nothing counted.
+
+mod report;
+mod sample;
+mod trial;
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::ports::offload::{self, Lane};
+use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
+use proffer_engine::decide::trace::Trace;
+use proffer_engine::decide::what_if::Comparison;
+use proffer_engine::model::fault::Faults;
+use proffer_engine::record;
+use proffer_engine::value::Value;
+
+pub(super) use self::report::Report;
+use self::sample::Sample;
+pub(super) use self::sample::look;
+use self::trial::Trial;
+use crate::context::app::App;
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::limits::{TRACES_KEPT, WHAT_IF_CHANGES_MAX};
+use crate::problem::Problem;
+use crate::response::json;
+use crate::tokens::traces;
+use crate::wire::field::Name;
+
+record! {
+    /// What is asked.
+    pub struct WhatIf {
+        /// Traces as answers carry them; without any, those that this node keeps.
+        pub traces: Vec<String> => "traces" = Vec::new(),
+        /// In their place: customers as they are today.
+        pub profiles: Option<Sample> => "profiles" = None,
+        /// What would be written, in this order.
+        pub changes: Vec<Change> => "changes" = Vec::new(),
+        /// The flow that would decide, whichever does.
+        pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
+    }
+}
+
+record! {
+    /// One write that is not made.
+    pub struct Change {
+        /// Kind of entity, as in its route.
+        pub kind: String => "kind",
+        /// Which; a new one without.
+        pub id: Option<String> => "id" = None,
+        /// The members to set, or the whole body of a new one.
+        pub set: Value => "set" = Value::Null,
+        /// It would be gone, with what hangs on it.
+        pub delete: bool => "delete" = false,
+        /// Of a flow: its draft would be published.
+        pub publish: bool => "publish" = false,
+    }
+}
+
+/// `POST /api/v1/what-if`.
+pub async fn what_if(asked: Arc<Asked>) -> Answered {
+    let body: WhatIf = typed(&asked.json()?)?;
+    let ops = read_changes(&asked.view.catalog, &body.changes)?;
+    let flow = body.decision_flow_key.map(|key| key.0);
+    if let Some(profiles) = &body.profiles {
+        if !body.traces.is_empty() {
+            return Err(Problem::invalid("/profiles", "give traces or profiles, not both").into());
+        }
+        let crowd = profiles.crowd(&asked)?;
+        let trying = Arc::clone(&asked);
+        let trial = offloaded(&asked.app, move || Trial::new(&trying, ops, flow.as_deref())).await??;
+        return Ok(sample::answer(&asked, crowd, trial)?);
+    }
+    let traces = read_traces(&asked, &body.traces)?;
+    let trying = Arc::clone(&asked);
+    let report = offloaded(&asked.app, move || {
+        let trial = Trial::new(&trying, ops, flow.as_deref())?;
+        let mut found = Comparison::default();
+        trial.compare(&traces, &mut found);
+        Ok::<_, Problem>(trial.report(&found))
+    });
+    Ok(json(StatusCode::OK, &report.await??))
+}
+
+/// Does what takes long where it holds nobody up.
+async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+    offload::call(&*app.config.offload, Lane::Background, work).await.map_err(|lost| {
+        tracing::error!(%lost, "a change could not be tried out");
+        Problem::Internal
+    })
+}
+
+fn read_traces(asked: &Asked, texts: &[String]) -> Result<Vec<Trace>, Problem> {
+    let keys = &asked.app.config.token_keys;
+    if texts.is_empty() {
+        let kept = asked.app.traces.of(asked.tenant());
+        return Ok(kept.iter().filter_map(|kept| traces::open(keys, &kept.text)).collect());
+    }
+    if texts.len() > TRACES_KEPT {
+        return Err(Problem::invalid("/traces", format!("must have at most {TRACES_KEPT} items")));
+    }
+    let mut faults = Faults::new();
+    let mut read = Vec::with_capacity(texts.len());
+    for (index, text) in texts.iter().enumerate() {
+        match traces::open(keys, text).filter(|trace| trace.recorded.request.tenant == *asked.tenant()) {
+            Some(trace) => read.push(trace),
+            None => faults.within("traces", |faults| {
+                faults.add_at(&index.to_string(), "is no trace that this cluster made");
+            }),
+        }
+    }
+    if faults.is_empty() { Ok(read) } else { Err(Problem::Invalid(faults.into_vec())) }
+}
+
+fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, Problem> {
+    let mut faults = Faults::new();
+    let mut ops = Vec::new();
+    if changes.len() > WHAT_IF_CHANGES_MAX {
+        return Err(Problem::invalid("/changes", format!("must have at most {WHAT_IF_CHANGES_MAX} items")));
+    }
+    faults.within("changes", |faults| {
+        for (index, change) in changes.iter().enumerate() {
+            faults.within(&index.to_string(), |faults| read_change(catalog, index, change, &mut ops, faults));
+        }
+    });
+    if faults.is_empty() { Ok(ops) } else { Err(Problem::Invalid(faults.into_vec())) }
+}
+
+fn read_change(catalog: &TenantCatalog, index: usize, change: &Change, ops: &mut Vec<Op>, faults: &mut Faults) {
+    let Some(kind) = EntityKind::parse(&change.kind) else {
+        faults.add_at("kind", "is no kind of entity");
+        return;
+    };
+    let is_set = !change.set.is_null();
+    let id = change.id.as_ref().map(|named| catalog.find(kind, named).unwrap_or_else(|| named.clone()));
+    match (&id, change.delete) {
+        (None, _) if !is_set || change.delete => faults.add_at("id", "is required, or set for a new one"),
+        (Some(_), false) if !is_set && !change.publish => faults.add_at("set", "is required, or delete, or publish"),
+        (Some(_), true) if is_set || change.publish => faults.add_at("delete", "leaves nothing to change"),
+        (Some(id), true) => ops.push(Op::Delete { kind, id: id.clone(), force: true, has_history: false }),
+        (id, false | true) => {
+            let new = format!("what-if-{index}");
+            let body = || change.set.clone();
+            match id {
+                Some(id) if is_set => {
+                    ops.push(Op::Update { kind, id: id.clone(), patch: body(), expected: None });
+                }
+                Some(_) => {}
+                None => ops.push(Op::Create { kind, id: new.clone(), body: body() }),
+            }
+            if change.publish {
+                ops.push(Op::PublishFlow { id: id.clone().unwrap_or(new) });
+            }
+        }
+    }
+    if change.publish && kind != EntityKind::Flow {
+        faults.add_at("publish", "is for decision flows");
+    }
+}

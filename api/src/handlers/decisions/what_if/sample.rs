@@ -1,0 +1,165 @@
+//! The same over customers as they are today, for whom dry runs decide: how far it is in lines, then the report.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::response::{IntoResponse, Response};
+use proffer_engine::decide::trace::Trace;
+use proffer_engine::decide::what_if::Comparison;
+use proffer_engine::record;
+use proffer_engine::value::Value;
+use schemars::{Schema, SchemaGenerator};
+use serde::{Deserialize, Serialize};
+
+use super::offloaded;
+use super::report::Report;
+use super::trial::Trial;
+use crate::context::app::App;
+use crate::context::request::Asked;
+use crate::handlers::decisions::batch_run::{Crowd, Step, Walk, Wanted};
+use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
+use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_MAX, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
+use crate::problem::Problem;
+use crate::tokens::traces;
+use crate::wire::batch::Word;
+use crate::wire::field::Name;
+
+record! {
+    /// Customers to decide for.
+    pub struct Sample {
+        /// Those in this segment; without it, everybody.
+        pub segment: Option<Name> => "segment" = None,
+        /// At most so many of them.
+        pub limit: u32 => "limit" = WHAT_IF_PROFILES,
+        /// What is asked for each, as in `batch-decisions`.
+        pub request: Value => "request",
+    }
+}
+
+impl Sample {
+    /// The customers, if what is asked of them can be answered.
+    pub(super) fn crowd(&self, asked: &Asked) -> Result<Crowd, Problem> {
+        if !(1..=WHAT_IF_PROFILES_MAX).contains(&self.limit) {
+            let message = format!("must be from 1 to {WHAT_IF_PROFILES_MAX}");
+            return Err(Problem::invalid("/profiles/limit", message));
+        }
+        let segment = self.segment.as_ref().map(|segment| Arc::clone(&segment.0));
+        let wanted = Wanted { request: &self.request, pointer: "/profiles/request", dry_run: true };
+        let crowd = Crowd::new(asked, String::new(), segment, &wanted)?;
+        Ok(crowd.sampled(u64::from(self.limit)))
+    }
+}
+
+/// Streams what is found of `crowd`.
+///
+/// # Errors
+/// Too many such calls are under way.
+pub(super) fn answer(asked: &Arc<Asked>, crowd: Crowd, trial: Trial) -> Result<Response, Problem> {
+    let place = asked.app.fairness.admit_batch(asked.tenant())?;
+    let sampling = Sampling {
+        app: Arc::clone(&asked.app),
+        trial: Arc::new(trial),
+        walk: Walk::new(crowd, WHAT_IF_PROFILES_PROGRESS),
+        waiting: Vec::new(),
+        found: Comparison::default(),
+        is_over: false,
+    };
+    Ok(stream(sampling, place))
+}
+
+struct Sampling {
+    app: Arc<App>,
+    trial: Arc<Trial>,
+    walk: Walk,
+    /// Decisions that are not compared yet.
+    waiting: Vec<Trace>,
+    found: Comparison,
+    is_over: bool,
+}
+
+/// How its lines look.
+pub(in crate::handlers::decisions) fn look(generator: &mut SchemaGenerator) -> Schema {
+    let own = [generator.subschema_for::<Word<'_>>(), generator.subschema_for::<Last<'_>>()];
+    lines::look(&own, generator)
+}
+
+/// The last line.
+#[derive(schemars::JsonSchema, Serialize)]
+struct Last<'a> {
+    r#type: &'static str,
+    /// Customers for whom it was not decided, or on so much that no answer carries it.
+    failed: u64,
+    #[serde(flatten)]
+    report: &'a Report,
+}
+
+impl Lines for Sampling {
+    async fn next(&mut self) -> Option<Bytes> {
+        if self.is_over {
+            return None;
+        }
+        match self.go_on().await {
+            Ok(line) => line,
+            Err(problem) => {
+                self.is_over = true;
+                Some(line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await))
+            }
+        }
+    }
+}
+
+impl Sampling {
+    /// To the next line.
+    async fn go_on(&mut self) -> Result<Option<Bytes>, Problem> {
+        while let Some(step) = self.walk.next().await {
+            match step {
+                Step::Progress(progress) => return Ok(Some(line(&Word::from(progress)))),
+                Step::Decided(_, answer) => {
+                    self.waiting
+                        .extend(trace_in(&answer).and_then(|text| traces::open(&self.app.config.token_keys, &text)));
+                    if self.waiting.len() >= WHAT_IF_TRACES_AT_ONCE {
+                        self.compare().await?;
+                    }
+                }
+                Step::Failed(..) => {}
+                Step::BrokenOff(problem) => return Err(problem),
+                Step::Done(progress) => {
+                    self.compare().await?;
+                    let failed = progress.decided + progress.failed - self.found.decisions;
+                    let report = self.trial.report(&self.found);
+                    return Ok(Some(line(&Last { r#type: "report", failed, report: &report })));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Makes the decisions that wait again.
+    async fn compare(&mut self) -> Result<(), Problem> {
+        let (traces, trial) = (std::mem::take(&mut self.waiting), Arc::clone(&self.trial));
+        let mut found = std::mem::take(&mut self.found);
+        let compared = offloaded(&self.app, move || {
+            trial.compare(&traces, &mut found);
+            found
+        });
+        self.found = compared.await?;
+        Ok(())
+    }
+}
+
+/// The trace in the answer of a dry run.
+fn trace_in(answer: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Answer {
+        meta: Meta,
+    }
+    #[derive(Deserialize)]
+    struct Meta {
+        trace: Record,
+    }
+    #[derive(Deserialize)]
+    struct Record {
+        record: Option<String>,
+    }
+    serde_json::from_slice::<Answer>(answer).ok()?.meta.trace.record
+}

@@ -1,0 +1,66 @@
+//! A changed catalogue beside the one in force. Nothing of it is written.
+
+use std::sync::Arc;
+
+use proffer_cluster::catalogue::view::TenantView;
+use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, Op, TenantCatalog};
+use proffer_engine::decide::trace::Trace;
+use proffer_engine::decide::what_if::{Comparison, Under};
+use proffer_engine::keys::{FlowKey, Revision};
+use proffer_engine::snapshot::Snapshot;
+
+use super::report::Report;
+use crate::context::request::Asked;
+use crate::problem::Problem;
+
+pub(super) struct Trial {
+    /// What is in force.
+    view: Arc<TenantView>,
+    /// What would be.
+    changed: TenantCatalog,
+    snapshot: Snapshot,
+    /// The flow that would decide, whatever a request names.
+    flow: Option<FlowKey>,
+}
+
+impl Trial {
+    /// Makes the changes to a copy. O(catalogue).
+    ///
+    /// # Errors
+    /// As the writes would be refused; or there is no such flow then, or it decides nothing.
+    pub(super) fn new(asked: &Asked, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
+        let view = Arc::clone(&asked.view);
+        let mut trial = Catalog::trial(asked.tenant().clone(), TenantCatalog::clone(&view.catalog));
+        let actor = Actor { key: None, ..asked.actor() };
+        let revision = Revision(view.revision.0 + 1);
+        for op in ops {
+            let command = CommandV1 { tenant: asked.tenant().clone(), actor: actor.clone(), at: asked.now(), op };
+            trial.apply(revision, &Command::V1(command))?;
+        }
+        let changed = trial.tenant(asked.tenant()).ok_or(Problem::Internal)?.clone();
+        let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;
+        let snapshot = Snapshot::compile(asked.tenant(), &changed, revision);
+        Ok(Trial { view, changed, snapshot, flow })
+    }
+
+    /// Adds what these decisions would be to `found`. O(decisions).
+    pub(super) fn compare(&self, traces: &[Trace], found: &mut Comparison) {
+        let before = Under { catalog: &self.view.catalog, snapshot: &self.view.snapshot, flow: None };
+        let after = Under { catalog: &self.changed, snapshot: &self.snapshot, flow: self.flow };
+        traces.iter().for_each(|trace| found.add(trace, before, after));
+    }
+
+    /// What was found, in words.
+    pub(super) fn report(&self, found: &Comparison) -> Report {
+        Report::new(found, &self.view.catalog, &self.changed)
+    }
+}
+
+fn find_flow(catalog: &TenantCatalog, key: &str) -> Result<FlowKey, Problem> {
+    let fault = |message: String| Problem::invalid("/decisionFlowKey", message);
+    let flow = catalog.flow_by_key(key).ok_or_else(|| fault(format!("decision flow {key:?} does not exist")))?;
+    if catalog.current_version(flow.key).is_none() {
+        return Err(fault(format!("decision flow {key:?} was never published: add a change of it with publish")));
+    }
+    Ok(flow.key)
+}

@@ -1,0 +1,264 @@
+//! `GET /why-not`: why a customer is, or is not, proposed an offer. A dry run with an explanation, read for one offer.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::requests::{Call, Decided};
+use proffer_engine::catalog::table::Resolved;
+use proffer_engine::catalog::{CapDefinition, TenantCatalog};
+use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
+use proffer_engine::decide::request::{Explain, Request};
+use proffer_engine::keys::{CustomerId, OfferKey};
+use proffer_engine::model::fault::Fault;
+use proffer_engine::model::offer::{CapPer, OfferKind, Schedule};
+use proffer_engine::model::{Ref, Status};
+use proffer_engine::value::Value;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::{Asked, typed};
+use crate::handlers::warnings;
+use crate::problem::Problem;
+use crate::response::json;
+use crate::wire::answer::{Entry, FunnelEntry, RemovedEntry, Words};
+use crate::wire::recommend::Recommend;
+use crate::wire::resolve::{Slots, instant, resolve};
+
+/// What the query may have.
+pub(super) const ASKED: [&str; 10] = [
+    "at",
+    "channel",
+    "channelId",
+    "placement",
+    "decisionFlowKey",
+    "locale",
+    "currency",
+    "customerId",
+    "offerId",
+    "activity",
+];
+/// Those that say where and when, as a body's members do.
+const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
+
+/// The answer.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct WhyNot<'a> {
+    customer_id: &'a str,
+    offer_id: &'a str,
+    decision_flow_key: Option<&'a str>,
+    decision_flow_version: u32,
+    /// Whether a recommend would answer with it now.
+    proposed: bool,
+    /// Each time that it would.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    decisions: Vec<Entry<'a>>,
+    /// The first thing that keeps it from being proposed.
+    removed: Option<RemovedEntry<'a>>,
+    /// The instant of the decision, in the tenant's time zone.
+    at: String,
+    /// The answer in sentences.
+    summary: Vec<String>,
+    /// Attribute names that no profile has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+    meta: FunnelEntry,
+}
+
+/// `GET /api/v1/why-not?customerId&offerId`.
+pub async fn why_not(asked: Arc<Asked>) -> Answered {
+    let request = body(&asked).and_then(|body| Ok((resolve(&body, Slots::Any, &asked.view).map_err(of_query)?, body)));
+    let (offer, (request, body)) = both(offer(&asked), request)?;
+    let customer = asked.at_home(&CustomerId(body.customer_id.0.clone()))?;
+    let request = Request { customer, explain: Explain::Full { limit: u32::MAX }, ..request };
+    let at = instant(&body, &asked.view, asked.now());
+    let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(asked.deadline) };
+    let decided = asked.handle().decide(request, call).await?;
+    let warnings = warnings::of_decision(&asked, &decided).await;
+    Ok(write(&decided, &body, offer, warnings))
+}
+
+/// The body of the recommend that is asked about.
+fn body(asked: &Asked) -> Result<Recommend, Problem> {
+    let given = |name: &'static str| Some((name, Value::text(asked.query.get(name)?)));
+    let mut members: Vec<(&str, Value)> = WHERE.into_iter().chain(["customerId"]).filter_map(given).collect();
+    if let Some(activity) = asked.query.get("activity") {
+        members.push(("activities", Value::list([Value::text(activity)])));
+    }
+    members.push(("explain", Value::Bool(true)));
+    typed(&Value::map(members)).map_err(of_query)
+}
+
+/// The offer that is asked about.
+fn offer(asked: &Asked) -> Result<OfferKey, Problem> {
+    let named = asked.query.get("offerId");
+    let offer = named.map(|named| asked.view.catalog.offers().resolve(&Ref(named.to_owned())));
+    match offer {
+        Some(Resolved::Found(offer)) => Ok(offer),
+        Some(Resolved::Unknown) => Err(Problem::invalid("/query/offerId", "no offer has this id or name")),
+        Some(Resolved::Ambiguous) => {
+            Err(Problem::invalid("/query/offerId", "several offers are named so: give the id"))
+        }
+        None => Err(Problem::invalid("/query/offerId", "is required")),
+    }
+}
+
+/// Both, or what is wrong with either.
+fn both<A, B>(one: Result<A, Problem>, other: Result<B, Problem>) -> Result<(A, B), Problem> {
+    match (one, other) {
+        (Ok(one), Ok(other)) => Ok((one, other)),
+        (Err(Problem::Invalid(mut faults)), Err(Problem::Invalid(more))) => {
+            faults.extend(more);
+            Err(Problem::Invalid(faults))
+        }
+        (Err(problem), _) | (_, Err(problem)) => Err(problem),
+    }
+}
+
+/// Faults of the body that stands for the query, with pointers into the query.
+fn of_query(problem: Problem) -> Problem {
+    let Problem::Invalid(faults) = problem else { return problem };
+    let moved = faults.into_iter().map(|fault| Fault {
+        pointer: match fault.pointer.strip_prefix("/activities") {
+            Some(_) => "/query/activity".to_owned(),
+            None => format!("/query{}", fault.pointer),
+        },
+        ..fault
+    });
+    Problem::Invalid(moved.collect())
+}
+
+fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<String>) -> axum::response::Response {
+    let decision = &decided.decision;
+    let catalog = &*decided.view.catalog;
+    let words = Words { catalog, compact: false };
+    let explanation = decision.explanation.as_deref();
+    let ranked = decision.propositions.iter().enumerate().filter(|(_, chosen)| chosen.offer == offer);
+    let decisions = ranked.filter_map(|(index, chosen)| {
+        words.entry(index + 1, chosen, None, explanation.and_then(|explanation| explanation.factors.get(index)))
+    });
+    let decisions: Vec<Entry<'_>> = decisions.collect();
+    let removed = words.removed(decided).pop().or_else(|| {
+        let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| row.body.kind), offer);
+        words.told(offer, stage, Cow::Borrowed(detail))
+    });
+    let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
+    let answer = WhyNot {
+        customer_id: &body.customer_id.0,
+        offer_id: catalog.offers().get(offer).map_or("", |row| row.id.as_str()),
+        decision_flow_key: flow.map(|flow| flow.body.key.as_str()),
+        decision_flow_version: decision.flow.version,
+        proposed: !decisions.is_empty(),
+        at: decided.view.snapshot.calendar().format(decided.at),
+        summary: summary(decided, &body.customer_id.0, offer, removed.as_ref()),
+        warnings,
+        removed: removed.filter(|_| decisions.is_empty()),
+        decisions,
+        meta: decision.funnel.into(),
+    };
+    json(StatusCode::OK, &answer)
+}
+
+/// What keeps an offer away that no stage removed.
+fn otherwise(decision: &Decision, kind: Option<OfferKind>, offer: OfferKey) -> (&'static str, &'static str) {
+    let inactive = Some(EmptyReason::Inactive);
+    match kind {
+        Some(OfferKind::Fallback) => {
+            ("fallback", "a fallback offer competes for nothing: it fills slots of its activities")
+        }
+        None => ("status", "the offer is gone"),
+        Some(OfferKind::General) if decision.ghosts.iter().any(|ghost| ghost.offer == offer) => {
+            ("holdout", "the customer is held out: it would have been proposed")
+        }
+        Some(OfferKind::General)
+            if decision.empty == inactive || decision.slots.iter().any(|slot| slot.empty == inactive) =>
+        {
+            ("inactive", "the flow, activity, placement or channel is not active")
+        }
+        Some(OfferKind::General) => ("none", "nothing keeps it away"),
+    }
+}
+
+fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&RemovedEntry<'_>>) -> Vec<String> {
+    let (catalog, decision) = (&*decided.view.catalog, &decided.decision);
+    let name = |offer| format!("{:?}", catalog.offers().get(offer).map_or("", |row| &row.body.name));
+    let chosen: Vec<String> = decision.propositions.iter().map(|chosen| name(chosen.offer)).collect();
+    if let Some(index) = decision.propositions.iter().position(|chosen| chosen.offer == offer) {
+        return vec![format!("{customer} would get {}, in place {} of {}.", name(offer), index + 1, chosen.len())];
+    }
+    let mut sentences = vec![format!("{customer} would not get {}.", name(offer))];
+    if let Some(entry) = removed {
+        let reason = decision.explanation.as_ref().and_then(|explanation| explanation.removed.first());
+        let because = reason.and_then(|removed| because(catalog, offer, removed.reason, &entry.detail));
+        sentences.push(because.unwrap_or_else(|| format!("The reason: {}.", entry.detail)));
+        sentences.extend(entry.compared.iter().map(|compared| compared.detail.clone()));
+    }
+    let instead = if chosen.is_empty() { "nothing".to_owned() } else { chosen.join(", ") };
+    sentences.push(format!("{customer} would get {instead}."));
+    sentences
+}
+
+/// Returns a reason as a sentence; `None` where `detail` says enough.
+fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
+    let offer = &catalog.offers().get(key)?.body;
+    let cap = |cap| catalog.caps(key).iter().find(|known| known.cap == cap).map(describe_cap);
+    Some(match reason {
+        RemovalReason::Status if offer.status == Status::Active => {
+            "Its category or sub-category is not active.".to_owned()
+        }
+        RemovalReason::Status => format!("Its status is {}. Only active offers are shown.", offer.status.as_str()),
+        RemovalReason::Schedule => format!("It runs only {}.", describe_schedule(&offer.schedule)),
+        RemovalReason::Rule(_) => format!("The rule {detail:?} stops it."),
+        RemovalReason::Guardrail(_) => format!("The guardrail {detail:?} stops it."),
+        RemovalReason::Filter { .. } => format!("The flow's filter {detail:?} stops it."),
+        RemovalReason::Policy(_) => format!("The contact policy {detail:?} stops it."),
+        RemovalReason::OptOut => "The customer opted out: of this offer, its category, a channel, or everything. \
+             A request without a channel obeys the opt-outs of all channels."
+            .to_owned(),
+        RemovalReason::ProfileCap(key) => {
+            format!("The customer has reached its cap of {}. Offers that are reserved count too.", cap(key)?)
+        }
+        RemovalReason::GlobalCap(key) => format!(
+            "Its budget of {} has nothing at hand. If it is nearly spent or very small, a real call may still get one.",
+            cap(key)?
+        ),
+        RemovalReason::Outscored => {
+            "The customer qualifies, but other offers score higher and fill all places.".to_owned()
+        }
+        RemovalReason::EmergencyExcluded
+        | RemovalReason::Inventory
+        | RemovalReason::Creative
+        | RemovalReason::Eligibility
+        | RemovalReason::Excluded
+        | RemovalReason::MandatoryPerDay
+        | RemovalReason::ZeroFactor
+        | RemovalReason::Coupled
+        | RemovalReason::Contended => return None,
+    })
+}
+
+/// For example `3 impressions a week`.
+fn describe_cap(cap: &CapDefinition) -> String {
+    let per = match cap.per {
+        CapPer::Lifetime => "in all",
+        CapPer::Day => "a day",
+        CapPer::Week => "a week",
+        CapPer::Month => "a month",
+        CapPer::Hours(hours) => &format!("in {hours} hours"),
+    };
+    let times = cap.limit / cap.cost.max(1);
+    format!("{times} {}{} {per}", cap.count_on.as_str(), if times == 1 { "" } else { "s" })
+}
+
+/// For example `from 2026-12-01, on Sat/Sun, 09:00 to 17:00`.
+fn describe_schedule(schedule: &Schedule) -> String {
+    const DAYS: [&str; 7] = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
+    let days: Vec<&str> = schedule.days_of_week.iter().map(|day| DAYS[usize::from(day % 7)]).collect();
+    let parts = [
+        schedule.start_date.as_ref().map(|start| format!("from {}", start.0)),
+        schedule.end_date.as_ref().map(|end| format!("through {}", end.0)),
+        (!days.is_empty()).then(|| format!("on {}", days.join("/"))),
+        schedule.time_window.as_ref().map(|window| format!("{} to {}", window.start, window.end)),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}

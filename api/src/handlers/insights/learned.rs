@@ -1,0 +1,152 @@
+//! `GET /algorithm-models/{id}/learned`: what an online learner knows, as decisions on this node read it now.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::learn::{Regression, lean};
+use proffer_engine::limits::RECEPTIONS_PER_TENANT;
+use proffer_engine::model::algorithm::{ModelConfig, OnlineLearner};
+use proffer_engine::model::offer::Offer;
+use proffer_engine::model::{Entity, Ref};
+use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::receptions::Reception;
+
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::handlers::pages::Page;
+use crate::problem::Problem;
+use crate::response::json;
+use crate::wire::value::{Number, round_significant};
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "Learned")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Answer<'a> {
+    model_id: &'a str,
+    /// So many groups of offers, over all of the tenant's learners, can still be counted for the first time.
+    room_left: usize,
+    /// Of all offers together.
+    shown: u64,
+    positive: u64,
+    offers: Vec<OfOffer<'a>>,
+    next_cursor: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "LearnedOffer")]
+#[serde(rename_all = "camelCase")]
+struct OfOffer<'a> {
+    offer_id: &'a str,
+    offer_name: &'a str,
+    shown: u64,
+    positive: u64,
+    /// P without the model.
+    propensity: Number,
+    weights: Weights,
+    groups: Vec<OfGroup>,
+}
+
+/// What is added to the log-odds of that P.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "LearnedWeights")]
+struct Weights {
+    everybody: Number,
+    /// By feature: of each bin, and last of whoever is in none.
+    features: Vec<Vec<Number>>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct OfGroup {
+    /// By feature: which bin, from 0; null: none of them.
+    bins: Vec<Option<u8>>,
+    shown: u64,
+    positive: u64,
+    propensity: Number,
+}
+
+fn number(number: f64) -> Number {
+    Number(round_significant(number))
+}
+
+fn sum(counted: &[(Reception, Tally)]) -> Tally {
+    counted.iter().fold(Tally::default(), |sum, (_, tally)| Tally {
+        shown: sum.shown.saturating_add(tally.shown),
+        positive: sum.positive.saturating_add(tally.positive),
+    })
+}
+
+/// `GET /api/v1/algorithm-models/{id}/learned?offerId&limit&cursor`.
+pub async fn get(asked: Arc<Asked>) -> Answered {
+    let page = Page::read(&asked)?;
+    let catalog = &*asked.view.catalog;
+    let id = asked.param("id");
+    let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
+    let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() else {
+        return Err(Problem::not_found(format!("an online_learner with the id {id:?}")).into());
+    };
+    let learned = asked.handle().learned(asked.tenant());
+    let mine = learned.tallies().receptions_of(row.key);
+    let Tally { shown, positive } = sum(mine);
+    let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);
+    let (offers, has_more) = page.of(by_offer.filter_map(|counted| {
+        let offer = counted[0].0.offer;
+        Some((offer, (catalog.offers().get(offer)?, counted)))
+    }));
+    let category = |offer: &Offer| {
+        let category: Option<&Ref> = offer.category_id.as_ref();
+        category.and_then(|category| catalog.categories().key_of(&category.0))
+    };
+    let offers = offers.into_iter().filter_map(|(offer, counted)| {
+        let whole = learned.propensity(offer.key, category(&offer.body)).value;
+        let fitted = learned.leanings().regression(row.key, offer.key)?;
+        Some(OfOffer::new(offer, &model, whole, &fitted, counted))
+    });
+    let offers: Vec<OfOffer<'_>> = offers.collect();
+    let answer = Answer {
+        model_id: &row.id,
+        room_left: RECEPTIONS_PER_TENANT.saturating_sub(learned.tallies().receptions.len()),
+        shown,
+        positive,
+        next_cursor: offers.last().filter(|_| has_more).map(|last| last.offer_id),
+        offers,
+    };
+    Ok(json(StatusCode::OK, &answer))
+}
+
+impl<'a> OfOffer<'a> {
+    /// `whole`: its P without the model.
+    fn new(
+        offer: &'a Entity<OfferKey, Offer>,
+        model: &OnlineLearner,
+        whole: f64,
+        fitted: &Regression,
+        counted: &[(Reception, Tally)],
+    ) -> Self {
+        let features = (0..).zip(&model.features).map(|(place, feature)| {
+            let groups = 0..=feature.bins.len() as u8;
+            groups.map(|group| number(fitted.of(place, group))).collect()
+        });
+        let groups = counted.iter().map(|(reception, tally)| OfGroup {
+            bins: reception
+                .groups
+                .iter()
+                .zip(&model.features)
+                .map(|(group, feature)| Some(group).filter(|group| usize::from(*group) < feature.bins.len()))
+                .collect(),
+            shown: tally.shown,
+            positive: tally.positive,
+            propensity: number(lean(whole, fitted.leaning(reception.groups))),
+        });
+        let Tally { shown, positive } = sum(counted);
+        OfOffer {
+            offer_id: &offer.id,
+            offer_name: &offer.body.name,
+            shown,
+            positive,
+            propensity: number(whole),
+            weights: Weights { everybody: number(fitted.everybody()), features: features.collect() },
+            groups: groups.collect(),
+        }
+    }
+}

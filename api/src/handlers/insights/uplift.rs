@@ -1,0 +1,221 @@
+//! `GET /algorithm-models/{id}/uplift`: what offers change, for whom, as decisions on this node read it now.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::learn::{Bucket, Effect, LEAST, Surfaces};
+use proffer_engine::limits::STRATA_PER_TENANT;
+use proffer_engine::model::algorithm::{Learner, ModelConfig, UpliftModel};
+use proffer_engine::profile::strata::{Cohort, Cohorts, Place};
+
+use crate::context::handler_error::Answered;
+use crate::context::request::Asked;
+use crate::handlers::pages::Page;
+use crate::problem::Problem;
+use crate::response::json;
+use crate::wire::value::{Number, round_significant};
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "Uplift")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Answer<'a> {
+    model_id: &'a str,
+    learner: &'static str,
+    outcome: &'a str,
+    /// Each arm of an offer, and of a stratum, needs so many before there is an estimate.
+    least_customers: u64,
+    /// So many strata of offers, over all of the tenant's models, can still be counted for the first time.
+    room_left: usize,
+    /// Of all offers together: who was proposed several counts with each.
+    overall: Estimate,
+    offers: Vec<OfOffer<'a>>,
+    next_cursor: Option<&'a str>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "UpliftOffer")]
+#[serde(rename_all = "camelCase")]
+struct OfOffer<'a> {
+    offer_id: &'a str,
+    offer_name: &'a str,
+    #[serde(flatten)]
+    estimate: Estimate,
+    strata: Vec<OfStratum>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct OfStratum {
+    /// By feature: which bin, from 0; null: none of them.
+    bins: Vec<Option<usize>>,
+    #[serde(flatten)]
+    estimate: Estimate,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "UpliftEstimate")]
+struct Estimate {
+    /// Null while there is none: decisions then read 0.
+    tau: Option<Number>,
+    interval: Option<Ends>,
+    bucket: &'static str,
+    treatment: Arm,
+    control: Arm,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "UpliftEnds")]
+struct Ends {
+    lower: Number,
+    upper: Number,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "UpliftArm")]
+struct Arm {
+    customers: u64,
+    converted: u64,
+    rate: Option<Number>,
+}
+
+fn number(number: f64) -> Number {
+    Number(round_significant(number))
+}
+
+fn rate(cohort: Cohort) -> Option<f64> {
+    let Cohort { customers, converted } = cohort;
+    (customers > 0).then(|| converted.min(customers) as f64 / customers as f64)
+}
+
+impl From<Cohort> for Arm {
+    fn from(cohort: Cohort) -> Self {
+        let Cohort { customers, converted } = cohort;
+        Arm { customers, converted, rate: rate(cohort).map(number) }
+    }
+}
+
+impl Estimate {
+    /// `mean`: what those do on the whole from whom offers are withheld.
+    fn new(effect: Option<Effect>, cohorts: Cohorts, mean: Option<f64>) -> Self {
+        let control = rate(cohorts.control).or(mean).unwrap_or(0.0);
+        Estimate {
+            tau: effect.map(|effect| number(effect.tau)),
+            interval: effect
+                .map(|Effect { interval, .. }| Ends { lower: number(interval.lower), upper: number(interval.upper) }),
+            bucket: word_of(effect.map_or(Bucket::Uncertain, |effect| effect.bucket(control, mean.unwrap_or(0.0)))),
+            treatment: cohorts.treated.into(),
+            control: cohorts.control.into(),
+        }
+    }
+}
+
+fn word_of(bucket: Bucket) -> &'static str {
+    match bucket {
+        Bucket::Persuadable => "persuadable",
+        Bucket::SureThing => "sure_thing",
+        Bucket::LostCause => "lost_cause",
+        Bucket::SleepingDog => "sleeping_dog",
+        Bucket::Uncertain => "uncertain",
+    }
+}
+
+fn sum<'s>(counted: impl IntoIterator<Item = &'s (Place, Cohorts)>) -> Cohorts {
+    let mut sum = Cohorts::default();
+    counted.into_iter().for_each(|(_, cohorts)| sum.add(cohorts));
+    sum
+}
+
+/// Which bin of each feature makes the stratum of this number.
+fn bins_of(model: &UpliftModel, stratum: u8) -> Vec<Option<usize>> {
+    let mut left = usize::from(stratum);
+    let bins = model.features.iter().map(|feature| {
+        let ways = feature.bins.len() + 1;
+        let place = left % ways;
+        left /= ways;
+        (place < feature.bins.len()).then_some(place)
+    });
+    bins.collect()
+}
+
+/// `GET /api/v1/algorithm-models/{id}/uplift?offerId&limit&cursor`.
+pub async fn get(asked: Arc<Asked>) -> Answered {
+    let page = Page::read(&asked)?;
+    let catalog = &*asked.view.catalog;
+    let id = asked.param("id");
+    let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
+    // Of a model that says a propensity: what flows learned that name no uplift model.
+    let (model, of) = match row.body.typed() {
+        Some(ModelConfig::Uplift(model)) => (model, Some(row.key)),
+        Some(_) | None => {
+            (UpliftModel { learner: Learner::T, outcome: "conversion".to_owned(), features: Vec::new() }, None)
+        }
+    };
+    let learned = asked.handle().learned(asked.tenant());
+    let mine = learned.tallies().strata_of(of);
+    let all = sum(mine);
+    let mean = rate(all.control);
+    let effect = Surfaces::new([all].iter()).map(|surfaces| surfaces.overall());
+    let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);
+    let (offers, has_more) = page.of(by_offer.filter_map(|counted| {
+        let offer = counted[0].0.offer;
+        Some((offer, (catalog.offers().get(offer)?, counted)))
+    }));
+    let offers: Vec<OfOffer<'_>> = offers
+        .into_iter()
+        .map(|(offer, counted)| OfOffer::new(&offer.id, &offer.body.name, &model, counted, mean))
+        .collect();
+    let answer = Answer {
+        model_id: &row.id,
+        learner: model.learner.as_str(),
+        outcome: &model.outcome,
+        least_customers: LEAST,
+        room_left: STRATA_PER_TENANT.saturating_sub(learned.tallies().strata.len()),
+        overall: Estimate::new(effect, all, mean),
+        next_cursor: offers.last().filter(|_| has_more).map(|last| last.offer_id),
+        offers,
+    };
+    Ok(json(StatusCode::OK, &answer))
+}
+
+impl<'a> OfOffer<'a> {
+    fn new(id: &'a str, name: &'a str, model: &UpliftModel, counted: &[(Place, Cohorts)], mean: Option<f64>) -> Self {
+        let all = sum(counted);
+        let surfaces = Surfaces::new(counted.iter().map(|(_, cohorts)| cohorts));
+        let strata = counted.iter().map(|(place, cohorts)| OfStratum {
+            bins: bins_of(model, place.stratum),
+            estimate: Estimate::new(
+                surfaces.map(|surfaces| surfaces.effect(model.learner, cohorts)),
+                *cohorts,
+                rate(all.control),
+            ),
+        });
+        OfOffer {
+            offer_id: id,
+            offer_name: name,
+            estimate: Estimate::new(surfaces.map(|surfaces| surfaces.overall()), all, mean),
+            strata: strata.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::model::algorithm::{StratumBin, StratumFeature, strata};
+
+    use super::*;
+
+    #[test]
+    fn the_number_of_a_stratum_says_which_bins_it_is_made_of() {
+        let feature = |bins| StratumFeature {
+            expression: "customer.x".to_owned(),
+            bins: vec![StratumBin { from: None, to: None, values: Vec::new() }; bins],
+        };
+        let model =
+            UpliftModel { learner: Learner::X, outcome: "click".to_owned(), features: vec![feature(1), feature(2)] };
+        let found: Vec<_> = (0..strata(&model.features) as u8).map(|stratum| bins_of(&model, stratum)).collect();
+        let [none, first, second] = [None, Some(0), Some(1)];
+        assert_eq!(
+            found,
+            [[first, first], [none, first], [first, second], [none, second], [first, none], [none, none]]
+        );
+    }
+}

@@ -1,0 +1,11 @@
+//! The handlers, one file for each resource. Each folder declares its own routes; the files beside them are shared helpers.
+
+pub(crate) mod admin;
+pub(crate) mod catalogue;
+pub(crate) mod customers;
+pub(crate) mod decisions;
+pub(crate) mod insights;
+mod lines;
+mod paced;
+mod pages;
+mod warnings;

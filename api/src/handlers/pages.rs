@@ -1,0 +1,63 @@
+//! `?limit&cursor`: some at a time; with `offerId` of what a model has learned of offers.
+
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::table::Resolved;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::model::Ref;
+
+use crate::context::request::Asked;
+use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
+use crate::problem::Problem;
+
+/// How many are wanted at most.
+///
+/// # Errors
+/// None, or too many.
+pub fn limit(asked: &Asked) -> Result<usize, Problem> {
+    match asked.query.get("limit").map(str::parse) {
+        None => Ok(PAGE_DEFAULT),
+        Some(Ok(limit)) if (1..=PAGE_MAX).contains(&limit) => Ok(limit),
+        Some(_) => Err(Problem::invalid("/query/limit", format!("must be a whole number from 1 to {PAGE_MAX}"))),
+    }
+}
+
+/// Which offers are asked about.
+pub struct Page {
+    only: Option<OfferKey>,
+    after: Option<OfferKey>,
+    limit: usize,
+}
+
+impl Page {
+    /// As the query says.
+    ///
+    /// # Errors
+    /// It has another member, or one that means nothing.
+    pub fn read(asked: &Asked) -> Result<Self, Problem> {
+        let offer = |member: &str| {
+            let name = asked.query.get(member);
+            name.map(|name| offer_of(&asked.view.catalog, member, name)).transpose()
+        };
+        Ok(Page { only: offer("offerId")?, after: offer("cursor")?, limit: limit(asked)? })
+    }
+
+    /// What is on it of `all`, which come by offer; and whether more follow.
+    pub fn of<T>(&self, all: impl Iterator<Item = (OfferKey, T)>) -> (Vec<T>, bool) {
+        let is_wanted = |(offer, _): &(OfferKey, T)| {
+            self.only.is_none_or(|only| only == *offer) && self.after.is_none_or(|after| after < *offer)
+        };
+        let mut found: Vec<T> = all.filter(is_wanted).map(|(_, one)| one).take(self.limit + 1).collect();
+        let has_more = found.len() > self.limit;
+        found.truncate(self.limit);
+        (found, has_more)
+    }
+}
+
+fn offer_of(catalog: &TenantCatalog, member: &str, name: &str) -> Result<OfferKey, Problem> {
+    match catalog.offers().resolve(&Ref(name.to_owned())) {
+        Resolved::Found(offer) => Ok(offer),
+        Resolved::Unknown | Resolved::Ambiguous => {
+            Err(Problem::invalid(&format!("/query/{member}"), format!("{name:?} does not exist")))
+        }
+    }
+}

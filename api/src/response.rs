@@ -1,0 +1,45 @@
+//! Builds responses, and names what they carry beside a body.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use proffer_engine::keys::Revision;
+use schemars::generate::SchemaGenerator;
+use schemars::{JsonSchema, Schema};
+use serde::Serialize;
+
+/// A JSON response.
+pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
+    let bytes = serde_json::to_vec(body).expect("answers can be written");
+    let mut response = Response::new(Body::from(bytes));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+/// 204.
+pub(crate) fn no_content() -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    response
+}
+
+/// Says which revision holds what was written.
+pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Response {
+    response.headers_mut().insert(CATALOG_REVISION, HeaderValue::from(revision.0));
+    response
+}
+
+/// The catalogue revision in force when the request was answered, or the one that a write made.
+pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
+
+/// What a response carries for whoever holds the client's connection: the next call on it is to wait so long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pause(pub Duration);
+
+/// How a type that writes answers looks.
+pub fn looks<T: JsonSchema + ?Sized>(generator: &mut SchemaGenerator) -> Schema {
+    generator.subschema_for::<T>()
+}
