@@ -52,6 +52,15 @@ fn folders_of_the_cluster_import_only_earlier_ones() {
 }
 
 #[test]
+fn folders_of_the_api_import_only_earlier_ones() {
+    assert_order(
+        "api",
+        "limits problem ids response spans wire tokens auth admission context forwarding gate handlers
+         metrics openapi server",
+    );
+}
+
+#[test]
 fn the_engine_is_pure() {
     let engine = &dependencies()["proffer-engine"];
     for impure in ["tokio", "ractor", "axum", "serde", "serde_json", "getrandom", "rand", "tracing", "arc-swap"] {
