@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
-use proffer_engine::model::fault::Fault;
+use proffer_engine::fields::fault::Fault;
 use serde::Serialize;
 
 /// Why a request was not answered as asked.

@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use bincode::{Decode, Encode};
 use proffer_engine::keys::{ShardId, TenantId};
 use proffer_engine::learn::{Learned, Tallies};
-use proffer_engine::profile::cells::Look;
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::evidence::Evidence;
 use proffer_engine::profile::shard::ShardState;
 use tokio::sync::Notify;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use proffer_engine::decide::comparisons::Comparison;
-use proffer_engine::decide::decision::{Decision, RemovalReason};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
     ShardId, TenantId,
 };
-use proffer_engine::learn::ExperimentTally;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
+use proffer_engine::profile::decision::{Decision, RemovalReason};
+use proffer_engine::profile::experiment_tally::ExperimentTally;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::profile::receptions::Audience;
 use proffer_engine::profile::shard::CHUNKS;

@@ -10,12 +10,12 @@ use std::time::Instant as Clock;
 
 use hdrhistogram::Histogram;
 use proffer_engine::decide::request::{Explain, Request};
-use proffer_engine::decide::view::Subject;
 use proffer_engine::decide::{Scratch, decide};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::{Learned, NOTHING, Tallies};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
 
 use workload::{Extra, NoEscrow, Workload};

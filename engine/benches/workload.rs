@@ -6,14 +6,15 @@
 
 use std::sync::Arc;
 
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog, Touched};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
-use proffer_engine::decide::view::{EscrowView, Free, Instant};
 use proffer_engine::keys::{CapKey, CustomerId, Revision, TenantId};
-use proffer_engine::profile::command::Window;
+use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::state::{CapUse, Dealings, Exposure, Profile, Used};
 use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::time::{Calendar, DAY_MS, HOUR_MS, Timestamp};
+use proffer_engine::profile::view::{EscrowView, Free, Instant};
+use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 
 /// The node's allocator.

@@ -6,8 +6,8 @@ use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{ToSpan, ZonedDateTime};
 
-use crate::model::moment::Moment;
-use crate::model::settings::{Settings, WeekStart};
+use crate::fields::moment::Moment;
+use crate::fields::record::choice;
 use crate::time::{CalendarFrame, DAY_MS, Period, SECOND_MS, Span, Timestamp};
 
 /// A tenant's calendar: IANA zone and first day of the week. Used where decisions are made (snapshot and leader) and
@@ -82,14 +82,6 @@ impl Calendar {
             WeekStart::Sunday => Weekday::Sunday,
         };
         Ok(Calendar { zone, week_start })
-    }
-
-    /// The calendar of a tenant. Its zone was checked when the settings were written; one that a newer database has
-    /// dropped counts as UTC.
-    pub fn of(settings: &Settings) -> Self {
-        Self::new(&settings.time_zone, settings.week_start)
-            .or_else(|_| Self::new("UTC", settings.week_start))
-            .expect("UTC is in every database")
     }
 
     /// Returns the same calendar in another IANA zone; `None` if the name is unknown.
@@ -224,6 +216,26 @@ pub fn iso(at: Timestamp) -> String {
     jiff::Timestamp::from_millisecond(at.0.clamp(EARLIEST_MS, LATEST_MS))
         .expect("clamped to years that jiff knows")
         .to_string()
+}
+
+choice! {
+    /// First day of a calendar week.
+    pub enum WeekStart {
+        /// Monday.
+        Monday => "monday",
+        /// Tuesday.
+        Tuesday => "tuesday",
+        /// Wednesday.
+        Wednesday => "wednesday",
+        /// Thursday.
+        Thursday => "thursday",
+        /// Friday.
+        Friday => "friday",
+        /// Saturday.
+        Saturday => "saturday",
+        /// Sunday.
+        Sunday => "sunday",
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,21 @@
 //! # proffer-engine
 //!
-//! The pure decision engine: what people author ([`model`], [`catalog`]), that compiled for deciding ([`snapshot`]), what a
-//! shard owns of its profiles ([`profile`], [`budget`]) and the decision itself ([`decide`]).
+//! The pure decision engine. Each module imports only those above it in this table (`tests/it/layers.rs`).
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`time`], [`keys`], [`limits`], [`level`], [`codec`], [`value`] | what all others use |
+//! | [`fields`] | readers, writers and shapes of authored records |
+//! | [`calendar`] | a tenant's days, weeks and months |
+//! | [`expr`] | the expression language and conditions |
+//! | [`model`] | the entities that people author |
+//! | [`primitives`] | scores, windows, opening hours, stable draws |
+//! | [`budget`] | ledger and escrow: the arithmetic of global caps |
+//! | [`catalog`] | the authored state machine |
+//! | [`profile`] | a shard's state machine: profiles, caps, outcomes, stored decisions |
+//! | [`learn`] | propensities, uplift and results of experiments, from the tallies of all shards |
+//! | [`snapshot`] | the catalogue, compiled for deciding |
+//! | [`decide`] | one decision |
 //!
 //! Invariant: nothing here knows of tokio, clocks, randomness, files or sockets. Time, ids and seeds are arguments; maps
 //! iterate in a fixed order; the same input gives the same bytes.
@@ -12,11 +26,13 @@ pub mod catalog;
 pub mod codec;
 pub mod decide;
 pub mod expr;
+pub mod fields;
 pub mod keys;
 pub mod learn;
 pub mod level;
 pub mod limits;
 pub mod model;
+pub mod primitives;
 pub mod profile;
 pub mod snapshot;
 pub mod time;

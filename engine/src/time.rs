@@ -1,8 +1,6 @@
-//! Instants, durations and the tenant's calendar. Nothing here reads a clock: `now` is always an argument.
+//! Instants, durations and calendar periods. Nothing here reads a clock: `now` is always an argument.
 
 use bincode::{Decode, Encode};
-
-pub use crate::calendar::{Calendar, UnknownZone};
 
 /// Milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]

@@ -1,7 +1,7 @@
 //! Who may call what. A route is served by handing [`Route`] and handler over together (`gate`): there is none without its access.
 
 use proffer_engine::catalog::{EntityKind, Role};
-use proffer_engine::model::shape::Shape;
+use proffer_engine::fields::shape::Shape;
 use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::EntityKind;
+use proffer_engine::fields::shape::{Declaration, Shape};
 use proffer_engine::limits::NAME_CHARS_MAX;
-use proffer_engine::model::shape::{Declaration, Shape};
 use serde_json::{Map, Value, json};
 
 use crate::openapi::capitalised;
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_declaration_says_what_it_reads() {
-        use proffer_engine::model::record::Field;
+        use proffer_engine::fields::record::Field;
         let mut shapes = Shapes::beside(Map::from_iter([("Thing".to_owned(), json!({}))]));
         let refers_to = |name: &str| json!({"$ref": format!("#/components/schemas/{name}")});
         assert_eq!(shapes.schema(&Thing::shape(), Use::Answered), refers_to("TestsThing"), "its name was taken");

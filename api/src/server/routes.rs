@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use axum::body::Bytes;
 use axum::response::Response;
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::record::Field;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, Content, Route, route};

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use proffer_engine::choice;
 use proffer_engine::decide::request::Duplicates;
-use proffer_engine::model::fault::Faults;
-use proffer_engine::model::record::Field;
-use proffer_engine::model::shape::Shape;
-use proffer_engine::record;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
+use proffer_engine::fields::shape::Shape;
 use proffer_engine::value::Value;
+use proffer_engine::{choice, record};
 use serde::Serialize;
 
 use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITION_REQUESTS_MAX};

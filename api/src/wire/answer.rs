@@ -6,16 +6,15 @@ use std::borrow::Cow;
 use proffer_cluster::requests::Decided;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::decision::{
-    Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind, RemovalReason, Removed,
-    SlotOutcome,
-};
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, OfferKey};
-use proffer_engine::learn::PropensitySource;
 use proffer_engine::model::creative::Creative;
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::template::{self, Escape};
+use proffer_engine::profile::decision::{
+    Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, PropensitySource, Proposition, PropositionKind,
+    RemovalReason, Removed, SlotOutcome,
+};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::ser::{Serialize, SerializeMap, Serializer};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
+use proffer_engine::fields::shape::Shape;
 use proffer_engine::limits::{LIST_ITEMS_MAX, REQUEST_TEXT_BYTES_MAX};
-use proffer_engine::model::fault::Faults;
-use proffer_engine::model::record::Field;
-use proffer_engine::model::shape::Shape;
 use proffer_engine::value::Value;
 
 use crate::limits::{ATTRIBUTES_MAX, CUSTOMER_ID_BYTES_MAX, EXCLUDES_MAX, NAME_BYTES_MAX, PROPOSITIONS_LIMIT_MAX};

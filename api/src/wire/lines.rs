@@ -1,6 +1,6 @@
 //! NDJSON: one JSON object a line, blank lines skipped, faults collected by line.
 
-use proffer_engine::model::fault::{Fault, Faults};
+use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::value::{Members, Value};
 
 use crate::limits::{BAD_LINES_MAX, BULK_LINES_MAX};

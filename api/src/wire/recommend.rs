@@ -1,10 +1,10 @@
 //! Bodies of `recommend`, `decisions` and `simulate`.
 
 use bincode::{Decode, Encode};
-use proffer_engine::model::fault::Faults;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::{Field, read_member, refuse_unknown};
+use proffer_engine::fields::shape::{Declaration, Member, Shape};
 use proffer_engine::model::flow::Arbitration;
-use proffer_engine::model::record::{Field, read_member, refuse_unknown};
-use proffer_engine::model::shape::{Declaration, Member, Shape};
 use proffer_engine::record;
 use proffer_engine::value::Value;
 

@@ -6,9 +6,9 @@ use proffer_cluster::catalogue::view::TenantView;
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ActivityKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::model::Ref;
-use proffer_engine::model::fault::Faults;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 

@@ -4,8 +4,8 @@ use axum::http::StatusCode;
 use proffer_api::wire::audit::{SignedHead, verify};
 use proffer_api::wire::value::read;
 use proffer_engine::catalog::Role;
-use proffer_engine::model::fault::Faults;
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
 use serde_json::{Value, json};
 
 use crate::node::Node;

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::command::{AccountId, EscrowMessage, ShardOp};
+use proffer_engine::profile::command::ShardOp;
 use tokio::sync::oneshot;
 
 use crate::inbox::meta_request::MetaAsk;
@@ -156,7 +157,7 @@ mod tests {
             span: proffer_engine::time::Span::ALWAYS,
             unit: 1,
             cooling_ms: 0,
-            recall: proffer_engine::profile::command::Recall::Nothing,
+            recall: proffer_engine::budget::message::Recall::Nothing,
             closed: false,
             version: 0,
             soft: None,

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::{self, CommandV1, EntityKind, Op};
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
-use proffer_engine::profile::command::{AccountId, EscrowMessage, Leader};
+use proffer_engine::profile::command::Leader;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 

@@ -4,10 +4,11 @@ use std::sync::LazyLock;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::{self, Actor, CommandV1, EntityKind, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{CapKey, ShardId, TenantId};
-use proffer_engine::profile::command::{AccountId, Leader, Position};
+use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use proffer_fuzz::Choices;

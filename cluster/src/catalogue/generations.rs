@@ -1,14 +1,15 @@
 //! Whatever is lost of a shard, and however late what it said arrives: no unit is sold twice, and each is somewhere.
 
 use proffer_engine::budget::ledger::Terms;
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId,
 };
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::cells::Look;
 use proffer_engine::profile::command::{
-    AccountId, CapTake, CountEvent, DecisionId, EscrowMessage, Leader, Position, Release, ShardCommand, ShardCommandV1,
-    ShardOp, Take, TakeAccount, TakenProposition,
+    CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardCommand, ShardCommandV1, ShardOp, Take,
+    TakeAccount, TakenProposition,
 };
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};

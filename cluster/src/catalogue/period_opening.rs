@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::budget::ledger::{Ledger, Terms};
-use proffer_engine::budget::periods::{Opening, next_opening, period_of, terms_of};
+use proffer_engine::budget::message::AccountId;
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::periods::{Opening, next_opening, period_of, terms_of};
 use proffer_engine::keys::{OfferKey, TenantId};
 use proffer_engine::limits::OPEN_AHEAD_MS;
-use proffer_engine::profile::command::AccountId;
-use proffer_engine::time::{Calendar, Timestamp};
+use proffer_engine::time::Timestamp;
 
 use crate::catalogue::state::{MetaState, global_caps};
 

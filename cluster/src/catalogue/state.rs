@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::{Account, AccountState, Ledger, Terms};
-use proffer_engine::budget::periods::terms_of;
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
+use proffer_engine::catalog::periods::terms_of;
 use proffer_engine::catalog::{self, CapDefinition, Catalog, CommandV1, TenantCatalog, Touched};
 use proffer_engine::keys::{CapKey, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
-use proffer_engine::profile::command::{AccountId, EscrowMessage, Position};
+use proffer_engine::profile::command::Position;
 use proffer_engine::time::{Span, Timestamp};
 
 use crate::catalogue::command::{Change, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, is_exclusion};
@@ -436,8 +437,9 @@ impl MetaState {
 
 #[cfg(test)]
 mod tests {
+    use proffer_engine::budget::message::Recall;
     use proffer_engine::catalog::{Actor, EntityKind, Op};
-    use proffer_engine::profile::command::{Leader, Recall};
+    use proffer_engine::profile::command::Leader;
     use proffer_engine::value::Value;
 
     use super::*;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use proffer_engine::budget::ledger::{Account, Ledger};
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::Catalog;
 use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::limits::PIECE_BYTES;
-use proffer_engine::profile::command::AccountId;
 use proffer_engine::time::Timestamp;
 
 use crate::catalogue::roster::Roster;

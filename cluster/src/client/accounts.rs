@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::command::AccountId;
 
 use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use proffer_engine::decide::challenge::Versus;
 use proffer_engine::keys::{ShardId, TenantId};
-use proffer_engine::learn::ExperimentTally;
+use proffer_engine::primitives::challenge::Versus;
+use proffer_engine::profile::experiment_tally::ExperimentTally;
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 use tokio::time::{Instant, sleep};
 

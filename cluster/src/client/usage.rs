@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::{ShardTable, TableUse};
-use proffer_engine::profile::cells::Look;
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::usage::Usage;
 use tokio::time::Instant;
 

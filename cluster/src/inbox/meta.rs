@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::command::AccountId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! What is counted of a shard's calls.
 
-use proffer_engine::decide::decision::{EmptyReason, PropositionKind};
+use proffer_engine::profile::decision::{EmptyReason, PropositionKind};
 
 use crate::requests::{Decided, Responded};
 use crate::types::metrics::{Counter, Histogram, Stage, Times};

@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 
-use proffer_engine::decide::view::{EscrowView, Free};
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::{CapKey, OfferKey, Revision};
-use proffer_engine::profile::cells::{Look, ProfileId};
-use proffer_engine::profile::command::{AccountId, Take};
+use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::command::Take;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::trials::Enrolment;
+use proffer_engine::profile::view::{EscrowView, Free};
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::inbox::dry_run::Raw;

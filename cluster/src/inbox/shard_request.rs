@@ -2,9 +2,10 @@
 
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
-use proffer_engine::profile::command::{AccountId, EscrowMessage, Position, ShardOp};
+use proffer_engine::profile::command::{Position, ShardOp};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;

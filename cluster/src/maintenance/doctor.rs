@@ -191,8 +191,8 @@ fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stra
 
 #[cfg(test)]
 mod tests {
+    use proffer_engine::budget::message::AccountId;
     use proffer_engine::keys::CapKey;
-    use proffer_engine::profile::command::AccountId;
 
     use super::*;
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::{self, CommandV1, Op};
 use proffer_engine::keys::{Revision, ShardId, TenantId};
-use proffer_engine::profile::command::{AccountId, EscrowMessage};
 use tokio::sync::oneshot;
 
 use crate::catalogue::command::MetaOutcome;

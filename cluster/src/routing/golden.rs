@@ -3,19 +3,21 @@
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Unseen};
 use proffer_engine::budget::ledger::Totals;
+use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
-use proffer_engine::decide::challenge::Versus;
 use proffer_engine::keys::{
     CapKey, CategoryKey, CustomerId, ModelKey, OfferKey, OutcomeKey, Revision, ShardId, TenantId,
 };
-use proffer_engine::learn::{ArmTally, ExperimentTally, Tallies};
+use proffer_engine::learn::Tallies;
 use proffer_engine::level::Level;
 use proffer_engine::model::quotas::ShardTable;
+use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::attributes::AttributeType;
-use proffer_engine::profile::command::{AccountId, EscrowMessage, Leader, Position, Recall, ShardOp};
+use proffer_engine::profile::command::{Leader, Position, ShardOp};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
 use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::strata::{Cohort, Cohorts, Place};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::keys::{OfferKey, ShardId, TenantId};
-use proffer_engine::profile::cells::{Look, ProfileId};
+use proffer_engine::profile::access::{Look, ProfileId};
 use proffer_engine::profile::command::{Counted, ShardOp};
 use proffer_engine::profile::merging::{Merge, MergeStep, Merges, OpenMerge};
 use proffer_engine::profile::shard::ShardState;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::decide::Scratch;
-use proffer_engine::decide::decision::{Decision, Proposition};
-use proffer_engine::decide::view::Instant as Moment;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::model::channel::ImpressionMode;
+use proffer_engine::profile::access::{Look, ProfileId};
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
-use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Leader, Release, ShardOp, Take};
+use proffer_engine::profile::decision::{Decision, Proposition};
 use proffer_engine::profile::measuring::{self, measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
+use proffer_engine::profile::view::Instant as Moment;
 use proffer_engine::snapshot::Binding;
 use proffer_engine::time::{CalendarFrame, Timestamp};
 use tokio::time::Instant;

@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
+use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
-use proffer_engine::profile::cells::{Look, ProfileId};
-use proffer_engine::profile::command::{
-    AccountId, EscrowMessage, Recall, Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount,
-};
+use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::command::{Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::measured::{Measured, MeasuredOp};
 use proffer_engine::profile::merging::MergeStep;
 use proffer_engine::profile::shard::ShardState;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::view::{EscrowView, Instant as Moment};
 use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::Revision;
 use proffer_engine::learn::Learned;
-use proffer_engine::profile::cells::{Look, ProfileId};
+use proffer_engine::profile::access::{Look, ProfileId};
 use proffer_engine::profile::pending::Pending;
 use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::view::{EscrowView, Instant as Moment};
 use proffer_engine::snapshot::Binding;
 use proffer_engine::time::Timestamp;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
-use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
-use proffer_engine::profile::cells::{Look, ProfileId};
+use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::cells::Look;
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;

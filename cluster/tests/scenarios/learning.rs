@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::decision::Factors;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::keys::OfferKey;
-use proffer_engine::learn::{PropensitySource, Tallies};
+use proffer_engine::learn::Tallies;
 use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::decision::{Factors, PropensitySource};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;

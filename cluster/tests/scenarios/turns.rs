@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{self, EntityKind, Op, Touched};
-use proffer_engine::decide::decision::EmptyReason;
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::apply::{Outcome, Refusal};
 use proffer_engine::profile::command::{
-    AccountId, DecisionId, EscrowMessage, Leader, Position, PutProfile, Recall, ShardCommand, ShardCommandV1, ShardOp,
+    DecisionId, Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp,
 };
+use proffer_engine::profile::decision::EmptyReason;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;

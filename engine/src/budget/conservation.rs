@@ -4,8 +4,8 @@ use proptest::prelude::*;
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
 use crate::budget::ledger::{AccountState, Ledger, Terms};
+use crate::budget::message::{AccountId, EscrowMessage};
 use crate::keys::{CapKey, ShardId};
-use crate::profile::command::{AccountId, EscrowMessage};
 use crate::time::{HOUR_MS, Span, Timestamp};
 
 const SHARDS: usize = 4;

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use bincode::{Decode, Encode};
 
 use crate::budget::ledger::Totals;
+use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::limits::COOLING_BUCKETS;
-use crate::profile::command::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::time::{SECOND_MS, Span, Timestamp};
 
 /// Units of one account held by one shard. Invariant: `returned + reserved + spent + cooling ≤ granted_seen + minted`; the rest

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::budget::ledger::{Account, AccountState, Ledger};
+use crate::budget::message::AccountId;
 use crate::keys::ShardId;
-use crate::profile::command::AccountId;
 
 /// Sums over the accounts of a ledger in which something can still move, in whole actions: units and money add up in these.
 /// What shards hold is by their last reports.

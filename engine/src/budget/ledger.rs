@@ -6,9 +6,9 @@ use std::num::NonZeroU64;
 use bincode::{Decode, Encode};
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
+use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::keys::ShardId;
 use crate::limits::STARVING_MS;
-use crate::profile::command::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::time::{Span, Timestamp};
 
 /// All global accounts. Invariant: for each, `pool + in flight + Σ shards (free + reserved + spent) = limit`; the giver

@@ -4,7 +4,7 @@
 pub mod escrow;
 pub mod holdings;
 pub mod ledger;
-pub mod periods;
+pub mod message;
 
 #[cfg(test)]
 mod conservation;

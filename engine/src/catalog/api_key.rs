@@ -8,8 +8,8 @@ use crate::catalog::command::{NewApiKey, Role};
 use crate::catalog::refusal::{Changed, Refusal};
 use crate::catalog::tenancy::plain;
 use crate::catalog::validate::text;
+use crate::fields::fault::Faults;
 use crate::limits::{API_KEYS_MAX, API_SECRETS_MAX};
-use crate::model::fault::Faults;
 use crate::time::Timestamp;
 
 /// Id of the key that everybody knows, for development: where it lets somebody in, it lets everybody in.

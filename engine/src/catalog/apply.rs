@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory, for_kind};
@@ -12,13 +11,13 @@ use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
-use crate::catalog::{delete, mandatory, publish, reference, tenancy, trail};
+use crate::catalog::{Catalog, delete, mandatory, publish, reference, tenancy, trail};
 use crate::codec::claims;
+use crate::fields::fault::{Fault, Faults};
+use crate::fields::record::Field;
 use crate::keys::Revision;
 use crate::model::Entity;
 use crate::model::category::Category;
-use crate::model::fault::{Fault, Faults};
-use crate::model::record::Field;
 use crate::model::rest::Rest;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};

@@ -3,8 +3,8 @@
 use bincode::{Decode, Encode};
 
 use crate::catalog::reference::ReferenceRow;
+use crate::fields::record::choice;
 use crate::keys::{Revision, TenantId};
-use crate::model::record::choice;
 use crate::time::Timestamp;
 use crate::value::Value;
 

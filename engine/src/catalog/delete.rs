@@ -13,13 +13,13 @@ use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{algorithm, fallback, metric, scope};
 use crate::codec::claims;
+use crate::fields::fault::Faults;
+use crate::fields::record::Field;
 use crate::keys::FlowKey;
 use crate::model::category::{Category, SubCategory};
 use crate::model::collection::Collection;
-use crate::model::fault::Faults;
 use crate::model::offer::Offer;
 use crate::model::policy::{ContactPolicy, MutualExclusion, PolicyConfig};
-use crate::model::record::Field;
 use crate::model::rule::{QualificationRule, Scope};
 use crate::model::{Entity, Ref, Status};
 

@@ -7,8 +7,8 @@ use crate::catalog::index::Thing;
 use crate::catalog::refusal::Touched;
 use crate::catalog::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::TenantCatalog;
-use crate::model::fault::Faults;
-use crate::model::record::Record;
+use crate::fields::fault::Faults;
+use crate::fields::record::Record;
 use crate::model::{Entity, Ref, Status};
 use crate::value::{Members, Value};
 

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::command::EntityKind;
 use crate::catalog::table::TableKey;
 use crate::catalog::validate::condition::Kind;
-use crate::decide::score::LargestValues;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, RuleKey,
     SubCategoryKey,
 };
+use crate::primitives::score::LargestValues;
 
 /// Any entity of a tenant: its kind and the number of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

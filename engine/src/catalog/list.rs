@@ -8,9 +8,9 @@ use crate::catalog::entity::{Authored, for_kind};
 use crate::catalog::index::Thing;
 use crate::catalog::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
+use crate::fields::record::Field;
+use crate::fields::shape::Shape;
 use crate::limits;
-use crate::model::record::Field;
-use crate::model::shape::Shape;
 use crate::model::{Entity, Status};
 use crate::value::Value;
 

@@ -1,21 +1,21 @@
 //! Keeps editors from changing what a mandatory offer shows, or where it is shown (docs/security.md).
 
+use crate::calendar::Calendar;
 use crate::catalog::apply::Stamp;
 use crate::catalog::command::{EntityKind, Op};
 use crate::catalog::entity::Authored;
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
+use crate::fields::fault::Faults;
+use crate::fields::record::Field;
 use crate::keys::OfferKey;
 use crate::model::activity::Activity;
 use crate::model::collection::Collection;
 use crate::model::creative::Creative;
-use crate::model::fault::Faults;
 use crate::model::offer::Offer;
 use crate::model::policy::{ContactPolicy, PolicyType};
-use crate::model::record::Field;
 use crate::model::rule::{Scope, ScopeKind};
 use crate::model::{Entity, Ref, Status};
-use crate::time::Calendar;
 use crate::value::Value;
 
 /// Members that no decision reads.

@@ -24,6 +24,7 @@ mod index;
 pub mod list;
 mod mandatory;
 pub mod outcomes;
+pub mod periods;
 mod publish;
 mod quotas;
 pub mod reference;

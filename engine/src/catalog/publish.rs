@@ -13,14 +13,14 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, Knot};
 use crate::catalog::validate::{filter, flow, formula, node, text};
 use crate::codec::claims;
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, refuse_unknown};
 use crate::keys::FlowKey;
 use crate::limits;
-use crate::model::fault::Faults;
 use crate::model::flow::{
     DecisionFlow, EnrichSource, Experiment, FlowConfig, FlowNode, FlowSettings, FlowVersion, Node, RawNode, Score,
 };
 use crate::model::objective::Objectives;
-use crate::model::record::{Field, refuse_unknown};
 use crate::model::schema::SchemaEntity;
 use crate::model::scoring::ExpressionScore;
 use crate::model::{Entity, Status};

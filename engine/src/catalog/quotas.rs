@@ -7,10 +7,10 @@ use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::tenancy::plain;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
+use crate::fields::fault::Faults;
+use crate::fields::record::Field;
 use crate::limits::{API_KEYS_MAX, ID_BYTES_MAX, REFERENCE_BYTES_MAX};
-use crate::model::fault::Faults;
 use crate::model::quotas::{Quotas, TableUse};
-use crate::model::record::Field;
 use crate::time::DAY_MS;
 use crate::value::Value;
 

@@ -3,8 +3,8 @@
 use bincode::{Decode, Encode};
 
 use crate::catalog::command::EntityKind;
+use crate::fields::fault::{Fault, Faults};
 use crate::keys::{OfferKey, Revision};
-use crate::model::fault::{Fault, Faults};
 
 /// Why a command changed nothing. Encodable, because the proposer may sit on another node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]

@@ -2,11 +2,11 @@
 
 use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
+use crate::fields::fault::{Fault, Faults};
+use crate::fields::moment::Moment;
+use crate::fields::record::{Field, MAX_SAFE_INTEGER};
 use crate::keys::SchemaKey;
 use crate::limits;
-use crate::model::fault::{Fault, Faults};
-use crate::model::moment::Moment;
-use crate::model::record::{Field, MAX_SAFE_INTEGER};
 use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};
 use crate::value::Value;
 

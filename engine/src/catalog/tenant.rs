@@ -15,7 +15,6 @@ use crate::catalog::outcomes::Outcomes;
 use crate::catalog::reference::ReferenceTable;
 use crate::catalog::table::Table;
 use crate::catalog::trail::Trail;
-use crate::decide::score::LargestValues;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
     OfferKey, PlacementKey, PolicyKey, Revision, RuleKey, SchemaKey, SubCategoryKey,
@@ -37,6 +36,7 @@ use crate::model::quotas::Quotas;
 use crate::model::rule::{QualificationRule, RuleConfig};
 use crate::model::schema::Schema;
 use crate::model::settings::Settings;
+use crate::primitives::score::LargestValues;
 use crate::time::Timestamp;
 
 /// What names an offer and is compiled with it.

@@ -14,9 +14,9 @@ use crate::catalog::reference::ReferenceTable;
 use crate::catalog::refusal::Changed;
 use crate::catalog::tenant::TenantCatalog;
 use crate::codec;
+use crate::fields::record::{Field, choice};
 use crate::keys::Revision;
 use crate::limits::{TRAIL_ALSO_MAX, TRAIL_BYTES_MAX, TRAIL_ENTRIES_MAX};
-use crate::model::record::{Field, choice};
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 

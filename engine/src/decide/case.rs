@@ -6,18 +6,18 @@ use smallvec::SmallVec;
 
 use crate::catalog::ReferenceRow;
 use crate::decide::request::Request;
-use crate::decide::view::{EscrowView, Instant};
 use crate::keys::{
     CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, PlacementKey, SchemaKey, Slot, SubCategoryKey,
 };
 use crate::learn::Learned;
-use crate::profile::command::{Counted, Window};
+use crate::primitives::counting::Window;
+use crate::profile::command::Counted;
 use crate::profile::state::Profile;
-use crate::snapshot::bitset;
+use crate::profile::view::{EscrowView, Instant};
 use crate::snapshot::metrics::Measures;
 use crate::snapshot::policies::Limit;
 use crate::snapshot::shared::Shared;
-use crate::snapshot::{Part, Snapshot};
+use crate::snapshot::{Part, Snapshot, bitset};
 use crate::time::{CalendarFrame, Timestamp};
 use crate::value::Value;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::TenantCatalog;
-use crate::decide::decision::{RemovalReason, Removed};
 use crate::decide::situation::Situation;
 use crate::expr::meter::condition_steps;
+use crate::expr::operator::Operator;
 use crate::expr::{
     self, Ast, BinaryOperator, Condition, Environment, Name, NodeId, NodeKind, Resolver, Source, compare,
 };
@@ -13,11 +13,12 @@ use crate::limits::COMPARISONS_MAX;
 use crate::model::filter::FilterCondition;
 use crate::model::flow::Node;
 use crate::model::policy::PolicyConfig;
-use crate::model::rule::{Operator, RuleConfig};
+use crate::model::rule::RuleConfig;
 use crate::profile::attributes::AttributeType;
+use crate::profile::decision::{RemovalReason, Removed};
 use crate::snapshot::Binding;
+use crate::snapshot::facts::OfferWorld;
 use crate::snapshot::slots::Names;
-use crate::snapshot::world::OfferWorld;
 use crate::value::Value;
 
 /// One test, such as `customer.age gte 18`, for one customer.

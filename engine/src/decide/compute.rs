@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use crate::decide::case::Case;
-use crate::decide::decision::{PLACEHOLDERS, PROPERTIES};
 use crate::decide::qualify::Track;
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
-use crate::snapshot::world::OfferWorld;
+use crate::profile::decision::{PLACEHOLDERS, PROPERTIES};
+use crate::snapshot::facts::OfferWorld;
 use crate::value::Value;
 
 /// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, the

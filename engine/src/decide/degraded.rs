@@ -2,15 +2,15 @@
 
 use crate::decide::candidates::Spotting;
 use crate::decide::case::{Case, Spot};
-use crate::decide::decision::{EmptyReason, PropositionKind, RemovalReason};
 use crate::decide::explain;
 use crate::decide::filling::Filled;
 use crate::decide::qualify::Track;
 use crate::decide::slots::Lane;
 use crate::keys::RuleKey;
+use crate::profile::decision::{EmptyReason, PropositionKind, RemovalReason};
 use crate::snapshot::bitset;
+use crate::snapshot::facts::OfferWorld;
 use crate::snapshot::rules::{Effect, Question};
-use crate::snapshot::world::OfferWorld;
 
 /// Whether any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
 /// leave, `mandatory` those that do not compete.

@@ -3,26 +3,26 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::budget::message::AccountId;
 use crate::decide::case::{Case, History, Spot, measured};
 use crate::decide::contact::{self, Candidate};
-use crate::decide::counting::cap_window;
-use crate::decide::decision::{Decision, Proposition, PropositionKind};
 use crate::decide::qualify::{self, Track};
 use crate::decide::request::Request;
 use crate::decide::retry::impression_metrics;
 use crate::decide::slots;
 use crate::decide::suppress::backfill;
-use crate::decide::view::{EscrowView, Free, Instant, Subject};
 use crate::keys::ChannelKey;
 use crate::learn::NOTHING;
 use crate::model::offer::CapScope;
+use crate::primitives::counting::cap_window;
 use crate::profile::command::{
-    AccountId, CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount,
-    TakenProposition,
+    CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
 };
+use crate::profile::decision::{Decision, Proposition, PropositionKind};
 use crate::profile::pages::PageKey;
 use crate::profile::state::Profile;
 use crate::profile::trials::{Enrolment, ExperimentId, Trials};
+use crate::profile::view::{EscrowView, Free, Instant, Subject};
 use crate::snapshot::flows::Flow;
 use crate::snapshot::policies::{Policy, Restraint, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};

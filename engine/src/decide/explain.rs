@@ -4,46 +4,19 @@
 use crate::decide::candidates::{Show, Spotting};
 use crate::decide::case::Case;
 use crate::decide::contact::{self, Candidate};
-use crate::decide::decision::{Factors, RemovalReason, Removed, furthest};
-use crate::decide::mandatory;
 use crate::decide::qualify::is_of_spot;
 use crate::decide::rank::Scorer;
-use crate::decide::score::Modifiers;
-use crate::decide::screen;
-use crate::decide::suppress;
+use crate::decide::{mandatory, screen, suppress};
 use crate::keys::{CreativeKey, OfferKey, RuleKey};
+use crate::primitives::score::Modifiers;
+use crate::profile::decision::{Factors, RemovalReason, Removed, depth, furthest};
 use crate::snapshot::bitset;
+use crate::snapshot::facts::OfferWorld;
 use crate::snapshot::rules::{Effect, Rule};
-use crate::snapshot::world::OfferWorld;
 use crate::time::DAY_MS;
 
 /// Steps of finding the reason for one offer, beside one for each wide rule.
 const REASON_STEPS: u64 = 10;
-
-/// How far an offer came: rises with the pipeline.
-pub(crate) fn depth(reason: &RemovalReason) -> u8 {
-    match reason {
-        RemovalReason::Status => 0,
-        RemovalReason::Schedule => 1,
-        RemovalReason::EmergencyExcluded => 2,
-        RemovalReason::Inventory => 3,
-        RemovalReason::Creative => 4,
-        RemovalReason::Rule(_)
-        | RemovalReason::Eligibility
-        | RemovalReason::Filter { .. }
-        | RemovalReason::Guardrail(_) => 5,
-        RemovalReason::OptOut => 6,
-        RemovalReason::Excluded => 7,
-        RemovalReason::ProfileCap(_) => 8,
-        RemovalReason::GlobalCap(_) => 9,
-        RemovalReason::MandatoryPerDay => 10,
-        RemovalReason::Policy(_) => 11,
-        RemovalReason::ZeroFactor => 12,
-        RemovalReason::Outscored => 13,
-        RemovalReason::Coupled => 14,
-        RemovalReason::Contended => 15,
-    }
-}
 
 /// Why each offer is not answered: the reason of the slot in which it came furthest, the first of those.
 #[derive(Debug)]

@@ -6,18 +6,17 @@ use smallvec::SmallVec;
 use crate::decide::candidates::{Show, Spotting};
 use crate::decide::case::{Case, Chosen, Scratch};
 use crate::decide::contact::{self, Candidate};
-use crate::decide::decision::{EmptyReason, Factors, PropositionKind, RemovalReason, SlotOutcome};
-use crate::decide::explain::{self, Reasons, depth};
+use crate::decide::explain::{self, Reasons};
 use crate::decide::funnel::STEPS;
-use crate::decide::mandatory;
 use crate::decide::pools::Pools;
 use crate::decide::qualify::Track;
 use crate::decide::rank::{Ranked, Scorer};
 use crate::decide::request::{Duplicates, Explain};
-use crate::decide::score;
 use crate::decide::slots::Lane;
-use crate::decide::suppress;
+use crate::decide::{mandatory, suppress};
 use crate::keys::{CreativeKey, PolicyKey};
+use crate::primitives::score;
+use crate::profile::decision::{EmptyReason, Factors, PropositionKind, RemovalReason, SlotOutcome, depth};
 use crate::snapshot::bitset;
 
 /// One offer picked for one slot.

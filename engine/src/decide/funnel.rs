@@ -1,7 +1,7 @@
 //! The funnel: how many distinct offers each step leaves, over all slots.
 
 use crate::decide::case::Scratch;
-use crate::decide::decision::Funnel;
+use crate::profile::decision::Funnel;
 use crate::snapshot::bitset;
 
 /// The steps that are counted: candidates, after qualification, after suppression, after contact policies.

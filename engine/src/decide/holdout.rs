@@ -1,7 +1,7 @@
 //! Holdout: which customers an experiment withholds offers from (domain.md §4).
 
-use crate::decide::stable_hash::draw;
 use crate::keys::{CustomerId, TenantId};
+use crate::primitives::stable_hash::draw;
 
 /// Whether `customer` is in the control group of `experiment`: the same for ever, and growing the percentage only adds
 /// customers.

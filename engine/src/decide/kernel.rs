@@ -7,25 +7,23 @@ use smallvec::SmallVec;
 
 use crate::decide::case::{Case, Scratch, StrataRead, TauRead, look_back, measured};
 use crate::decide::compute::compute;
-use crate::decide::contact;
-use crate::decide::decision::{
-    Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
-};
 use crate::decide::degraded::is_degraded;
-use crate::decide::effects;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
 use crate::decide::pools::Pools;
 use crate::decide::qualify::{self, Track};
 use crate::decide::request::{Explain, Request};
-use crate::decide::screen;
 use crate::decide::slots::{self, Lane};
-use crate::decide::view::{EscrowView, Instant, Subject};
+use crate::decide::{contact, effects, screen};
 use crate::keys::OfferKey;
 use crate::learn::Learned;
 use crate::model::flow::{Arbitration, ControlGroupAction};
 use crate::model::settings::GLOBAL_HOLDOUT;
+use crate::profile::decision::{
+    Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
+};
 use crate::profile::trials::ExperimentId;
+use crate::profile::view::{EscrowView, Instant, Subject};
 use crate::snapshot::flows::{Flow, Plan, Trial};
 use crate::snapshot::{Binding, Snapshot};
 

@@ -3,11 +3,10 @@
 use crate::decide::candidates::{Show, Spotting};
 use crate::decide::case::{Case, Chosen};
 use crate::decide::contact::{self, Candidate};
-use crate::decide::decision::RemovalReason;
 use crate::decide::suppress;
 use crate::keys::{CreativeKey, OfferKey};
-use crate::snapshot::bitset;
-use crate::snapshot::tie;
+use crate::profile::decision::RemovalReason;
+use crate::snapshot::{bitset, tie};
 
 /// Offers that are mandatory now, in the order they are prepended.
 pub(crate) fn now_mandatory(case: &Case<'_>) -> Vec<u32> {

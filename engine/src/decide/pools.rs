@@ -5,16 +5,14 @@ use smallvec::SmallVec;
 
 use crate::decide::candidates::{Assortment, Show, Spotting};
 use crate::decide::case::{Case, Scratch, Spot};
-use crate::decide::contact;
 use crate::decide::funnel::Counters;
 use crate::decide::qualify::Track;
-use crate::decide::score::uplift_base;
-use crate::decide::screen;
 use crate::decide::slots::Lane;
 use crate::decide::suppress::{self, Suppression};
-use crate::snapshot::Binding;
-use crate::snapshot::bitset;
+use crate::decide::{contact, screen};
+use crate::primitives::score::uplift_base;
 use crate::snapshot::flows::Plan;
+use crate::snapshot::{Binding, bitset};
 
 /// Survivors of one spot, for all slots there.
 struct Pool {

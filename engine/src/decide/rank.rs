@@ -8,19 +8,19 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, Spotting};
-use crate::decide::score::{self, Modifiers, Personal, RelevanceSignals};
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
 use crate::model::flow::ScoreMethod;
 use crate::model::offer::Offer;
+use crate::primitives::score::{self, Modifiers, Personal, RelevanceSignals};
 use crate::snapshot::bitset::{self, ones_of};
 use crate::snapshot::columns::{BLOCK, BOUND_SLACK, FULL_WEIGHT, PlanColumns};
+use crate::snapshot::facts::OfferWorld;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::models::is_unbounded;
 use crate::snapshot::rules::{Effect, Rule};
 use crate::snapshot::segment::Segment;
-use crate::snapshot::world::OfferWorld;
 use crate::snapshot::{Part, tie};
 
 /// A survivor with its log-score.

@@ -3,18 +3,18 @@
 use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::candidates::{Show, Spotting};
 use crate::decide::case::{Case, Scratch};
-use crate::decide::decision::{Decision, Proposition, PropositionKind, RemovalReason};
 use crate::decide::pools::Pools;
 use crate::decide::situation::Situation;
 use crate::decide::slots::{self, Lane};
-use crate::decide::view::{EscrowView, Free, Subject};
 use crate::decide::{contact, explain, mandatory, qualify, suppress};
 use crate::expr::Spender;
 use crate::keys::{CapKey, CreativeKey};
 use crate::model::offer::CapScope;
 use crate::profile::command::{DecisionId, FirstAnswer};
+use crate::profile::decision::{Decision, Proposition, PropositionKind, RemovalReason};
 use crate::profile::metrics::Series;
 use crate::profile::state::Profile;
+use crate::profile::view::{EscrowView, Free, Subject};
 use crate::snapshot::Binding;
 use crate::time::Timestamp;
 

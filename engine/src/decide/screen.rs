@@ -1,12 +1,12 @@
 //! Screening: offers that fail a filter of the flow or a hard guardrail of the tenant. Where there are none it costs nothing.
 
 use crate::decide::case::Case;
-use crate::decide::decision::RemovalReason;
 use crate::decide::qualify::Track;
+use crate::profile::decision::RemovalReason;
 use crate::snapshot::bitset;
+use crate::snapshot::facts::OfferWorld;
 use crate::snapshot::flows::Flow;
 use crate::snapshot::screens::Screen;
-use crate::snapshot::world::OfferWorld;
 
 /// Adds to what fails what request and stored fields alone make fail, and finds the tests that must be evaluated per offer.
 pub(crate) fn screen<'a>(case: &Case<'a>, track: &mut Track<'a>) {

@@ -3,13 +3,13 @@
 
 use crate::decide::assignment::{self, CHOSEN_MAX, Candidate, Place};
 use crate::decide::case::Scratch;
-use crate::decide::decision::EmptyReason;
 use crate::decide::explain;
 use crate::decide::filling::{Filled, Filling};
 use crate::decide::request::Duplicates;
-use crate::decide::score;
 use crate::decide::slots::Lane;
 use crate::expr::Spender;
+use crate::primitives::score;
+use crate::profile::decision::EmptyReason;
 use crate::snapshot::bitset;
 
 impl Filling<'_, '_> {

@@ -4,8 +4,8 @@ use crate::decide::case::{Case, look_back, measured};
 use crate::decide::qualify::{self, Track};
 use crate::decide::request::Request;
 use crate::decide::slots;
-use crate::decide::view::{EscrowView, Instant, Subject};
 use crate::learn::Learned;
+use crate::profile::view::{EscrowView, Instant, Subject};
 use crate::snapshot::{Binding, Snapshot};
 
 /// One request of one customer at one instant.

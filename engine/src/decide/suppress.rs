@@ -4,16 +4,15 @@
 use smallvec::SmallVec;
 
 use crate::decide::case::{Case, Chosen, Scratch, Sheet, Spot};
-use crate::decide::counting::cap_window;
-use crate::decide::decision::RemovalReason;
 use crate::decide::effects::next_period;
 use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::model::offer::CapScope;
+use crate::primitives::counting::{Window, cap_window};
 use crate::profile::backfill::Backfill;
-use crate::profile::command::{CountEvent, OptOut, Window};
+use crate::profile::command::{CountEvent, OptOut};
+use crate::profile::decision::RemovalReason;
 use crate::profile::state::Profile;
-use crate::snapshot::CapPlan;
-use crate::snapshot::bitset;
+use crate::snapshot::{CapPlan, bitset};
 
 /// What is suppressed in every slot, and what only in some.
 pub(crate) struct Suppression {

@@ -10,15 +10,15 @@ use bincode::{Decode, Encode};
 use crate::catalog::ReferenceRow;
 use crate::codec::{self, DecodeError};
 use crate::decide::case::{Scratch, StrataRead, TauRead};
-use crate::decide::decision::{Decision, EmptyReason, Proposition, PropositionKind};
 use crate::decide::kernel::decide;
 use crate::decide::request::{Explain, Request};
-use crate::decide::view::{EscrowView, Free, Instant, Subject};
 use crate::keys::{CapKey, FlowKey, OfferKey, Revision, SchemaKey, Symbol};
 use crate::learn::{Learned, Tallies};
+use crate::profile::decision::{Decision, EmptyReason, Proposition, PropositionKind};
 use crate::profile::metrics::{Metrics, Series};
 use crate::profile::state::{Named, Profile};
 use crate::profile::symbols::Symbols;
+use crate::profile::view::{EscrowView, Free, Instant, Subject};
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::{CalendarFrame, Timestamp};
 
@@ -345,10 +345,10 @@ fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::decision::{FlowChoice, Funnel, Remarks, SlotOutcome};
     use crate::decide::request::Duplicates;
     use crate::keys::{CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, PlacementKey, TenantId};
     use crate::model::algorithm::Learner;
+    use crate::profile::decision::{FlowChoice, Funnel, Remarks, SlotOutcome};
     use crate::profile::evidence::Tally;
     use crate::profile::strata::{Cohort, Cohorts, Place};
     use crate::time::Span;

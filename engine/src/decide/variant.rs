@@ -1,7 +1,7 @@
 //! Which of several creatives of one offer a customer sees (domain.md §1, creative).
 
-use crate::decide::stable_hash::draw;
 use crate::keys::{CustomerId, TenantId};
+use crate::primitives::stable_hash::draw;
 
 /// Returns the index of the customer's variant among `(creative id, split)`; `None` for an empty list. If all splits are 0 it is the first.
 ///

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::{CapDefinition, TenantCatalog};
-use crate::decide::decision::{Decision, Funnel, PropositionKind};
 use crate::decide::trace::Trace;
 use crate::keys::{CapKey, FlowKey, OfferKey, PlacementKey};
 use crate::model::offer::{CapScope, CountOn, Enforcement};
+use crate::profile::decision::{Decision, Funnel, PropositionKind};
 use crate::snapshot::Snapshot;
 
 /// What decisions come to together.

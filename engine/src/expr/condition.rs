@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::compare::{all, any_value, contains, equal, fold_case, is_listed, not, order};
 use crate::calendar::Calendar;
-use crate::model::rule::{OnMissing, Operator};
+use crate::expr::operator::{OnMissing, Operator};
 use crate::value::Value;
 
 /// A test of one attribute, such as `not_in ["self_excluded"]`.

@@ -6,14 +6,14 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use super::ast::{BinaryOperator, UnaryOperator};
-use super::compare;
 use super::compile::{Instruction, Program};
 use super::functions::Function;
 use super::limits::{LIST_DEPTH_MAX, LIST_VALUES_MAX, TEXT_BYTES_MAX};
 use super::meter::{Meter, comparison_steps, weight};
-use super::numbers;
+use super::{compare, numbers};
+use crate::calendar::Calendar;
 use crate::keys::Slot;
-use crate::time::{Calendar, Timestamp};
+use crate::time::Timestamp;
 use crate::value::Value;
 
 /// Steps of calling a function, beside those of reading its texts.

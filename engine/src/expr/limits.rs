@@ -19,3 +19,4 @@ pub const LIST_VALUES_MAX: usize = 1_024;
 
 /// Deepest nesting of a list that an expression may yield, as of the bodies that values come in; a deeper one is null.
 pub const LIST_DEPTH_MAX: usize = 32;
+const _: () = assert!(crate::limits::DECODED_LEVELS_MAX > LIST_DEPTH_MAX);

@@ -12,8 +12,8 @@ use hashbrown::HashSet;
 use super::compare::{self, any_value, not};
 use super::{Condition, Pattern};
 use crate::calendar::{Calendar, IsoDate};
+use crate::expr::operator::Operator;
 use crate::keys::{FlowKey, GuardrailKey, MetricKey, ModelKey, OfferKey, PolicyKey, RuleKey};
-use crate::model::rule::Operator;
 use crate::value::Value;
 
 /// Bytes of text that one step compares or copies.

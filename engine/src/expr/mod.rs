@@ -21,6 +21,7 @@ pub mod limits;
 pub(crate) mod meter;
 mod names;
 mod numbers;
+pub mod operator;
 mod parser;
 mod pattern;
 #[cfg(test)]

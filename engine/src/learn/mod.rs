@@ -5,7 +5,7 @@
 mod draws;
 mod experiment;
 mod index;
-mod leaning;
+mod online_regression;
 #[cfg(test)]
 mod peeking;
 mod propensity;
@@ -14,8 +14,8 @@ mod tallies;
 mod uplift;
 
 pub use draws::{Draws, Purpose};
-pub use experiment::{ArmResult, ArmTally, EFFECT, ExperimentResult, ExperimentTally};
-pub use leaning::{Leaning, Leanings, Regression, lean};
-pub use propensity::{Learned, NOTHING, Propensity, PropensitySource};
+pub use experiment::{ArmResult, EFFECT, ExperimentResult};
+pub use online_regression::{Leaning, Leanings, Regression, lean};
+pub use propensity::{Learned, NOTHING, Propensity};
 pub use tallies::Tallies;
 pub use uplift::{Bucket, Effect, LEAST, Surfaces, Uplift, Uplifts};

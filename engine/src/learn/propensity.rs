@@ -3,14 +3,13 @@
 //! `P = (k + 10 · prior) / (n + 10)` for n ≥ 1. The prior is that of the offer's category where its n ≥ 20, else that of all offers
 //! where their n ≥ 10, else what a model says, else 0.5; each is smoothed with 10 times the next (domain.md §8).
 
-use bincode::{Decode, Encode};
-
 use super::index::Index;
-use super::leaning::Leanings;
+use super::online_regression::Leanings;
 use super::uplift::Uplifts;
 use super::{Draws, Purpose, Tallies};
-use crate::decide::score::NEUTRAL_PROPENSITY;
 use crate::keys::{CategoryKey, OfferKey};
+use crate::primitives::score::NEUTRAL_PROPENSITY;
+use crate::profile::decision::PropensitySource;
 use crate::profile::evidence::Tally;
 
 /// How many propositions' worth a prior counts.
@@ -22,21 +21,6 @@ const ALL_LEAST: u64 = 10;
 
 /// Nothing learned: P is 0.5 for every offer.
 pub static NOTHING: Learned = Learned::nothing();
-
-/// What a P rests on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum PropensitySource {
-    /// The offer's own outcomes.
-    Offer,
-    /// Those of its category.
-    Category,
-    /// Those of all offers.
-    Global,
-    /// Nothing: there are too few.
-    Default,
-    /// What a model says or draws.
-    Model,
-}
 
 /// P, and what it rests on.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,6 +1,6 @@
 //! Activities (decision scopes): collection + placement + fallback offer (+ flow).
 
-use crate::model::record::record;
+use crate::fields::record::record;
 use crate::model::{Ref, Status};
 
 record! {

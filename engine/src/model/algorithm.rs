@@ -1,9 +1,9 @@
 //! Models: what is expected of an offer before outcomes tell (domain.md §8, docs/adr/0021) and for whom once they do (docs/adr/0026), and for whom it
 //! changes anything (docs/adr/0024).
 
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice, record};
 use crate::model::Status;
-use crate::model::fault::Faults;
-use crate::model::record::{Field, choice, record};
 use crate::value::Value;
 
 record! {

@@ -1,7 +1,7 @@
 //! Nodes that stand for others: conditionals and calls of flows (domain.md §4).
 
+use crate::fields::record::record;
 use crate::model::flow::{FlowConfig, FlowNode, Node};
-use crate::model::record::record;
 
 record! {
     /// Some nodes or others, by a condition on customer and request.

@@ -1,6 +1,6 @@
 //! Categories and sub-categories, and the custom-field schema a category gives its offers (domain.md §3, seed 001).
 
-use crate::model::record::{choice, record};
+use crate::fields::record::{choice, record};
 use crate::model::{Ref, Status};
 
 record! {

@@ -1,7 +1,7 @@
 //! Channels: where content goes.
 
+use crate::fields::record::{choice, record};
 use crate::model::Status;
-use crate::model::record::{choice, record};
 
 record! {
     /// A way to reach a customer.

@@ -1,6 +1,6 @@
 //! Collections: filters over the inventory of general offers.
 
-use crate::model::record::record;
+use crate::fields::record::record;
 use crate::model::{Ref, Status};
 
 record! {

@@ -1,6 +1,6 @@
 //! Creatives (representations): an offer's content for a channel and, optionally, a placement.
 
-use crate::model::record::record;
+use crate::fields::record::record;
 use crate::model::{Percent, Ref, Status};
 use crate::value::Value;
 

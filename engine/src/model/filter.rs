@@ -5,11 +5,11 @@ use bincode::de::Decoder;
 use bincode::error::{AllowedEnumVariants, DecodeError};
 
 use crate::codec::Level;
+use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name, Namespace, Pattern};
-use crate::model::fault::Faults;
-use crate::model::record::{Field, choice, record};
-use crate::model::rule::Operator;
-use crate::model::shape::Shape;
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice, record};
+use crate::fields::shape::Shape;
 use crate::value::Value;
 
 record! {

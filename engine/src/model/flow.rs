@@ -6,14 +6,14 @@ use bincode::{Decode, Encode};
 
 use crate::codec::Level;
 use crate::expr::{Name, Namespace};
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice, record};
+use crate::fields::shape::{Declaration, Member, Shape};
 use crate::model::branch::{CallFlow, Conditional};
-use crate::model::fault::Faults;
 use crate::model::filter::FilterGroup;
 use crate::model::objective::Optimize;
 use crate::model::property::SetProperties;
-use crate::model::record::{Field, choice, record};
 use crate::model::scoring::{ExpressionMethod, ExpressionScore};
-use crate::model::shape::{Declaration, Member, Shape};
 use crate::model::{Ref, Status};
 use crate::value::Value;
 

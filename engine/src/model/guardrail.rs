@@ -1,6 +1,6 @@
 //! Guardrails: what must hold of every candidate of a tenant, whatever the flow (domain.md §4).
 
-use crate::model::record::{choice, record};
+use crate::fields::record::{choice, record};
 use crate::model::{Percent, Status};
 
 record! {

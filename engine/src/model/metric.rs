@@ -1,9 +1,9 @@
 //! Behavioural metrics: what a customer did, counted as it happens (domain.md §4).
 
+use crate::fields::record::{Field, choice, record};
 use crate::model::Status;
 use crate::model::filter::FilterGroup;
 use crate::model::offer::{CapPer, CapWindow};
-use crate::model::record::{Field, choice, record};
 
 record! {
     /// A number about each customer, kept from outcomes and posted events: `metric.name` in expressions, and what conditions of
@@ -71,7 +71,7 @@ pub enum Dimension {
 }
 
 impl Field for Dimension {
-    fn read(value: &crate::value::Value, faults: &mut crate::model::fault::Faults) -> Option<Self> {
+    fn read(value: &crate::value::Value, faults: &mut crate::fields::fault::Faults) -> Option<Self> {
         let word = value.as_text().unwrap_or_default();
         let found = match word {
             "offer" => Some(Dimension::Offer),
@@ -94,8 +94,8 @@ impl Field for Dimension {
         })
     }
 
-    fn shape() -> crate::model::shape::Shape {
-        crate::model::shape::Shape::matching(r"^(offer|category|channel|properties\..*)$")
+    fn shape() -> crate::fields::shape::Shape {
+        crate::fields::shape::Shape::matching(r"^(offer|category|channel|properties\..*)$")
     }
 }
 

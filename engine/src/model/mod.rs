@@ -18,30 +18,26 @@ pub mod category;
 pub mod channel;
 pub mod collection;
 pub mod creative;
-pub mod fault;
 pub mod filter;
 pub mod flow;
 pub mod guardrail;
 pub mod metric;
-pub mod moment;
 pub mod objective;
 pub mod offer;
 pub mod placement;
 pub mod policy;
 pub mod property;
 pub mod quotas;
-pub mod record;
 pub mod rest;
 pub mod rule;
 pub mod schema;
 pub mod scoring;
 pub mod settings;
-pub mod shape;
 pub mod template;
 
-use fault::Faults;
-use record::{Field, choice};
-use shape::Shape;
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice};
+use crate::fields::shape::Shape;
 
 /// An authored body with what the system adds to it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]

@@ -1,6 +1,6 @@
 //! Several aims of a flow weighed against each other (domain.md §4, `optimize`).
 
-use crate::model::record::record;
+use crate::fields::record::record;
 
 record! {
     /// What takes the place of the method's score.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
+use crate::fields::fault::Faults;
+use crate::fields::moment::{MinuteOfDay, Moment};
+use crate::fields::record::{Field, Record, choice, record, refuse_unknown};
+use crate::fields::shape::{Declaration, Member, Shape};
 use crate::keys::Micros;
-use crate::model::fault::Faults;
-use crate::model::moment::{MinuteOfDay, Moment};
-use crate::model::record::{Field, Record, choice, record, refuse_unknown};
-use crate::model::shape::{Declaration, Member, Shape};
 use crate::model::{Percent, Ref, Status};
 use crate::value::Value;
 
@@ -209,7 +209,7 @@ impl Field for CapPer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         if let Some(members) = value.as_map() {
             refuse_unknown(members, &["hours"], faults);
-            let hours = crate::model::record::read_member::<u32>(members, "hours", None, faults)?;
+            let hours = crate::fields::record::read_member::<u32>(members, "hours", None, faults)?;
             if !(1..=8_760).contains(&hours) {
                 faults.add_at("hours", "must be from 1 to 8760");
                 return None;

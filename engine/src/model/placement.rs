@@ -1,6 +1,6 @@
 //! Placements: slots of a channel, and what content fits.
 
-use crate::model::record::record;
+use crate::fields::record::record;
 use crate::model::{Ref, Status};
 
 record! {

@@ -1,10 +1,11 @@
 //! Contact policies: has this profile been contacted too much? (domain.md §4)
 
+use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name};
-use crate::model::moment::MinuteOfDay;
+use crate::fields::moment::MinuteOfDay;
+use crate::fields::record::{Field, choice, record};
 use crate::model::offer::{CapWindow, Enforcement};
-use crate::model::record::{Field, choice, record};
-use crate::model::rule::{Operator, Scope, ScopeKind, single_or_several};
+use crate::model::rule::{Scope, ScopeKind, single_or_several};
 use crate::model::{Percent, Ref, Status};
 use crate::value::Value;
 
@@ -264,7 +265,7 @@ impl PolicyMetric {
 
 impl PolicyConfig {
     /// Reads the config that `policy_type` calls for.
-    pub fn read(policy_type: PolicyType, config: &Value, faults: &mut super::fault::Faults) -> Option<Self> {
+    pub fn read(policy_type: PolicyType, config: &Value, faults: &mut crate::fields::fault::Faults) -> Option<Self> {
         Some(match policy_type {
             PolicyType::FrequencyCap => PolicyConfig::FrequencyCap(Field::read(config, faults)?),
             PolicyType::Cooldown => PolicyConfig::Cooldown(Field::read(config, faults)?),

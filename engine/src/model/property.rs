@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::record::record;
+use crate::fields::record::record;
 
 record! {
     /// Evaluated for each returned offer.

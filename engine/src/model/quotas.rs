@@ -1,8 +1,8 @@
 //! The share of a cluster that one tenant may use (docs/limits.md).
 
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice, record};
 use crate::limits::{DECISION_STEPS_MAX, NAMES_PER_TENANT, RETENTION_MS};
-use crate::model::fault::Faults;
-use crate::model::record::{Field, choice, record};
 use crate::time::{DAY_MS, SECOND_MS};
 use crate::value::Value;
 

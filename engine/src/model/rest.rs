@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::model::fault::{Fault, Faults};
-use crate::model::record::Field;
+use crate::fields::fault::{Fault, Faults};
+use crate::fields::record::Field;
 use crate::value::{Members, Value};
 
 /// The readable rest of a body.

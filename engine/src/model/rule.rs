@@ -1,7 +1,8 @@
 //! Qualification rules: may this profile get this offer? (domain.md §4)
 
+use crate::expr::operator::{OnMissing, Operator};
 use crate::expr::{Condition, Name, Namespace};
-use crate::model::record::{Field, choice, record};
+use crate::fields::record::{Field, choice, record};
 use crate::model::{Ref, Status};
 use crate::value::Value;
 
@@ -95,56 +96,6 @@ choice! {
         MetricCondition => "metric_condition",
         /// `field operator value` on the offer.
         OfferAttribute => "offer_attribute",
-    }
-}
-
-choice! {
-    /// Operators of conditions.
-    pub enum Operator {
-        /// Equal.
-        Eq => "eq",
-        /// Not equal.
-        Neq => "neq",
-        /// Greater.
-        Gt => "gt",
-        /// Greater or equal.
-        Gte => "gte",
-        /// Less.
-        Lt => "lt",
-        /// Less or equal.
-        Lte => "lte",
-        /// One of a list.
-        In => "in",
-        /// None of a list.
-        NotIn => "not_in",
-        /// Substring, or member of a list.
-        Contains => "contains",
-        /// Prefix of a string.
-        StartsWith => "starts_with",
-        /// Present and not null.
-        Exists => "exists",
-        /// Missing or null.
-        NotExists => "not_exists",
-        /// Inclusive range `[low, high]`.
-        Between => "between",
-        /// Neither a substring nor a member of a list.
-        NotContains => "not_contains",
-        /// Suffix of a string.
-        EndsWith => "ends_with",
-        /// A list has at least one of these values. The same as `in`.
-        AnyOf => "any_of",
-        /// A list has all of these values.
-        AllOf => "all_of",
-    }
-}
-
-choice! {
-    /// What a condition does when its attribute is missing.
-    pub enum OnMissing {
-        /// Fails (ours, also for neq and not_in).
-        Fail => "fail",
-        /// Passes.
-        Pass => "pass",
     }
 }
 
@@ -300,7 +251,7 @@ impl MetricCondition {
 
 impl RuleConfig {
     /// Reads the config that `rule_type` calls for.
-    pub fn read(rule_type: RuleType, config: &Value, faults: &mut super::fault::Faults) -> Option<Self> {
+    pub fn read(rule_type: RuleType, config: &Value, faults: &mut crate::fields::fault::Faults) -> Option<Self> {
         Some(match rule_type {
             RuleType::SegmentRequired => RuleConfig::SegmentRequired(Field::read(config, faults)?),
             RuleType::AttributeCondition => RuleConfig::AttributeCondition(Field::read(config, faults)?),

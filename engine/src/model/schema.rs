@@ -1,7 +1,7 @@
 //! Schemas: the shape of rows that customers bring (entity type customer) or all nodes share (reference).
 
+use crate::fields::record::{choice, record};
 use crate::model::Status;
-use crate::model::record::{choice, record};
 
 record! {
     /// A table's shape.

@@ -1,8 +1,8 @@
 //! A score by an expression (domain.md §4, method `expression`).
 
 use crate::expr::{self, Namespace};
+use crate::fields::record::{choice, record};
 use crate::model::flow::{ImpactBlend, Relevance};
-use crate::model::record::{choice, record};
 
 record! {
     /// A score node whose method is `expression`.

@@ -5,10 +5,11 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
+use crate::calendar::{Calendar, WeekStart};
 use crate::expr::{Name, Namespace};
-use crate::model::fault::Faults;
-use crate::model::record::{Field, choice, record};
-use crate::model::shape::Shape;
+use crate::fields::fault::Faults;
+use crate::fields::record::{Field, choice, record};
+use crate::fields::shape::Shape;
 use crate::value::Value;
 
 record! {
@@ -108,7 +109,8 @@ bincode::impl_borrow_decode!(TracePercent);
 
 impl Default for Settings {
     fn default() -> Self {
-        Field::read(&Value::map::<&str>([]), &mut super::fault::Faults::new()).expect("every member has a default")
+        Field::read(&Value::map::<&str>([]), &mut crate::fields::fault::Faults::new())
+            .expect("every member has a default")
     }
 }
 
@@ -146,22 +148,12 @@ choice! {
     }
 }
 
-choice! {
-    /// First day of a calendar week.
-    pub enum WeekStart {
-        /// Monday.
-        Monday => "monday",
-        /// Tuesday.
-        Tuesday => "tuesday",
-        /// Wednesday.
-        Wednesday => "wednesday",
-        /// Thursday.
-        Thursday => "thursday",
-        /// Friday.
-        Friday => "friday",
-        /// Saturday.
-        Saturday => "saturday",
-        /// Sunday.
-        Sunday => "sunday",
+impl Calendar {
+    /// The calendar of a tenant. Its zone was checked when the settings were written; one that a newer database has
+    /// dropped counts as UTC.
+    pub fn of(settings: &Settings) -> Self {
+        Self::new(&settings.time_zone, settings.week_start)
+            .or_else(|_| Self::new("UTC", settings.week_start))
+            .expect("UTC is in every database")
     }
 }

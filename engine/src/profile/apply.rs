@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::EscrowMessage;
 use crate::codec::encode;
 use crate::expr::compare::fold_case;
 use crate::keys::{CapKey, CustomerId, OfferKey, Revision, Symbol, TenantId};
@@ -14,10 +15,10 @@ use crate::limits::{
     VALUE_BYTES_PER_PROFILE,
 };
 use crate::model::quotas::ShardTable;
-use crate::profile::cells::{Cells, Look, ProfileId};
+use crate::profile::access::{Cells, Look, ProfileId};
 use crate::profile::combining::fill;
 use crate::profile::command::{
-    DecisionId, EscrowMessage, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardCommandV1, ShardOp,
+    DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardCommandV1, ShardOp,
 };
 use crate::profile::draft::Draft;
 use crate::profile::merging::Unmergeable;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::calendar::IsoDate;
+use crate::fields::record::choice;
 use crate::keys::TenantId;
-use crate::model::record::choice;
-use crate::profile::cells::Look;
+use crate::profile::access::Look;
 use crate::profile::shard::ShardState;
 use crate::value::Value;
 

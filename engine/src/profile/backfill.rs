@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OfferKey, PlacementKey};
-use crate::profile::command::{CountEvent, Counted, Window};
+use crate::primitives::counting::Window;
+use crate::profile::command::{CountEvent, Counted};
 use crate::profile::state::Profile;
 use crate::time::Timestamp;
 

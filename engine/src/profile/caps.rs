@@ -2,7 +2,7 @@
 
 use crate::keys::CapKey;
 use crate::limits::ROLLING_TIMES;
-use crate::profile::command::Window;
+use crate::primitives::counting::Window;
 use crate::profile::state::{CapUse, Dealings, Profile, Used};
 use crate::time::Timestamp;
 

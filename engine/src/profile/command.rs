@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::claims;
-use crate::decide::decision::{Decision, Ghost};
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision,
     SchemaKey, TenantId,
@@ -14,6 +14,8 @@ use crate::keys::{
 use crate::level::Level;
 use crate::limits::KEPT_ANSWER_BYTES;
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::decision::{Decision, Ghost};
 use crate::profile::evidence::Deleted;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::merging::Merge;
@@ -353,32 +355,6 @@ pub enum TakeAccount {
     },
 }
 
-/// The stretch of time a profile counter looks at.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum Window {
-    /// For ever.
-    Lifetime,
-    /// `[from, until)`, a calendar period.
-    Calendar(Span),
-    /// The last so many milliseconds.
-    Rolling {
-        /// Length.
-        ms: i64,
-    },
-}
-
-impl Window {
-    /// Returns true if what happened `at` counts at `now`.
-    #[inline]
-    pub fn contains(self, at: Timestamp, now: Timestamp) -> bool {
-        match self {
-            Window::Lifetime => true,
-            Window::Calendar(span) => span.contains(at),
-            Window::Rolling { ms } => now.since_ms(at) < ms,
-        }
-    }
-}
-
 /// A strict contact policy's units: counted like a profile cap over what the policy counts.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PolicyTake {
@@ -484,62 +460,4 @@ pub struct Release {
     pub decision: DecisionId,
     /// Which ranks (from 1); empty = all.
     pub ranks: Vec<u16>,
-}
-
-/// One account's totals from the ledger to a shard (architecture.md §4: cumulative, so loss, doubling and reordering need
-/// nothing more).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct EscrowMessage {
-    /// Which account.
-    pub account: AccountId,
-    /// Total ever granted to this shard.
-    pub granted: u64,
-    /// Period of the account.
-    pub span: Span,
-    /// Units of one action (1, or costPerAction in micro-units): smaller rests are returned.
-    pub unit: u64,
-    /// Rolling window after which a spent unit is free again; 0 = never.
-    pub cooling_ms: i64,
-    /// What the ledger asks back.
-    pub recall: Recall,
-    /// The ledger has seen everything settled: the shard may forget the account.
-    pub closed: bool,
-    /// Counts the edits of unit, limit and enforcement: of two messages the one with the higher number holds.
-    pub version: u32,
-    /// The cap is soft: the shard counts without units in hand, while it knows of something left.
-    pub soft: Option<SoftTerms>,
-}
-
-/// What a shard has to know of a soft account to see that it is used up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct SoftTerms {
-    /// Limit in force, in units or micro-units of money.
-    pub limit: u64,
-    /// Total that other shards ever took, as far as they have reported.
-    pub taken_elsewhere: u64,
-    /// Total that they ever gave back.
-    pub returned_elsewhere: u64,
-}
-
-/// What the ledger asks back of a shard's free units.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub enum Recall {
-    /// Nothing.
-    #[default]
-    Nothing,
-    /// Other shards starve: all but what was used in the last second.
-    Spare,
-    /// The limit was lowered: all.
-    All,
-}
-
-/// A global account: one cap in one period. Accounts are per tenant; the tenant's number makes them unique in a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-pub struct AccountId {
-    /// Tenant's number in the catalogue (never reused).
-    pub tenant: u32,
-    /// Cap.
-    pub cap: CapKey,
-    /// Which period, counted from 0; rises, never reused.
-    pub ordinal: u32,
 }

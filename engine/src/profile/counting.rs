@@ -2,13 +2,13 @@
 
 use proptest::prelude::*;
 
-use crate::calendar::Calendar;
+use crate::calendar::{Calendar, WeekStart};
 use crate::keys::*;
 use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
 use crate::model::metric::Aggregation;
-use crate::model::settings::WeekStart;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::*;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::metrics::{Feed, Group, GroupRef, Tally, Trigger, aggregate};

@@ -7,9 +7,10 @@ use crate::budget::escrow::EscrowAccount;
 use crate::keys::{MetricKey, Revision, TenantId};
 use crate::level::Level;
 
+use crate::budget::message::AccountId;
+use crate::profile::access::{Cells, Look, ProfileId};
 use crate::profile::apply::Refusal;
-use crate::profile::cells::{Cells, Look, ProfileId};
-use crate::profile::command::{AccountId, TakeAccount};
+use crate::profile::command::TakeAccount;
 use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;

@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::ERASURE_LISTED_MS;
-use crate::profile::cells::{Look, ProfileId};
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::ShardState;

@@ -6,14 +6,15 @@ use proptest::prelude::*;
 
 use crate::catalog::outcomes::IMPRESSION;
 use crate::codec::{MAX_ENCODED_BYTES, claims};
-use crate::decide::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::keys::*;
 use crate::limits::*;
 use crate::model::quotas::ShardTable;
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Cells, Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, apply};
-use crate::profile::cells::{Cells, Look, ProfileId};
 use crate::profile::command::*;
+use crate::profile::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::profile::evidence::Observation;
 use crate::profile::keyed::Keyed;
 use crate::profile::measured::{Event, Measured, MeasuredOp};

@@ -3,16 +3,18 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::codec::{decode, encode};
-use crate::decide::decision::{
-    Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
-};
 use crate::keys::*;
 use crate::level::Level;
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, apply};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::*;
+use crate::profile::decision::{
+    Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
+};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId, MergeStep};
 use crate::profile::metrics::{Feed, Group, Trigger};

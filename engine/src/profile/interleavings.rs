@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use crate::budget::ledger::{Ledger, Terms};
+use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::*;
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, apply};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::*;
 use crate::profile::pending::{Pending, Sequence};
 use crate::profile::shard::ShardState;

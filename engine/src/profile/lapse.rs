@@ -6,7 +6,7 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::limits::RETENTION_MS;
-use crate::profile::cells::Look;
+use crate::profile::access::Look;
 use crate::profile::command::{Counted, DecisionId};
 use crate::profile::draft::Draft;
 use crate::profile::state::{Dealings, DecisionRecord, Exposure, Lapsed, Profile, Reservation, Used};

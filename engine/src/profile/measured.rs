@@ -4,8 +4,8 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, MetricKey, TenantId};
 use crate::limits::PROPOSITIONS_PER_TAKE;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, Responded};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::{Idempotency, Respond, Take};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::KeyKind;

@@ -1,10 +1,9 @@
 //! What metrics make of what happens, from the catalogue: planned by the leader, counted by `apply`.
 
+use crate::calendar::Calendar;
 use crate::catalog::caps::effective_window;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
-use crate::decide::counting::cap_window;
-use crate::decide::view::Instant;
 use crate::expr::meter::condition_steps;
 use crate::expr::{Meter, Spender, readable};
 use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
@@ -12,12 +11,14 @@ use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
 use crate::model::Status;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
+use crate::primitives::counting::cap_window;
 use crate::profile::command::{Idempotency, Respond, ShardOp, Take};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::metrics::{Feed, Group, GroupRef, Metrics, Trigger, aggregate};
 use crate::profile::orders::Order;
 use crate::profile::state::Profile;
-use crate::time::{Calendar, Timestamp};
+use crate::profile::view::Instant;
+use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
 /// Numbers beyond this, either side of 0, are counted by no metric but a count.

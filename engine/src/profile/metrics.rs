@@ -14,7 +14,7 @@ use bincode::{Decode, Encode};
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
 use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
 use crate::model::metric::Aggregation;
-use crate::profile::command::Window;
+use crate::primitives::counting::Window;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 

@@ -6,18 +6,20 @@
 //! Invariant: `apply` and what it calls know no catalogue: what they need of it comes in the command. Only [`planning`],
 //! which makes commands, does.
 
+pub mod access;
 pub mod apply;
 pub mod attributes;
 pub mod backfill;
 pub mod bucketing;
 pub mod by_cap;
 mod caps;
-pub mod cells;
 mod combining;
 pub mod command;
+pub mod decision;
 mod draft;
 pub mod erasures;
 pub mod evidence;
+pub mod experiment_tally;
 mod generation;
 pub mod key_table;
 pub mod keyed;
@@ -43,6 +45,7 @@ pub mod symbols;
 mod take;
 pub mod trials;
 pub mod usage;
+pub mod view;
 mod weight;
 
 #[cfg(test)]

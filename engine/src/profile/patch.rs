@@ -11,8 +11,8 @@ use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, DEALINGS_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
     VALUE_BYTES_PER_PROFILE,
 };
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Names, Outcome, Refusal, Responded};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::{Idempotency, OptOut};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::KeyKind;

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::AccountId;
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
+use crate::profile::access::{Cells, Due, Look, ProfileId};
 use crate::profile::apply::{Outcome, apply_within};
-use crate::profile::cells::{Cells, Due, Look, ProfileId};
-use crate::profile::command::{AccountId, Position, ShardCommand};
+use crate::profile::command::{Position, ShardCommand};
 use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::{Escrow, ShardState};

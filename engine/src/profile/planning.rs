@@ -1,18 +1,19 @@
 //! What an outcome counts for, from the catalogue's caps: planned by the leader, checked again by `apply`.
 
+use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
-use crate::decide::counting::cap_window;
-use crate::decide::view::{EscrowView, Instant};
 use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::cap_window;
 use crate::profile::backfill::Backfill;
-use crate::profile::command::{AccountId, CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
+use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
 use crate::profile::orders::Order;
 use crate::profile::receptions::Audience;
 use crate::profile::state::Profile;
+use crate::profile::view::{EscrowView, Instant};
 use crate::time::Timestamp;
 
 /// An outcome as the channel reports it, names resolved to keys.
@@ -162,13 +163,13 @@ impl AccountId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::budget::periods::{period_of, terms_of};
     use crate::calendar::Calendar;
     use crate::catalog::Catalog;
     use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
-    use crate::decide::view::Free;
+    use crate::catalog::periods::{period_of, terms_of};
     use crate::keys::Revision;
-    use crate::profile::command::Window;
+    use crate::primitives::counting::Window;
+    use crate::profile::view::Free;
     use crate::time::{DAY_MS, Period, Span};
     use crate::value::Value;
 

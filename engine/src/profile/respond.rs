@@ -1,11 +1,13 @@
 //! Recording what happened to a proposition (domain.md §5, `respond`).
 
+use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OutcomeKey};
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, Responded};
-use crate::profile::cells::{Look, ProfileId};
-use crate::profile::command::{AccountId, CountEvent, OptOut, Respond, TakeAccount, Window};
+use crate::profile::command::{CountEvent, OptOut, Respond, TakeAccount};
 use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
 use crate::profile::key_table::KeyKind;

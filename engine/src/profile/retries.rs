@@ -4,8 +4,8 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Refusal, Responded};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::Idempotency;
 use crate::profile::draft::Draft;
 use crate::profile::key_table::{KeyEntry, KeyKind};

@@ -12,7 +12,8 @@ use crate::keys::{CapKey, Micros};
 use crate::limits::{
     ANSWERS_PER_PROFILE, DEALINGS_PER_PROFILE, EXPOSURES_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
 };
-use crate::profile::command::{Counted, DecisionId, OptOut, Window};
+use crate::primitives::counting::Window;
+use crate::profile::command::{Counted, DecisionId, OptOut};
 use crate::profile::state::{Dealings, Exposure, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 

@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use crate::budget::message::{AccountId, EscrowMessage, Recall};
 use crate::catalog::outcomes::IMPRESSION;
-use crate::decide::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
-use crate::decide::view::EscrowView;
 use crate::keys::*;
 use crate::limits::{EXPOSURES_PER_PROFILE, KEPT_ANSWER_BYTES, RETENTION_MS};
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, Responded, Took, apply};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::*;
+use crate::profile::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
+use crate::profile::view::EscrowView;
 use crate::time::{DAY_MS, HOUR_MS, Span, Timestamp};
 use crate::value::Value;
 

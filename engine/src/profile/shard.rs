@@ -8,11 +8,11 @@ use hashbrown::HashTable;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
+use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
-use crate::profile::cells::{Cells, Due, Look, ProfileId};
-use crate::profile::command::AccountId;
+use crate::profile::access::{Cells, Due, Look, ProfileId};
 use crate::profile::evidence::{Deleted, Evidence, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{Profile, Reservation};

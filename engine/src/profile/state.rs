@@ -6,13 +6,14 @@
 
 use bincode::{Decode, Encode};
 
-use crate::decide::decision::Ghost;
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
 };
+use crate::primitives::counting::Window;
 use crate::profile::bucketing::BucketingId;
 use crate::profile::by_cap::ByCap;
-use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount, Window};
+use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount};
+use crate::profile::decision::Ghost;
 use crate::profile::keyed::KeyedCalls;
 use crate::profile::lapse::Due;
 use crate::profile::merging::Merges;

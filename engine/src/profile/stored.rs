@@ -7,11 +7,11 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::AccountId;
 use crate::codec::{DecodeError, decode, encode_stored};
 use crate::keys::{CapKey, CategoryKey, OfferKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
-use crate::profile::command::AccountId;
 use crate::profile::evidence::{Evidence, Tally};
 use crate::profile::key_table::{KeyKind, StoredKeys};
 use crate::profile::merging::{Known, Merges};

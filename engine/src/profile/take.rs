@@ -8,9 +8,10 @@ use crate::keys::{CapKey, OfferKey};
 use crate::limits::{
     DEALINGS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE,
 };
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, Took};
-use crate::profile::cells::{Look, ProfileId};
-use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition, Window};
+use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition};
 use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
 use crate::profile::keyed::Keyed;

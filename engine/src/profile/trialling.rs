@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use crate::keys::*;
-use crate::learn::{ArmTally, ExperimentTally, Tallies};
+use crate::learn::Tallies;
 use crate::limits::{DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, RETENTION_MS};
 use crate::model::settings::Sentiment;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Responded, apply};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::*;
+use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
 use crate::profile::pending::Pending;
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;

@@ -10,14 +10,14 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::decide::challenge::Versus;
 use crate::keys::{CustomerId, Micros, OfferKey, OutcomeKey, TenantId};
-use crate::learn::ExperimentTally;
 use crate::limits::{
     DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, RETENTION_MS,
 };
 use crate::model::settings::GLOBAL_HOLDOUT;
-use crate::profile::cells::Look;
+use crate::primitives::challenge::Versus;
+use crate::profile::access::Look;
+use crate::profile::experiment_tally::ExperimentTally;
 use crate::profile::shard::ShardState;
 use crate::profile::strata::{Place, Stratum, Trialled};
 use crate::time::{DAY_MS, Timestamp};

@@ -6,8 +6,8 @@ use bincode::{Decode, Encode};
 
 use crate::keys::TenantId;
 use crate::model::quotas::{Quotas, ShardTable};
+use crate::profile::access::Look;
 use crate::profile::apply::Refusal;
-use crate::profile::cells::Look;
 use crate::profile::command::ShardOp;
 use crate::profile::draft::Writes;
 use crate::profile::measured::MeasuredOp;

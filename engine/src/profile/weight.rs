@@ -5,7 +5,6 @@
 //! weight of what hangs on it.
 
 use crate::codec::MAX_ENCODED_BYTES;
-use crate::decide::decision::Ghost;
 use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
@@ -15,6 +14,7 @@ use crate::limits::{
 };
 use crate::profile::bucketing::BucketingId;
 use crate::profile::command::{Counted, OptOut};
+use crate::profile::decision::Ghost;
 use crate::profile::merging::Arrival;
 use crate::profile::metrics::{Series, Tally};
 use crate::profile::orders::Order;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::world::{World, is_true};
+use super::facts::{World, is_true};
 use crate::expr::{Condition, Program};
 use crate::keys::Slot;
 

@@ -1,20 +1,21 @@
 //! Scores as columns: per scoring plan the log-sum that no customer changes, and per block of offers an upper bound.
 
 use super::bitset::Bits;
+use super::facts::OfferWorld;
 use super::flows::{Plan, WeightSet};
 use super::segment::Segment;
 use super::slots::FACTORS_FROM;
-use super::world::OfferWorld;
-use crate::decide::score::{
-    Aims, LargestValues, NEUTRAL_PROPENSITY, Personal, Prieu, exponents, impact, log_priority, log_priority_weighted,
-    log_propensity, term, uplift_base, weigh,
-};
+use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter, Program};
 use crate::keys::{CategoryKey, ModelKey, Slot};
 use crate::model::flow::{Relevance, ScoreMethod};
 use crate::model::objective::Objectives;
 use crate::model::offer::Offer;
-use crate::time::{Calendar, Timestamp};
+use crate::primitives::score::{
+    Aims, LargestValues, NEUTRAL_PROPENSITY, Personal, Prieu, exponents, impact, log_priority, log_priority_weighted,
+    log_propensity, term, uplift_base, weigh,
+};
+use crate::time::Timestamp;
 use crate::value::Value;
 
 /// Offers per block: eight words of a bitset.

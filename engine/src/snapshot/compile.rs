@@ -19,11 +19,11 @@ use super::shared::Shared;
 use super::slots::Names;
 use crate::catalog::tenant::OfferUser;
 use crate::catalog::{CapDefinition, TenantCatalog};
-use crate::decide::score::Personal;
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
 use crate::model::creative::Creative;
 use crate::model::offer::{CapScope, CountOn, Enforcement, Offer, OfferKind};
 use crate::model::{Entity, Percent, Status, template};
+use crate::primitives::score::Personal;
 use crate::profile::command::CountEvent;
 
 type OfferRow = Arc<Entity<OfferKey, Offer>>;

@@ -14,12 +14,12 @@ use super::segment::{Cell, Column, Segment};
 use super::shared::Shared;
 use super::slots::{Field, Names};
 use crate::catalog::TenantCatalog;
-use crate::decide::schedule::{LocalHours, OpenHours};
+use crate::fields::record::Field as _;
 use crate::keys::CategoryKey;
 use crate::model::Status;
 use crate::model::collection::Collection;
 use crate::model::offer::Offer;
-use crate::model::record::Field as _;
+use crate::primitives::schedule::{LocalHours, OpenHours};
 use crate::time::HOUR_MS;
 use crate::value::Value;
 

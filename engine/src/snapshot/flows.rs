@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::checks::Check;
+use super::facts::World;
 use super::references::ReferenceSource;
 use super::rules::{Selector, program};
 use super::screens::{Screen, Test};
 use super::shared::Interner;
 use super::slots::{CUSTOMER, FACTORS_FROM, Names};
-use super::world::World;
 use crate::catalog::TenantCatalog;
 use crate::catalog::unroll::{InForce, Unrolled};
-use crate::decide::decision::RemovalReason;
 use crate::expr::{self, Name, Namespace, Program, Resolver, Source};
 use crate::keys::{
     CategoryKey, ChannelKey, FlowKey, ModelKey, OfferKey, PolicyKey, RuleKey, SchemaKey, Slot, SubCategoryKey,
@@ -28,6 +27,7 @@ use crate::model::objective::Objectives;
 use crate::model::schema::SchemaEntity;
 use crate::model::scoring::{ExpressionScore, FACTOR_NAMES};
 use crate::model::{Entity, Ref, Status};
+use crate::profile::decision::RemovalReason;
 
 /// A compiled flow.
 #[derive(Clone, Debug)]

@@ -5,10 +5,10 @@ use super::rules::{Question, ask_expression};
 use super::screens::{Screen, Test};
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
-use crate::decide::decision::RemovalReason;
 use crate::keys::GuardrailKey;
 use crate::model::Status;
 use crate::model::guardrail::GuardrailMode;
+use crate::profile::decision::RemovalReason;
 
 /// All that are in force, each kind by priority (highest first), then key.
 #[derive(Clone, Debug, Default)]

@@ -10,20 +10,22 @@ use std::sync::Arc;
 
 use bitset::{Bits, words_for};
 
+use crate::calendar::Calendar;
 use crate::catalog::{ReferenceRow, TenantCatalog};
-use crate::decide::view::{Instant, Subject};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId};
 use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::creative::Creative;
 use crate::model::offer::Offer;
-use crate::time::{Calendar, Timestamp};
+use crate::profile::view::{Instant, Subject};
+use crate::time::Timestamp;
 
 pub mod bitset;
 pub mod checks;
 pub mod columns;
 mod compile;
 mod derive;
+pub mod facts;
 pub mod flows;
 pub mod guardrails;
 pub mod metrics;
@@ -42,7 +44,6 @@ mod stress;
 #[cfg(test)]
 mod tests;
 mod update;
-pub mod world;
 
 pub(crate) use compile::tie;
 pub use segment::CapPlan;

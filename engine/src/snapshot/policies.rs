@@ -4,14 +4,13 @@ use super::checks::Check;
 use super::rules::{Question, Scopes, compare_name};
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
-use crate::decide::counting::{days_ms, hours_ms, rolling_ms};
-use crate::decide::schedule::LocalHours;
-use crate::decide::view::Instant;
 use crate::keys::{OfferKey, OutcomeKey, PolicyKey};
 use crate::model::offer::{CapWindow, Enforcement};
 use crate::model::policy::{ContactPolicy, OutcomeAction, PolicyConfig, TotalPeriod};
 use crate::model::{Entity, Status};
-use crate::profile::command::Window;
+use crate::primitives::counting::{Window, days_ms, hours_ms, rolling_ms};
+use crate::primitives::schedule::LocalHours;
+use crate::profile::view::Instant;
 use crate::time::Period;
 
 /// A stretch of time that becomes a [`Window`] at an instant.

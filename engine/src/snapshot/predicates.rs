@@ -12,11 +12,11 @@ use multiversion::multiversion;
 
 use super::bitset::{self, Bits, Members};
 use super::checks::Check;
-use super::world::World;
+use super::facts::World;
 use crate::calendar::IsoDate;
 use crate::expr::Condition;
+use crate::expr::operator::{OnMissing, Operator};
 use crate::keys::Slot;
-use crate::model::rule::{OnMissing, Operator};
 use crate::value::Value;
 
 /// Bounds that are compared at once.

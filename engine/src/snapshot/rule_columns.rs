@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::bitset::{self, Bits, put};
 use super::checks::Check;
 use super::columns::BOUND_SLACK;
+use super::facts::{OfferWorld, World};
 use super::predicates::{Builder, PredicateIndex};
 use super::rules::{Effect, Question, Rule, Scopes, Selector};
 use super::segment::Segment;
 use super::shared::Shared;
-use super::world::{OfferWorld, World};
 use crate::keys::RuleKey;
 
 /// Rules of one selection over a segment.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::checks::Check;
+use super::facts::{OfferWorld, is_true};
 use super::slots::{Field, Names};
-use super::world::{OfferWorld, is_true};
 use crate::calendar::UTC;
 use crate::catalog::TenantCatalog;
 use crate::expr::{self, Condition, Name, Namespace, Program, Resolver, Source};

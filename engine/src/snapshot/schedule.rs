@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::bitset::{Bits, Members};
-use crate::decide::schedule::OpenHours;
-use crate::decide::view::Instant;
+use crate::primitives::schedule::OpenHours;
+use crate::profile::view::Instant;
 use crate::time::{Span, Timestamp};
 
 /// The distinct schedules of a segment.

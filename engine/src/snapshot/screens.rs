@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::bitset::{Bits, put};
 use super::checks::Check;
+use super::facts::{OfferWorld, World};
 use super::rules::{Question, compare_name};
 use super::segment::Segment;
 use super::shared::Shared;
 use super::slots::Names;
-use super::world::{OfferWorld, World};
-use crate::decide::decision::RemovalReason;
 use crate::expr::{Environment, Pattern, Resolver, Source, Spender};
 use crate::limits::SETTLE_STEPS_MAX;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
+use crate::profile::decision::RemovalReason;
 
 /// One test of one filter, or a hard guardrail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use super::metrics::{self, Metric};
 use super::models::{self, Model};
 use super::rules::{Rule, Scopes, program};
 use super::slots::Names;
+use crate::calendar::Calendar;
 use crate::catalog::TenantCatalog;
-use crate::decide::score::LargestValues;
 use crate::expr::Program;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, OfferKey, PlacementKey, RuleKey,
@@ -23,7 +23,7 @@ use crate::model::flow::ControlGroupAction;
 use crate::model::rule::QualificationRule;
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::model::{Entity, Status};
-use crate::time::Calendar;
+use crate::primitives::score::LargestValues;
 use crate::value::Value;
 
 /// Different values, numbered.

@@ -2,13 +2,12 @@
 
 use smallvec::SmallVec;
 
-use super::Snapshot;
-use super::bitset;
+use super::facts::{OfferWorld, World};
 use super::flows::Flow;
 use super::models::Models;
 use super::rules::Question;
 use super::screens::{Screen, Test};
-use super::world::{OfferWorld, World};
+use super::{Snapshot, bitset};
 use crate::expr::{Meter, Spender};
 use crate::keys::CustomerId;
 use crate::limits::{LIST_ITEMS_MAX, REQUEST_TEXT_BYTES_MAX};

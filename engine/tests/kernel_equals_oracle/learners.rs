@@ -2,10 +2,9 @@
 //! no number that is looked at.
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::keys::ModelKey;
-use proffer_engine::learn::PropensitySource;
 use proffer_engine::limits::LEARNERS_PER_FLOW;
+use proffer_engine::profile::decision::{PropensitySource, RemovalReason};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::receptions::{Audience, Groups, Reception};
 use proffer_engine::value::Value;

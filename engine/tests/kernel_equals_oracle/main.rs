@@ -23,16 +23,16 @@ use std::sync::Arc;
 
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::codec::encode;
-use proffer_engine::decide::decision::{Arm, Decision, Proposition, PropositionKind};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotTarget};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::view::Subject;
 use proffer_engine::decide::{Scratch, Situation, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::PlacementKey;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{DecisionId, Idempotency, Take};
+use proffer_engine::profile::decision::{Arm, Decision, Proposition, PropositionKind};
 use proffer_engine::profile::symbols::Symbols;
 use proffer_engine::profile::trials::{Enrolment, ExperimentId};
+use proffer_engine::profile::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

@@ -1,13 +1,14 @@
 //! Behavioural metrics in rules, policies, formulas, filters and branches, with answers worked out by hand.
 
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ChannelKey, CustomerId, Revision};
+use proffer_engine::profile::access::{Cells, Look, ProfileId};
 use proffer_engine::profile::apply::apply;
-use proffer_engine::profile::cells::{Cells, Look, ProfileId};
 use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand, ShardCommandV1};
 use proffer_engine::profile::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::shard::ShardState;
-use proffer_engine::time::{Calendar, DAY_MS, HOUR_MS, Timestamp};
+use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 
 use super::scene::{Members, Scene, number, text};
@@ -39,7 +40,7 @@ fn did(scene: &mut Scene, deeds: &[Deed<'_>]) {
             order: None,
         };
         let at =
-            proffer_engine::decide::view::Instant { now, frame: Calendar::of(scene.catalog().settings()).frame(now) };
+            proffer_engine::profile::view::Instant { now, frame: Calendar::of(scene.catalog().settings()).frame(now) };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let op = measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at);
         let leader = Leader::default();

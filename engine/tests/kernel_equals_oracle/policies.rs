@@ -1,8 +1,8 @@
 //! Contact policies, each type with an answer worked out by hand.
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::keys::{CategoryKey, ChannelKey, CreativeKey, OutcomeKey, PlacementKey};
+use proffer_engine::profile::decision::RemovalReason;
 use proffer_engine::profile::state::{Dealings, Exposure, OutcomeRecord};
 use proffer_engine::time::{DAY_MS, HOUR_MS};
 use proffer_engine::value::Value;

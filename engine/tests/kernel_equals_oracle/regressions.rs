@@ -1,9 +1,9 @@
 //! Disagreements that were found, each by name.
 
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::view::Instant;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::time::Calendar;
+use proffer_engine::profile::view::Instant;
 use proffer_engine::value::Value;
 
 use super::catalogue::{Made, Plan, START};

@@ -1,13 +1,14 @@
 //! A small world to work an answer out for by hand.
 
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::decide::request::{Duplicates, SlotRequest, SlotTarget};
-use proffer_engine::decide::view::Instant;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::learn::{Learned, Tallies};
+use proffer_engine::profile::decision::RemovalReason;
 use proffer_engine::profile::state::{Exposure, Profile};
-use proffer_engine::time::{Calendar, HOUR_MS, Timestamp};
+use proffer_engine::profile::view::Instant;
+use proffer_engine::time::{HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 
 use super::catalogue::{Made, START};

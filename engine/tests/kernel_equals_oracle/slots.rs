@@ -1,9 +1,9 @@
 //! Slots that share offers, with answers worked out by hand.
 
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::expr::Spender;
 use proffer_engine::model::flow::Arbitration;
+use proffer_engine::profile::decision::RemovalReason;
 use proffer_engine::value::Value;
 
 use super::scene::{Scene, number, text};

@@ -2,8 +2,8 @@
 //! number that is looked at.
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::decision::{Arm, RemovalReason};
 use proffer_engine::keys::{ModelKey, OutcomeKey};
+use proffer_engine::profile::decision::{Arm, RemovalReason};
 use proffer_engine::profile::strata::{Cohort, Cohorts, Place, Stratum};
 use proffer_engine::value::Value;
 

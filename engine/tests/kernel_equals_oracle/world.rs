@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::budget::escrow::EscrowAccount;
+use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
-use proffer_engine::decide::view::{EscrowView, Free, Instant};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
     Symbol, TenantId,
@@ -16,16 +17,16 @@ use proffer_engine::model::Entity;
 use proffer_engine::model::algorithm::{AlgorithmModel, ModelConfig, ModelType};
 use proffer_engine::model::flow::Arbitration;
 use proffer_engine::model::offer::{CapPer, CapScope, CapWindow, Enforcement};
+use proffer_engine::primitives::counting::Window;
+use proffer_engine::profile::access::{Cells, Look, ProfileId};
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
 use proffer_engine::profile::bucketing::BucketingId;
-use proffer_engine::profile::cells::{Cells, Look, ProfileId};
 use proffer_engine::profile::command::{
-    AccountId, CountEvent, Counted, DecisionId, EscrowMessage, Idempotency, Leader, OptOut, Position, Recall,
-    ShardCommand, ShardCommandV1, ShardOp, SoftTerms, Take, TakeAccount, Window,
+    CountEvent, Counted, DecisionId, Idempotency, Leader, OptOut, Position, ShardCommand, ShardCommandV1, ShardOp,
+    Take, TakeAccount,
 };
 use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::measuring::EventRequest;
-use proffer_engine::profile::measuring::measure_event;
+use proffer_engine::profile::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::metrics::Metrics;
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::shard::ShardState;
@@ -34,7 +35,8 @@ use proffer_engine::profile::state::{
 };
 use proffer_engine::profile::strata::{Cohort, Cohorts, Place};
 use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::time::{Calendar, DAY_MS, HOUR_MS, Period, Span, Timestamp};
+use proffer_engine::profile::view::{EscrowView, Free, Instant};
+use proffer_engine::time::{DAY_MS, HOUR_MS, Period, Span, Timestamp};
 use proffer_engine::value::Value;
 
 use super::catalogue::{SEGMENTS, START};

@@ -7,8 +7,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use proffer_api::wire::audit::{SignedHead, verify};
 use proffer_api::wire::value;
-use proffer_engine::model::fault::Faults;
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
 
 use crate::client::{Client, Target};
 

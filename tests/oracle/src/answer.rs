@@ -9,18 +9,18 @@ use super::scoring::Scored;
 use super::slots::Slot;
 use super::stages::{Standing, depth};
 use proffer_engine::decide::assignment::{CHOSEN_MAX, Candidate, Place, assign};
-use proffer_engine::decide::decision::{
-    Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, Proposition,
-    PropositionKind, Remarks, RemovalReason, Removed, SlotOutcome,
-};
 use proffer_engine::decide::holdout::is_held_out;
 use proffer_engine::decide::request::{Duplicates, Explain};
-use proffer_engine::decide::score;
 use proffer_engine::keys::{CreativeKey, OfferKey};
 use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
 use proffer_engine::model::offer::OfferKind;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::template;
+use proffer_engine::primitives::score;
+use proffer_engine::profile::decision::{
+    Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, Proposition,
+    PropositionKind, Remarks, RemovalReason, Removed, SlotOutcome,
+};
 use proffer_engine::profile::trials::ExperimentId;
 use proffer_engine::value::Value;
 

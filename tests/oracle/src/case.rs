@@ -5,22 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::flow::Flow;
 use super::metrics::metric_value;
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::Request;
-use proffer_engine::decide::view::{EscrowView, Instant};
 use proffer_engine::expr::compare::fold_case;
 use proffer_engine::expr::{self, Environment, Name, Namespace, Resolver, Source};
+use proffer_engine::fields::record::{Field, Record};
 use proffer_engine::keys::{CategoryKey, CustomerId, OfferKey, Slot as FactSlot, SubCategoryKey};
 use proffer_engine::learn::Tallies;
 use proffer_engine::model::category::{CustomField, CustomFieldType, OutputType};
 use proffer_engine::model::offer::Offer;
-use proffer_engine::model::record::{Field, Record};
 use proffer_engine::model::schema::SchemaEntity;
 use proffer_engine::model::scoring::FACTOR_NAMES;
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::time::{Calendar, CalendarFrame, Timestamp};
+use proffer_engine::profile::view::{EscrowView, Instant};
+use proffer_engine::time::{CalendarFrame, Timestamp};
 use proffer_engine::value::Value;
 
 pub(super) type OfferRow = Entity<OfferKey, Offer>;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::decision::{FlowChoice, RemovalReason};
 use proffer_engine::decide::request::{Request, SlotTarget};
+use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, FlowKey, PlacementKey};
 use proffer_engine::model::Status;
 use proffer_engine::model::filter::FilterGroup;
@@ -13,9 +13,9 @@ use proffer_engine::model::flow::{
     ResponseFormat, Score, Selection, SelectionMode,
 };
 use proffer_engine::model::objective::Objectives;
-use proffer_engine::model::record::Field;
 use proffer_engine::model::schema::SchemaEntity;
 use proffer_engine::model::scoring::ExpressionScore;
+use proffer_engine::profile::decision::{FlowChoice, RemovalReason};
 use proffer_engine::value::Value;
 
 /// What the chosen flow says, by subject.
@@ -116,7 +116,7 @@ impl Flow {
             qualify: Vec::new(),
             contact: Vec::new(),
             filters: Vec::new(),
-            score: Field::read(&Value::map::<&str>([]), &mut proffer_engine::model::fault::Faults::new())
+            score: Field::read(&Value::map::<&str>([]), &mut proffer_engine::fields::fault::Faults::new())
                 .expect("every member of a score has a default"),
             most: 50,
             arbitration: Arbitration::Greedy,

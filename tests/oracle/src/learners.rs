@@ -2,10 +2,11 @@
 
 use super::case::{Case, OfferRow};
 use super::models::{ModelRow, is_in};
-use proffer_engine::learn::{Propensity, PropensitySource, Regression, lean};
+use proffer_engine::learn::{Propensity, Regression, lean};
 use proffer_engine::limits::LEARNERS_PER_FLOW;
 use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::{ModelConfig, StratumFeature};
+use proffer_engine::profile::decision::PropensitySource;
 use proffer_engine::profile::receptions::{Audience, Groups};
 
 impl Case<'_> {

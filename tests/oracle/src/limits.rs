@@ -3,14 +3,15 @@
 use super::case::{Case, OfferRow};
 use super::choice::{Choice, Choices};
 use super::slots::Slot;
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::CapDefinition;
-use proffer_engine::decide::counting::cap_window;
-use proffer_engine::decide::decision::RemovalReason;
 use proffer_engine::keys::{OfferKey, PlacementKey};
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::model::offer::{CapScope, CountOn, Enforcement};
+use proffer_engine::primitives::counting::cap_window;
 use proffer_engine::profile::backfill::Backfill;
-use proffer_engine::profile::command::{AccountId, CapTake, TakeAccount};
+use proffer_engine::profile::command::{CapTake, TakeAccount};
+use proffer_engine::profile::decision::RemovalReason;
 use proffer_engine::profile::planning::counted_event;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use super::case::{Case, OfferRow};
 use super::rules::RuleRow;
 use super::slots::Slot;
-use proffer_engine::decide::decision::RemovalReason;
-use proffer_engine::decide::stable_hash::draw;
+use proffer_engine::calendar::Calendar;
 use proffer_engine::expr::{self, Namespace, compare};
 use proffer_engine::keys::ModelKey;
-use proffer_engine::learn::{Draws, Propensity, PropensitySource, Purpose};
+use proffer_engine::learn::{Draws, Propensity, Purpose};
 use proffer_engine::model::algorithm::{
     AlgorithmModel, Bayesian, LogisticRegression, ModelConfig, Predictor, Scorecard,
 };
 use proffer_engine::model::metric::Dimension;
 use proffer_engine::model::rule::{RuleConfig, RuleStage};
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::time::Calendar;
+use proffer_engine::primitives::stable_hash::draw;
+use proffer_engine::profile::decision::{PropensitySource, RemovalReason};
 use proffer_engine::value::Value;
 
 pub(super) type ModelRow = Arc<Entity<ModelKey, AlgorithmModel>>;

@@ -8,13 +8,15 @@ use super::creatives::CreativeRow;
 use super::flow::selects;
 use super::slots::Slot;
 use proffer_engine::catalog::CapOrigin;
-use proffer_engine::decide::counting::{cross_channel_limit, days_ms, frequency_limits, hours_ms, total_limit};
-use proffer_engine::decide::schedule::LocalHours;
 use proffer_engine::keys::{CategoryKey, OfferKey, PolicyKey};
 use proffer_engine::model::policy::{BudgetExhausted, ContactPolicy, OutcomeAction, OutcomeBased, PolicyConfig};
 use proffer_engine::model::rule::{Scope, ScopeKind};
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::profile::command::{Counted, Window};
+use proffer_engine::primitives::counting::{
+    Window, cross_channel_limit, days_ms, frequency_limits, hours_ms, total_limit,
+};
+use proffer_engine::primitives::schedule::LocalHours;
+use proffer_engine::profile::command::Counted;
 
 type PolicyRow = Arc<Entity<PolicyKey, ContactPolicy>>;
 

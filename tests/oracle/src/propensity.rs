@@ -2,7 +2,8 @@
 
 use super::case::{Case, OfferRow};
 use proffer_engine::keys::OfferKey;
-use proffer_engine::learn::{Propensity, PropensitySource};
+use proffer_engine::learn::Propensity;
+use proffer_engine::profile::decision::PropensitySource;
 use proffer_engine::profile::evidence::Tally;
 
 impl Case<'_> {

@@ -6,14 +6,14 @@ use super::creatives::CreativeRow;
 use super::policies::Proposed;
 use super::scoring::Scored;
 use super::slots::Slot;
-use proffer_engine::decide::decision::RemovalReason;
-use proffer_engine::decide::schedule::{LocalHours, OpenHours};
 use proffer_engine::keys::ChannelKey;
 use proffer_engine::model::Status;
 use proffer_engine::model::flow::{Inventory, InventoryScope};
 use proffer_engine::model::guardrail::GuardrailMode;
 use proffer_engine::model::offer::OfferKind;
+use proffer_engine::primitives::schedule::{LocalHours, OpenHours};
 use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::decision::RemovalReason;
 
 /// What became of an offer in a slot, before anything is chosen.
 pub(super) enum Standing {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use proffer_engine::calendar::iso;
+use proffer_engine::calendar::{Calendar, iso};
 use proffer_engine::catalog::{ApiKey, NewApiKey, Op, Role, TenantCatalog};
+use proffer_engine::fields::moment::Moment;
 use proffer_engine::keys::{Revision, TenantId};
-use proffer_engine::model::moment::Moment;
 use proffer_engine::record;
-use proffer_engine::time::{Calendar, SECOND_MS, Timestamp};
+use proffer_engine::time::{SECOND_MS, Timestamp};
 use proffer_engine::value::Value;
 
 use crate::auth::access::{MONITOR, allows};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::record::Field;
 
 use crate::context::handler_error::Answered;
 use crate::context::request::Asked;

@@ -9,10 +9,10 @@ use proffer_cluster::catalogue::roster::NodeStanding;
 use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, RecoveryReport};
 use proffer_cluster::types::group::Group;
 use proffer_engine::calendar::iso;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
+use proffer_engine::fields::shape::Shape;
 use proffer_engine::keys::{CustomerId, ShardId};
-use proffer_engine::model::fault::Faults;
-use proffer_engine::model::record::Field;
-use proffer_engine::model::shape::Shape;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 

@@ -9,7 +9,7 @@ pub mod probes;
 mod quotas;
 mod tenants;
 
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{ADMIN, Access, Content, MONITOR, OPERATE, Takes, bulk, route, write};
 use crate::gate::Routes;

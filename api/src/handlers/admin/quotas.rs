@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_cluster::catalogue::view::TenantView;
 use proffer_engine::catalog::Op;
+use proffer_engine::fields::record::Field;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::{Quotas, TableUse};
-use proffer_engine::model::record::Field;
 
 use crate::auth::access::{Content, MONITOR, OPERATE, TENANT, Takes, route, write};
 use crate::context::handler_error::Answered;

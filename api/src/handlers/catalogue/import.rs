@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
+use proffer_engine::fields::fault::{Fault, Faults};
+use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
-use proffer_engine::model::fault::{Fault, Faults};
-use proffer_engine::model::record::Field;
 use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::value::Value;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::expr::compare::fold_case;
+use proffer_engine::fields::fault::Fault;
 use proffer_engine::model::Ref;
-use proffer_engine::model::fault::Fault;
 
 /// The names of one kind, by their folded form. `wine` beside `Wine` would be a second category, and nobody has opted out of that.
 pub struct Spellings {

@@ -10,7 +10,7 @@ mod settings;
 mod sub_categories;
 
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::record::Field;
 use proffer_engine::model::settings::Settings;
 
 use crate::auth::access::{ADMIN, Content, KINDS, LOAD, READ, Route, Takes, WRITE, bulk, route, update, write};

@@ -5,7 +5,7 @@ mod export;
 pub(super) mod preferences;
 pub(super) mod profiles;
 
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{CHANNEL, CUSTOMERS, Repeat, Route, TENANT, Takes, bulk, customer, route};
 use crate::gate::Routes;

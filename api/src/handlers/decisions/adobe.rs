@@ -6,12 +6,12 @@ use std::sync::Arc;
 use axum::http::{HeaderValue, StatusCode};
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::decision::{Proposition, PropositionKind};
 use proffer_engine::decide::request::{Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, CustomerId};
 use proffer_engine::model::Entity;
-use proffer_engine::model::fault::Faults;
-use proffer_engine::model::record::Field;
+use proffer_engine::profile::decision::{Proposition, PropositionKind};
 
 use crate::context::handler_error::Answered;
 use crate::context::request::Asked;

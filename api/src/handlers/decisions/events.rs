@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::requests::Call;
+use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::model::fault::Faults;
 use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::handler_error::Answered;

@@ -10,7 +10,7 @@ mod traces;
 mod what_if;
 mod why_not;
 
-use proffer_engine::model::record::Field;
+use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{BATCH, CHANNEL, CUSTOMERS, Content, READ, Repeat, Takes, bulk, customer, route};
 use crate::gate::Routes;

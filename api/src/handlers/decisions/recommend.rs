@@ -6,12 +6,12 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use proffer_cluster::requests::{Call, Decided, Degraded};
 use proffer_engine::calendar::iso;
-use proffer_engine::decide::decision::Funnel;
 use proffer_engine::decide::request::Request;
+use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::model::record::Field;
 use proffer_engine::model::rest::Rest;
 use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::decision::Funnel;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::value::{Members, Value};
 

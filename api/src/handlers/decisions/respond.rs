@@ -7,12 +7,12 @@ use proffer_cluster::requests::{Call, ReleaseRequest, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::OPT_OUT;
 use proffer_engine::catalog::table::Resolved;
-use proffer_engine::decide::decision::PropositionKind;
 use proffer_engine::expr::readable;
+use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, PlacementKey};
 use proffer_engine::model::Ref;
-use proffer_engine::model::fault::Faults;
 use proffer_engine::profile::command::{DecisionId, OptOut};
+use proffer_engine::profile::decision::PropositionKind;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::{Members, Value};
 

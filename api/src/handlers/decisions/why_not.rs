@@ -7,12 +7,12 @@ use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
-use proffer_engine::decide::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::decide::request::{Explain, Request};
+use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::{CustomerId, OfferKey};
-use proffer_engine::model::fault::Fault;
 use proffer_engine::model::offer::{CapPer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
+use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::value::Value;
 
 use crate::context::handler_error::Answered;

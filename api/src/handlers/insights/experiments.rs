@@ -8,7 +8,6 @@ use proffer_cluster::requests::ExperimentReport;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::catalog::table::Resolved;
-use proffer_engine::decide::challenge::Versus;
 use proffer_engine::keys::{OfferKey, OutcomeKey};
 use proffer_engine::learn::statistics::Interval;
 use proffer_engine::learn::{ArmResult, EFFECT, ExperimentResult};
@@ -17,6 +16,7 @@ use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::{Entity, Ref};
+use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 
 use crate::context::handler_error::Answered;
@@ -396,7 +396,7 @@ fn number(number: f64) -> Number {
 #[cfg(test)]
 mod tests {
     use proffer_engine::keys::ShardId;
-    use proffer_engine::learn::{ArmTally, ExperimentTally};
+    use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
     use serde_json::{Value, json};
 
     use super::*;

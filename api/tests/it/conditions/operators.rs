@@ -2,7 +2,7 @@
 
 use proffer_engine::calendar::UTC;
 use proffer_engine::expr::Condition;
-use proffer_engine::model::rule::{OnMissing, Operator};
+use proffer_engine::expr::operator::{OnMissing, Operator};
 use proffer_engine::value::Value as Attribute;
 use proptest::prelude::*;
 use serde_json::{Value, json};

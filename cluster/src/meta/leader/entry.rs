@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::budget::ledger::AccountState;
+use proffer_engine::calendar::Calendar;
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::command::Leader;
-use proffer_engine::time::{Calendar, Timestamp};
+use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::MetaLeader;

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::AccountState;
+use proffer_engine::budget::message::AccountId;
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{self, CommandV1, Touched};
 use proffer_engine::keys::{Revision, TenantId};
-use proffer_engine::profile::command::{AccountId, Leader};
-use proffer_engine::time::{Calendar, Timestamp};
+use proffer_engine::profile::command::Leader;
+use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::MetaLeader;

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::budget::holdings::Holdings;
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::{self, Catalog, CommandV1, Touched};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::level::Level;
-use proffer_engine::profile::command::{AccountId, Leader, Position};
+use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::AccountState;
+use proffer_engine::budget::message::{EscrowMessage, SoftTerms};
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::command::{EscrowMessage, Leader, Position, SoftTerms};
+use proffer_engine::profile::command::{Leader, Position};
 
 use super::MetaLeader;
 use crate::catalogue::command::MetaOutcome;

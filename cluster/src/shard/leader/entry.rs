@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
+use proffer_engine::profile::access::{Look, ProfileId};
 use proffer_engine::profile::apply::Outcome;
-use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Sequence;
 use proffer_engine::profile::usage::Allowance;

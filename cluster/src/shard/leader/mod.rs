@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::level::Level;
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::cells::Look;
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Pending;
 use proffer_engine::profile::shard::ShardState;

@@ -10,12 +10,11 @@ use crate::catalog::entity::shown;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::rows::check_value;
 use crate::catalog::tenant::TenantCatalog;
-use crate::codec;
+use crate::fields::fault::Faults;
 use crate::keys::SchemaKey;
-use crate::limits;
 use crate::model::Entity;
-use crate::model::fault::Faults;
 use crate::model::schema::{Schema, SchemaEntity};
+use crate::{codec, limits};
 
 impl TenantCatalog {
     /// The rows of a reference schema; `None`: it has none, or is of customers.

@@ -3,7 +3,7 @@
 use super::{World, json, summary};
 use crate::catalog::{Catalog, EntityKind};
 use crate::keys::{MetricKey, Micros, TenantId};
-use crate::profile::command::Window;
+use crate::primitives::counting::Window;
 use crate::profile::measuring::gone;
 use crate::profile::metrics::{Feed, Group, Trigger};
 use crate::profile::state::Profile;

@@ -16,8 +16,8 @@ mod refusals;
 mod tutorial;
 
 use crate::catalog::{Actor, Catalog, Changed, Command, CommandV1, EntityKind, Op, Refusal, TenantCatalog};
+use crate::fields::fault::Fault;
 use crate::keys::{Revision, TenantId};
-use crate::model::fault::Fault;
 use crate::time::Timestamp;
 use crate::value::Value;
 

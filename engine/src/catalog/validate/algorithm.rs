@@ -13,13 +13,13 @@ use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{formula, text};
 use crate::expr::compare;
+use crate::fields::fault::Faults;
 use crate::keys::ModelKey;
 use crate::limits;
 use crate::model::algorithm::{
     AlgorithmModel, Bayesian, Gaussian, LogisticRegression, ModelConfig, ModelType, Predictor, Scorecard,
     StratumFeature, UpliftModel, strata,
 };
-use crate::model::fault::Faults;
 use crate::model::flow::{FlowConfig, Node};
 use crate::model::{Entity, Status};
 use crate::value::Value;

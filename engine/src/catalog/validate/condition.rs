@@ -2,11 +2,11 @@
 
 use crate::calendar::IsoDate;
 use crate::catalog::tenant::TenantCatalog;
+use crate::expr::operator::Operator;
 use crate::expr::{Name, Namespace};
+use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
-use crate::model::fault::Faults;
-use crate::model::rule::Operator;
 use crate::model::schema::{DataType, SchemaEntity};
 use crate::value::Value;
 

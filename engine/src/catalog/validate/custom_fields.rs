@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{formula, text};
+use crate::fields::fault::Faults;
+use crate::fields::moment::Moment;
+use crate::fields::record::Field;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType};
-use crate::model::fault::Faults;
-use crate::model::moment::Moment;
 use crate::model::offer::Offer;
-use crate::model::record::Field;
 use crate::model::{Entity, Status};
 use crate::value::Value;
 

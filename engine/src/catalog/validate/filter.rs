@@ -6,8 +6,8 @@ use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{condition, metric, rule};
 use crate::expr::Namespace;
+use crate::fields::fault::Faults;
 use crate::limits;
-use crate::model::fault::Faults;
 use crate::model::filter::{FilterCondition, FilterGroup, FilterOperator, FilterTerm};
 
 /// Checks a filter with all its groups.

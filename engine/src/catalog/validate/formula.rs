@@ -6,12 +6,12 @@ use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::metric;
 use crate::expr::{self, Ast, Name, Namespace, NodeKind, Type};
+use crate::fields::fault::Faults;
+use crate::fields::record::Record;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
-use crate::model::fault::Faults;
 use crate::model::flow::Node;
 use crate::model::offer::Offer;
-use crate::model::record::Record;
 use crate::model::scoring::FACTOR_NAMES;
 use crate::value::Value;
 
@@ -311,7 +311,7 @@ fn order<'f>(reads: &Reads<'f>) -> Result<Vec<&'f str>, Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::record::Field as _;
+    use crate::fields::record::Field as _;
     use crate::value::Value;
 
     #[test]

@@ -4,12 +4,12 @@ use crate::catalog::entity::{Authored, resolve, resolve_all, shown};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{algorithm, filter, formula, rule, text};
 use crate::expr::Namespace;
+use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::Status;
 use crate::model::branch::Conditional;
 use crate::model::category::{Category, CustomFieldType, SubCategory};
 use crate::model::channel::Channel;
-use crate::model::fault::Faults;
 use crate::model::flow::{
     Enrich, EnrichSource, FlowNode, FormulaWeights, ImpactBlend, Inventory, InventoryScope, Node, Rank, Relevance,
     Score, ScoreMethod, Selection, SelectionMode,

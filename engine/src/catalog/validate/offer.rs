@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::calendar::Calendar;
 use crate::catalog::apply::derive_category_id;
 use crate::catalog::caps;
 use crate::catalog::command::EntityKind;
@@ -12,17 +13,16 @@ use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::category::CATEGORIES_MAX;
 use crate::catalog::validate::{algorithm, custom_fields, fallback, text};
+use crate::fields::fault::Faults;
+use crate::fields::record::Field;
 use crate::keys::OfferKey;
 use crate::limits;
 use crate::model::category::{Category, SubCategory};
-use crate::model::fault::Faults;
 use crate::model::offer::{
     Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Eligibility, FrequencyCaps, Offer, OfferKind, Schedule,
 };
 use crate::model::placement::Placement;
-use crate::model::record::Field;
 use crate::model::{Ref, Status};
-use crate::time::Calendar;
 use crate::value::{Members, Value};
 
 impl Authored for Offer {

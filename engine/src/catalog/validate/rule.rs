@@ -10,9 +10,9 @@ use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{condition, formula, metric, scope, text};
 use crate::expr::Name;
+use crate::fields::fault::Faults;
 use crate::keys::RuleKey;
 use crate::limits;
-use crate::model::fault::Faults;
 use crate::model::rule::{QualificationRule, RuleConfig};
 use crate::value::Value;
 

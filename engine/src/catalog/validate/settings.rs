@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use crate::calendar::Calendar;
 use crate::catalog::entity::{resolve, shown};
 use crate::catalog::outcomes;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{rule, text};
 use crate::expr::{Name, Namespace};
+use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::channel::Channel;
-use crate::model::fault::Faults;
 use crate::model::offer::CountOn;
 use crate::model::placement::Placement;
 use crate::model::policy::PolicyConfig;
 use crate::model::settings::Settings;
-use crate::time::Calendar;
 
 /// Checks settings and turns their references into ids.
 pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Faults) {

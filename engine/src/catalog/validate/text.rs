@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::refusal::Refusal;
+use crate::fields::fault::Faults;
 use crate::limits;
-use crate::model::fault::Faults;
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::value::Value;
 

@@ -9,12 +9,14 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::{AccountId, EscrowMessage, Recall};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::*;
 use crate::limits::{DEALINGS_PER_PROFILE, LUGGAGE_BYTES, MERGED_MS};
 use crate::model::settings::Sentiment;
+use crate::primitives::counting::Window;
+use crate::profile::access::{Look, ProfileId};
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
-use crate::profile::cells::{Look, ProfileId};
 use crate::profile::command::*;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::*;

@@ -5,12 +5,13 @@ use std::cell::OnceCell;
 use super::estimator::LEAST;
 use super::learner::Known;
 use super::{Model, ModelKind};
-use crate::decide::challenge::is_challenged;
 use crate::expr::Spender;
 use crate::keys::{CustomerId, ModelKey, TenantId};
-use crate::learn::{Draws, Propensity, PropensitySource, Purpose, lean};
+use crate::learn::{Draws, Propensity, Purpose, lean};
+use crate::primitives::challenge::is_challenged;
+use crate::profile::decision::PropensitySource;
+use crate::snapshot::facts::OfferWorld;
 use crate::snapshot::shared::Shared;
-use crate::snapshot::world::OfferWorld;
 
 /// The models of a tenant as one decision asks them. One that asks none pays nothing for them.
 #[derive(Debug, Default)]
@@ -219,4 +220,4 @@ fn modelled(value: f64) -> Propensity {
 }
 
 /// What stands in the place of a model that cannot score.
-const UNKNOWN: f64 = crate::decide::score::NEUTRAL_PROPENSITY;
+const UNKNOWN: f64 = crate::primitives::score::NEUTRAL_PROPENSITY;

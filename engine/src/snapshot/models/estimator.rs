@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::calendar::UTC;
+use crate::calendar::{Calendar, UTC};
 use crate::catalog::{TenantCatalog, is_of_offer};
 use crate::expr::{Program, compare};
 use crate::model::algorithm::{Bayesian, Gaussian, LogisticRegression, Normal, Scorecard};
+use crate::snapshot::facts::{OfferWorld, World};
 use crate::snapshot::rules::program;
 use crate::snapshot::slots::Names;
-use crate::snapshot::world::{OfferWorld, World};
-use crate::time::Calendar;
 use crate::value::Value;
 
 /// What a model says is at least this, and at most 1 less it: a P of 0 would remove an offer.

@@ -5,7 +5,7 @@ use super::{Model, ModelKind};
 use crate::keys::ModelKey;
 use crate::learn::Leaning;
 use crate::profile::receptions::{Audience, Groups};
-use crate::snapshot::world::World;
+use crate::snapshot::facts::World;
 
 /// What a learner knows of the customer of a decision.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use super::estimator::{Bin, Measure, Term};
 use crate::model::algorithm::StratumFeature;
+use crate::snapshot::facts::World;
 use crate::snapshot::slots::Names;
-use crate::snapshot::world::World;
 
 /// Features in order, each with how many groups it makes: its bins, and whoever is in none. What a term adds is the number of the group.
 #[derive(Clone, Debug, PartialEq)]

@@ -8,8 +8,8 @@ use crate::keys::OutcomeKey;
 use crate::learn::Uplift;
 use crate::model::algorithm::{Learner, UpliftModel};
 use crate::profile::strata::Stratum;
+use crate::snapshot::facts::World;
 use crate::snapshot::slots::Names;
-use crate::snapshot::world::World;
 
 /// What parts customers, and what is learned of each part.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::{Estimator, Model, ModelKind, members};
 use crate::limits::SETTLE_STEPS_MAX;
 use crate::snapshot::bitset::{Bits, put};
+use crate::snapshot::facts::{OfferWorld, World};
 use crate::snapshot::flows::Plan;
 use crate::snapshot::segment::Segment;
 use crate::snapshot::shared::Shared;
-use crate::snapshot::world::{OfferWorld, World};
 
 /// What the offers of a segment add to a model's sum.
 #[derive(Clone, Debug)]

@@ -4,9 +4,9 @@ use anyhow::ensure;
 use clap::ValueEnum;
 use hyper::StatusCode;
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::model::moment::Moment;
-use proffer_engine::model::record::Field;
-use proffer_engine::model::shape::Shape;
+use proffer_engine::fields::moment::Moment;
+use proffer_engine::fields::record::Field;
+use proffer_engine::fields::shape::Shape;
 use serde_json::Value;
 
 use super::call::list;

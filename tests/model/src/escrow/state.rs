@@ -12,14 +12,13 @@ use proffer_cluster::types::founding::Founding;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::ledger::{Terms, Totals, Whereabouts};
+use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{CapKey, Revision, ShardId, TenantId};
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::cells::Look;
-use proffer_engine::profile::command::{
-    AccountId, CountEvent, EscrowMessage, Leader, Position, ShardCommand, ShardCommandV1, ShardOp,
-};
+use proffer_engine::profile::command::{CountEvent, Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;

@@ -7,13 +7,13 @@ use proffer_cluster::catalogue::roster::Recover;
 use proffer_cluster::storage::identity::FOUNDER;
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::escrow::EscrowReport;
+use proffer_engine::budget::message::EscrowMessage;
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId};
+use proffer_engine::profile::access::Look;
 use proffer_engine::profile::apply::Outcome;
-use proffer_engine::profile::cells::Look;
 use proffer_engine::profile::command::{
-    CapTake, CountEvent, DecisionId, EscrowMessage, Leader, Position, Release, ShardOp, Take, TakeAccount,
-    TakenProposition,
+    CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardOp, Take, TakeAccount, TakenProposition,
 };
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;

@@ -9,10 +9,11 @@ use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::model::settings::Sentiment;
+use proffer_engine::primitives::counting::Window;
+use proffer_engine::profile::access::{Look, ProfileId};
 use proffer_engine::profile::apply::{Outcome, Refusal, Responded, apply};
-use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{
-    Counted, Idempotency, Leader, Position, Respond, ShardCommand, ShardCommandV1, ShardOp, Window,
+    Counted, Idempotency, Leader, Position, Respond, ShardCommand, ShardCommandV1, ShardOp,
 };
 use proffer_engine::profile::merging::{
     Arrival, Arriving, Leaving, Merge, MergeId, MergeStep, Merges as Known, OpenMerge,

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use proffer_cluster::types::group::Group;
-use proffer_engine::profile::cells::Look;
-use proffer_engine::profile::command::AccountId;
+use proffer_engine::budget::message::AccountId;
+use proffer_engine::profile::access::Look;
 
 use crate::check::{Invariant, Seen, State};
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use proffer_cluster::types::group::Group;
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::command::AccountId;
 
 use crate::check::{Invariant, Seen, State};
 

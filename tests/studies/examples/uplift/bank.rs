@@ -2,26 +2,27 @@
 
 use std::sync::Arc;
 
+use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog};
-use proffer_engine::decide::decision::Decision;
 use proffer_engine::decide::request::{Duplicates, Explain, Request};
-use proffer_engine::decide::view::{EscrowView, Free, Instant, Subject};
 use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, TenantId,
 };
 use proffer_engine::learn::Learned;
 use proffer_engine::model::settings::Sentiment;
+use proffer_engine::profile::access::{Look, ProfileId};
 use proffer_engine::profile::apply::{Outcome, apply};
-use proffer_engine::profile::cells::{Look, ProfileId};
 use proffer_engine::profile::command::{
     DecisionId, Idempotency, Leader, Position, PutRow, ShardCommand, ShardCommandV1, ShardOp,
 };
+use proffer_engine::profile::decision::Decision;
 use proffer_engine::profile::planning::{Proposed, RespondRequest, plan_respond};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::symbols::Symbols;
+use proffer_engine::profile::view::{EscrowView, Free, Instant, Subject};
 use proffer_engine::snapshot::{Binding, Snapshot};
-use proffer_engine::time::{Calendar, DAY_MS, Timestamp};
+use proffer_engine::time::{DAY_MS, Timestamp};
 use proffer_engine::value::Value;
 
 use super::customers::{Customer, OFFERS};

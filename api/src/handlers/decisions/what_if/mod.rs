@@ -11,7 +11,7 @@ use proffer_cluster::ports::offload::{self, Lane};
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::Comparison;
-use proffer_engine::model::fault::Faults;
+use proffer_engine::fields::fault::Faults;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 

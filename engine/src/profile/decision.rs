@@ -5,13 +5,11 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-use crate::decide::explain::depth;
 use crate::expr::Spender;
 use crate::keys::{
     ActivityKey, CapKey, ChannelKey, CreativeKey, FlowKey, GuardrailKey, ModelKey, OfferKey, PlacementKey, PolicyKey,
     Revision, RuleKey,
 };
-use crate::learn::PropensitySource;
 use crate::profile::command::CapTake;
 use crate::profile::receptions::Audience;
 use crate::profile::strata::Stratum;
@@ -307,6 +305,46 @@ pub(crate) fn furthest(removed: &mut Vec<Removed>, limit: usize) {
         removed.truncate(limit);
     }
     removed.sort_unstable_by_key(|removed| removed.offer);
+}
+
+/// How far an offer came: rises with the pipeline.
+pub(crate) fn depth(reason: &RemovalReason) -> u8 {
+    match reason {
+        RemovalReason::Status => 0,
+        RemovalReason::Schedule => 1,
+        RemovalReason::EmergencyExcluded => 2,
+        RemovalReason::Inventory => 3,
+        RemovalReason::Creative => 4,
+        RemovalReason::Rule(_)
+        | RemovalReason::Eligibility
+        | RemovalReason::Filter { .. }
+        | RemovalReason::Guardrail(_) => 5,
+        RemovalReason::OptOut => 6,
+        RemovalReason::Excluded => 7,
+        RemovalReason::ProfileCap(_) => 8,
+        RemovalReason::GlobalCap(_) => 9,
+        RemovalReason::MandatoryPerDay => 10,
+        RemovalReason::Policy(_) => 11,
+        RemovalReason::ZeroFactor => 12,
+        RemovalReason::Outscored => 13,
+        RemovalReason::Coupled => 14,
+        RemovalReason::Contended => 15,
+    }
+}
+
+/// What a P rests on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum PropensitySource {
+    /// The offer's own outcomes.
+    Offer,
+    /// Those of its category.
+    Category,
+    /// Those of all offers.
+    Global,
+    /// Nothing: there are too few.
+    Default,
+    /// What a model says or draws.
+    Model,
 }
 
 #[cfg(test)]

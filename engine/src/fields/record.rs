@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::fault::Faults;
-use crate::model::shape::Shape;
+use crate::fields::fault::Faults;
+use crate::fields::shape::Shape;
 use crate::value::{Members, Value};
 
 /// A type that can be read from and written to a [`Value`].
@@ -70,20 +70,20 @@ macro_rules! record {
             $($(#[$field_doc])* pub $field: $ty,)*
         }
 
-        impl $crate::model::record::Record for $name {
+        impl $crate::fields::record::Record for $name {
             const MEMBERS: &'static [&'static str] = &[$($wire),*];
         }
 
-        impl $crate::model::record::Field for $name {
-            fn read(value: &$crate::value::Value, faults: &mut $crate::model::fault::Faults) -> Option<Self> {
+        impl $crate::fields::record::Field for $name {
+            fn read(value: &$crate::value::Value, faults: &mut $crate::fields::fault::Faults) -> Option<Self> {
                 let Some(members) = value.as_map() else {
                     faults.add(format!("must be an object, not {}", value.kind()));
                     return None;
                 };
-                $crate::model::record::refuse_unknown(
-                    members, <Self as $crate::model::record::Record>::MEMBERS, faults);
+                $crate::fields::record::refuse_unknown(
+                    members, <Self as $crate::fields::record::Record>::MEMBERS, faults);
                 let before = faults.count();
-                $(let $field: Option<$ty> = $crate::model::record::read_member(
+                $(let $field: Option<$ty> = $crate::fields::record::read_member(
                     members, $wire, $crate::record!(@default $ty $(, $default)?), faults);)*
                 if faults.count() > before { return None; }
                 Some($name { $($field: $field?,)* })
@@ -91,20 +91,20 @@ macro_rules! record {
 
             fn write(&self) -> $crate::value::Value {
                 $crate::value::Value::map(vec![
-                    $(($wire, $crate::model::record::Field::write(&self.$field)),)*
+                    $(($wire, $crate::fields::record::Field::write(&self.$field)),)*
                 ])
             }
 
-            fn shape() -> $crate::model::shape::Shape {
-                $crate::model::shape::Shape::Object($crate::model::shape::Declaration {
+            fn shape() -> $crate::fields::shape::Shape {
+                $crate::fields::shape::Shape::Object($crate::fields::shape::Declaration {
                     path: concat!(module_path!(), "::", stringify!($name)),
                     docs: concat!($(stringify!($doc), "\n"),*),
-                    members: || vec![$($crate::model::shape::Member {
+                    members: || vec![$($crate::fields::shape::Member {
                         name: $wire,
                         docs: concat!($(stringify!($field_doc), "\n"),*),
-                        shape: <$ty as $crate::model::record::Field>::shape(),
+                        shape: <$ty as $crate::fields::record::Field>::shape(),
                         default: $crate::record!(@default $ty $(, $default)?)
-                            .map(|default: fn() -> $ty| $crate::model::record::Field::write(&default())),
+                            .map(|default: fn() -> $ty| $crate::fields::record::Field::write(&default())),
                     }),*],
                 })
             }
@@ -138,8 +138,8 @@ macro_rules! choice {
             }
         }
 
-        impl $crate::model::record::Field for $name {
-            fn read(value: &$crate::value::Value, faults: &mut $crate::model::fault::Faults) -> Option<Self> {
+        impl $crate::fields::record::Field for $name {
+            fn read(value: &$crate::value::Value, faults: &mut $crate::fields::fault::Faults) -> Option<Self> {
                 let found = value.as_text().and_then($name::parse);
                 if found.is_none() {
                     faults.add(concat!("must be one of" $(, " ", $wire)+));
@@ -151,8 +151,8 @@ macro_rules! choice {
                 $crate::value::Value::text(self.as_str())
             }
 
-            fn shape() -> $crate::model::shape::Shape {
-                $crate::model::shape::Shape::Words($name::ALL.iter().map(|word| word.as_str()).collect())
+            fn shape() -> $crate::fields::shape::Shape {
+                $crate::fields::shape::Shape::Words($name::ALL.iter().map(|word| word.as_str()).collect())
             }
         }
     };

@@ -2,8 +2,8 @@
 
 use bincode::{Decode, Encode};
 
-use crate::decide::stable_hash::draw;
 use crate::keys::{CustomerId, TenantId};
+use crate::primitives::stable_hash::draw;
 
 /// How a model leaves customers to two others.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]

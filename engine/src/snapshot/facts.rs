@@ -9,11 +9,12 @@ use super::metrics::Measures;
 use super::models::Models;
 use super::segment::Segment;
 use super::shared::{ComputedField, Shared};
+use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter};
 use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
 use crate::learn::{Learned, NOTHING, Propensity, Uplift};
 use crate::model::category::OutputType;
-use crate::time::{Calendar, Timestamp};
+use crate::time::Timestamp;
 use crate::value::Value;
 
 /// Stands for every missing value.

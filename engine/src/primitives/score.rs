@@ -359,10 +359,10 @@ mod tests {
     #[test]
     fn objectives_are_a_weighted_sum_without_those_of_weight_0() {
         let read = |members: &[(&str, f64)]| {
-            use crate::model::record::Field;
+            use crate::fields::record::Field;
             use crate::value::Value;
             let members = members.iter().map(|(name, weight)| (*name, Value::Number(*weight)));
-            Objectives::read(&Value::map(members), &mut crate::model::fault::Faults::new()).unwrap()
+            Objectives::read(&Value::map(members), &mut crate::fields::fault::Faults::new()).unwrap()
         };
         let mut largest = LargestValues::default();
         largest.include(20.0, 40.0);

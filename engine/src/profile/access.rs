@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
-use crate::decide::view::{EscrowView, Free, Subject};
+use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
-use crate::profile::command::AccountId;
 use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::state::Profile;
 use crate::profile::strata::Trialled;
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Usage;
+use crate::profile::view::{EscrowView, Free, Subject};
 use crate::time::Timestamp;
 
 /// Names one profile.

@@ -1,9 +1,10 @@
 //! Limits as windows: over which stretch of time a cap or contact policy counts, and up to what.
 
+use bincode::{Decode, Encode};
+
 use crate::model::offer::{CapPer, CapWindow};
 use crate::model::policy::{CrossChannelCap, CustomerTotalCap, FrequencyCap, TotalPeriod};
-use crate::profile::command::Window;
-use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period};
+use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
 
 /// The window a cap counts in at the instant of `frame`.
 pub fn cap_window(per: CapPer, window: CapWindow, frame: &CalendarFrame) -> Window {
@@ -75,6 +76,32 @@ pub fn days_ms(days: f64) -> i64 {
 /// `hours` in milliseconds, rounded; saturating.
 pub fn hours_ms(hours: f64) -> i64 {
     libm::round(hours * HOUR_MS as f64) as i64
+}
+
+/// The stretch of time a profile counter looks at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Window {
+    /// For ever.
+    Lifetime,
+    /// `[from, until)`, a calendar period.
+    Calendar(Span),
+    /// The last so many milliseconds.
+    Rolling {
+        /// Length.
+        ms: i64,
+    },
+}
+
+impl Window {
+    /// Returns true if what happened `at` counts at `now`.
+    #[inline]
+    pub fn contains(self, at: Timestamp, now: Timestamp) -> bool {
+        match self {
+            Window::Lifetime => true,
+            Window::Calendar(span) => span.contains(at),
+            Window::Rolling { ms } => now.since_ms(at) < ms,
+        }
+    }
 }
 
 #[cfg(test)]

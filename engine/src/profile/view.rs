@@ -2,8 +2,8 @@
 
 use bincode::{Decode, Encode};
 
+use crate::budget::message::AccountId;
 use crate::keys::CapKey;
-use crate::profile::command::AccountId;
 use crate::profile::state::Profile;
 use crate::profile::symbols::Symbols;
 use crate::time::{CalendarFrame, Timestamp};

@@ -4,9 +4,9 @@ use std::fmt;
 
 use bincode::{Decode, Encode};
 
-use crate::model::fault::Faults;
-use crate::model::record::Field;
-use crate::model::shape::Shape;
+use crate::fields::fault::Faults;
+use crate::fields::record::Field;
+use crate::fields::shape::Shape;
 use crate::value::Value;
 
 /// An ISO 8601 date or date-time as written, with or without offset. Without one it means the tenant's zone.

@@ -1,0 +1,64 @@
+//! Account ids, and the messages between the ledger and a shard's escrow.
+
+use bincode::{Decode, Encode};
+
+use crate::keys::CapKey;
+use crate::time::Span;
+
+/// One account's totals from the ledger to a shard (architecture.md §4: cumulative, so loss, doubling and reordering need
+/// nothing more).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct EscrowMessage {
+    /// Which account.
+    pub account: AccountId,
+    /// Total ever granted to this shard.
+    pub granted: u64,
+    /// Period of the account.
+    pub span: Span,
+    /// Units of one action (1, or costPerAction in micro-units): smaller rests are returned.
+    pub unit: u64,
+    /// Rolling window after which a spent unit is free again; 0 = never.
+    pub cooling_ms: i64,
+    /// What the ledger asks back.
+    pub recall: Recall,
+    /// The ledger has seen everything settled: the shard may forget the account.
+    pub closed: bool,
+    /// Counts the edits of unit, limit and enforcement: of two messages the one with the higher number holds.
+    pub version: u32,
+    /// The cap is soft: the shard counts without units in hand, while it knows of something left.
+    pub soft: Option<SoftTerms>,
+}
+
+/// What a shard has to know of a soft account to see that it is used up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct SoftTerms {
+    /// Limit in force, in units or micro-units of money.
+    pub limit: u64,
+    /// Total that other shards ever took, as far as they have reported.
+    pub taken_elsewhere: u64,
+    /// Total that they ever gave back.
+    pub returned_elsewhere: u64,
+}
+
+/// What the ledger asks back of a shard's free units.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub enum Recall {
+    /// Nothing.
+    #[default]
+    Nothing,
+    /// Other shards starve: all but what was used in the last second.
+    Spare,
+    /// The limit was lowered: all.
+    All,
+}
+
+/// A global account: one cap in one period. Accounts are per tenant; the tenant's number makes them unique in a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct AccountId {
+    /// Tenant's number in the catalogue (never reused).
+    pub tenant: u32,
+    /// Cap.
+    pub cap: CapKey,
+    /// Which period, counted from 0; rises, never reused.
+    pub ordinal: u32,
+}

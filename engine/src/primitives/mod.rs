@@ -1,0 +1,7 @@
+//! Pure functions that the catalogue, the snapshot, the kernel and the oracle share: scores, windows, opening hours and stable draws.
+
+pub mod challenge;
+pub mod counting;
+pub mod schedule;
+pub mod score;
+pub mod stable_hash;
