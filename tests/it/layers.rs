@@ -61,6 +61,15 @@ fn folders_of_the_api_import_only_earlier_ones() {
 }
 
 #[test]
+fn folders_of_the_engine_import_only_earlier_ones() {
+    assert_order(
+        "engine",
+        "time keys limits level codec value fields calendar expr model primitives budget catalog profile
+         learn snapshot decide",
+    );
+}
+
+#[test]
 fn the_engine_is_pure() {
     let engine = &dependencies()["proffer-engine"];
     for impure in ["tokio", "ractor", "axum", "serde", "serde_json", "getrandom", "rand", "tracing", "arc-swap"] {
