@@ -211,7 +211,7 @@ fn damaged_id(bytes: &[u8]) {
         arm: TokenArm::Treated,
         propositions: vec![proposition; choices.below(4)],
         ghosts: Vec::new(),
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
     };
     let id = keys().seal(token.clone());
     assert!(id.len() <= RECOMMENDATION_ID_BYTES_MAX);

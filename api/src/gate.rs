@@ -25,9 +25,9 @@ use crate::auth::jwt::{self, Issuer};
 use crate::auth::key::is_damaged;
 use crate::context::app::App;
 use crate::context::fairness;
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, Queried, discard, read_body, tenant_view};
-use crate::context::request_meters::Place;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{QueryParams, RequestContext, discard, read_body, tenant_view};
+use crate::context::request_meters::RouteIndex;
 use crate::forwarding;
 use crate::limits::{
     AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
@@ -35,12 +35,12 @@ use crate::limits::{
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, Pause};
-use crate::wire::forwarded::Came;
+use crate::wire::forwarded::ForwardedFrom;
 use crate::wire::resolve;
 use crate::wire::value::parsed_bytes;
 
 /// A handler of any route.
-type Handler = dyn Fn(Arc<Asked>) -> BoxFuture<'static, Answered> + Send + Sync;
+type Handler = dyn Fn(Arc<RequestContext>) -> BoxFuture<'static, HandlerResult> + Send + Sync;
 
 /// Of two such headers, a proxy and this node might believe different ones.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
@@ -63,16 +63,16 @@ impl Routes {
     ///
     /// # Panics
     /// If it is served already.
-    pub fn on<F>(self, route: Route, handler: impl Fn(Arc<Asked>) -> F + Send + Sync + 'static) -> Self
+    pub fn on<F>(self, route: Route, handler: impl Fn(Arc<RequestContext>) -> F + Send + Sync + 'static) -> Self
     where
-        F: Future<Output = Answered> + Send + 'static,
+        F: Future<Output = HandlerResult> + Send + 'static,
     {
-        self.add_gated(route, Arc::new(move |asked| Box::pin(handler(asked))))
+        self.add_gated(route, Arc::new(move |ctx| Box::pin(handler(ctx))))
     }
 
     /// Adds a route. It is not generic, so the gate is compiled once for all routes.
     fn add_gated(mut self, route: Route, handler: Arc<Handler>) -> Self {
-        let place = Place(self.declared.len());
+        let place = RouteIndex(self.declared.len());
         self.declared.push(route);
         let gated = move |State(app): State<Arc<App>>,
                           params: Result<RawPathParams, RawPathParamsRejection>,
@@ -80,22 +80,24 @@ impl Routes {
             let handler = Arc::clone(&handler);
             async move {
                 let (parts, mut body) = request.into_parts();
-                let came = parts.extensions.get::<Came>().cloned();
-                let (begun, is_forwarded) = (Instant::now(), came.is_some());
+                let forwarded_from = parts.extensions.get::<ForwardedFrom>().cloned();
+                let (begun, is_forwarded) = (Instant::now(), forwarded_from.is_some());
                 let deadline = begun + time_limit(&app, &route);
-                let deadline = came.as_ref().map_or(deadline, |came| came.deadline.min(deadline));
+                let deadline =
+                    forwarded_from.as_ref().map_or(deadline, |forwarded_from| forwarded_from.deadline.min(deadline));
                 let expects = waits_to_be_asked(&parts);
                 let answering = async {
-                    let mut asked = pass(Arc::clone(&app), &route, deadline, came, params, parts, &mut body).await?;
-                    let everywhere = route.authors && is_everywhere(&mut asked.query)?;
-                    asked.query.only(route.contract.query)?;
-                    let is_background = asked.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
+                    let mut ctx =
+                        pass(Arc::clone(&app), &route, deadline, forwarded_from, params, parts, &mut body).await?;
+                    let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
+                    ctx.query.only(route.contract.query)?;
+                    let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
                     let answer = match app.config.background.as_ref().filter(|_| is_background) {
                         Some(runtime) => {
-                            fairness::run_on(runtime, Box::pin(async move { work(asked, &route, &*handler).await }))
+                            fairness::run_on(runtime, Box::pin(async move { work(ctx, &route, &*handler).await }))
                                 .await?
                         }
-                        None => work(asked, &route, &*handler).await?,
+                        None => work(ctx, &route, &*handler).await?,
                     };
                     if everywhere {
                         let revision = revision_of(&answer).unwrap_or_else(|| app.handle.revision());
@@ -123,7 +125,7 @@ impl Routes {
     pub fn open<F>(
         mut self,
         route: Route,
-        handler: impl Fn(Arc<App>, Queried) -> F + Clone + Send + Sync + 'static,
+        handler: impl Fn(Arc<App>, QueryParams) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
         F: Future<Output = Result<Response, Problem>> + Send,
@@ -133,11 +135,11 @@ impl Routes {
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();
             async move {
-                let query = Queried::read(request.uri());
+                let query = QueryParams::read(request.uri());
                 match query.and_then(|query| query.only(route.contract.query).map(|()| query)) {
                     Ok(mut query) => {
                         // Reasons name tenants and nodes.
-                        let monitoring = Route { access: MONITOR, in_trouble: true, ..route };
+                        let monitoring = Route { access: MONITOR, works_without_lease: true, ..route };
                         if query.flag("verbose") == Ok(true)
                             && !knows_no_keys(&app.handle)
                             && admit(&app, &monitoring, request.headers()).is_err()
@@ -167,12 +169,12 @@ impl Routes {
     }
 }
 
-async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response, Problem> {
+async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
     if route.weight == Weight::Bulk {
         let is_catalogue =
-            matches!(route.contract.takes, Takes::Catalogue) && access::allows(WRITE, &asked.identity.roles);
+            matches!(route.contract.takes, Takes::Catalogue) && access::allows(WRITE, &ctx.identity.roles);
         let limit = if is_catalogue { PARSED_CATALOGUE_BYTES_MAX } else { PARSED_BYTES_MAX };
-        if parsed_bytes(&asked.body) > limit {
+        if parsed_bytes(&ctx.body) > limit {
             return Err(Problem::invalid(
                 "",
                 format!(
@@ -181,10 +183,10 @@ async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response
                 ),
             ));
         }
-        return Box::pin(answer_until_revoked(asked, route, handler)).await;
+        return Box::pin(answer_until_revoked(ctx, route, handler)).await;
     }
-    let meter = asked.ticket.as_ref().and_then(|ticket| ticket.meter(&asked.app));
-    let mut answer = pin!(forwarding::answer(asked, route, handler));
+    let meter = ctx.ticket.as_ref().and_then(|ticket| ticket.meter(&ctx.app));
+    let mut answer = pin!(forwarding::answer(ctx, route, handler));
     match meter {
         Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await,
         None => answer.await,
@@ -192,8 +194,8 @@ async fn work(asked: Asked, route: &Route, handler: &Handler) -> Result<Response
 }
 
 /// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
-async fn answer_until_revoked(asked: Asked, route: &Route, handler: &Handler) -> Result<Response, Problem> {
-    let (app, headers, deadline) = (Arc::clone(&asked.app), asked.headers.clone(), asked.deadline);
+async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
+    let (app, headers, deadline) = (Arc::clone(&ctx.app), ctx.headers.clone(), ctx.deadline);
     let revoked = async {
         loop {
             let next = Revision(app.handle.revision().0 + 1);
@@ -212,7 +214,7 @@ async fn answer_until_revoked(asked: Asked, route: &Route, handler: &Handler) ->
             retry_after_ms: LOST_RETRY_AFTER_MS,
             outcome: Outcome::Unknown,
         }),
-        answer = forwarding::answer(asked, route, handler) => answer,
+        answer = forwarding::answer(ctx, route, handler) => answer,
     }
 }
 
@@ -250,7 +252,7 @@ fn filter(route: &Route) -> MethodFilter {
 
 fn time_limit(app: &App, route: &Route) -> Duration {
     match route.weight {
-        Weight::Ordinary if route.authors => app.config.request_timeout * AUTHOR_PATIENCE,
+        Weight::Ordinary if route.writes_catalogue => app.config.request_timeout * AUTHOR_PATIENCE,
         Weight::Ordinary => app.config.request_timeout,
         Weight::Bulk if route.access == LOAD => IMPORT_TIMEOUT,
         Weight::Bulk => BULK_TIMEOUT,
@@ -261,16 +263,16 @@ async fn pass(
     app: Arc<App>,
     route: &Route,
     deadline: Instant,
-    came: Option<Came>,
+    forwarded_from: Option<ForwardedFrom>,
     params: Result<RawPathParams, RawPathParamsRejection>,
     parts: Parts,
     body: &mut Body,
-) -> Result<Asked, Problem> {
-    if let Some(came) = &came {
+) -> Result<RequestContext, Problem> {
+    if let Some(forwarded_from) = &forwarded_from {
         // The node before has let the caller in by this catalogue: one without it might not.
-        app.handle.wait_for_revision(came.least_revision, deadline).await?;
+        app.handle.wait_for_revision(forwarded_from.least_revision, deadline).await?;
     }
-    if !route.in_trouble {
+    if !route.works_without_lease {
         app.handle.leased(deadline).await?;
     }
     let caller = admit(&app, route, &parts.headers)?;
@@ -284,7 +286,7 @@ async fn pass(
         let message = "is for PUT of entities and settings: without it this would do what it was to prevent";
         return Err(Problem::invalid("/headers/If-Match", message));
     }
-    let makes = route.authors && route.method == "POST";
+    let makes = route.writes_catalogue && route.method == "POST";
     if makes && parts.headers.contains_key("idempotency-key") {
         let message =
             "is honoured by calls about customers only: look whether the first call did it before you repeat one";
@@ -293,7 +295,7 @@ async fn pass(
     let params = params.map_err(|_| Problem::invalid("/path", "must be UTF-8"))?;
     let mut path: Vec<(String, String)> =
         params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let query = Queried::read(&parts.uri)?;
+    let query = QueryParams::read(&parts.uri)?;
     let least_revision = least_revision(&parts.headers)?;
     if let Some(revision) = least_revision {
         app.handle.wait_for_revision(revision, deadline).await?;
@@ -314,8 +316,8 @@ async fn pass(
     }
     let Parts { method, uri, headers, .. } = parts;
     let about = OnceLock::new();
-    let moved = came.as_ref().and_then(|came| came.moved.clone());
-    let mut asked = Asked {
+    let moved = forwarded_from.as_ref().and_then(|forwarded_from| forwarded_from.moved.clone());
+    let mut ctx = RequestContext {
         app,
         identity,
         view,
@@ -327,23 +329,23 @@ async fn pass(
         method,
         uri,
         least_revision,
-        came,
+        forwarded_from,
         moved,
         about,
         keyed: OnceLock::new(),
         ticket: None,
     };
-    asked.app.fairness.schedule(&mut ticket, route, &asked).await?;
+    ctx.app.fairness.schedule(&mut ticket, route, &ctx).await?;
     if ticket.may_have_waited() {
         // Its key and its catalogue have to be those of now.
-        asked.view = tenant_view(&asked.app, &*admit(&asked.app, route, &asked.headers)?)?;
+        ctx.view = tenant_view(&ctx.app, &*admit(&ctx.app, route, &ctx.headers)?)?;
     }
-    asked.ticket = Some(Arc::new(ticket));
-    Ok(asked)
+    ctx.ticket = Some(Arc::new(ticket));
+    Ok(ctx)
 }
 
 /// Whether a write is to be answered when it is in force on every node.
-fn is_everywhere(query: &mut Queried) -> Result<bool, Problem> {
+fn is_everywhere(query: &mut QueryParams) -> Result<bool, Problem> {
     match query.take("wait").as_deref() {
         None => Ok(false),
         Some("all") => Ok(true),
@@ -413,7 +415,7 @@ fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem
         return Err(Problem::Unauthenticated("the key in X-API-Key is not whole: copy it again"));
     }
     let mac = app.pepper.mac(key);
-    let identity = match route.in_trouble {
+    let identity = match route.works_without_lease {
         true => app.handle.last_known_api_key(&mac),
         false => app.handle.verify_api_key(&mac)?,
     };
@@ -422,7 +424,7 @@ fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem
 
 /// Whom a token names.
 fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
-    let now = if route.in_trouble { app.handle.time()? } else { app.handle.leased_time()? };
+    let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
     let identity = issuer.identity(token, now)?;
     let is_known = app.handle.tenant(&identity.tenant).is_some();
     is_known.then_some(identity).ok_or(Problem::Unauthenticated("the token names a tenant that does not exist"))
@@ -534,8 +536,8 @@ pub(crate) mod tests {
     async fn bulk_requests_beyond_the_places_are_refused_before_their_body_is_read_and_leave_theirs_when_done() {
         let app = app(Duration::from_secs(3)).await;
         let answer = |length: usize| {
-            let routes = Routes::new().on(bulk("POST", "/api/v1/import", LOAD), |asked| async move {
-                assert!(asked.ticket.is_some());
+            let routes = Routes::new().on(bulk("POST", "/api/v1/import", LOAD), |ctx| async move {
+                assert!(ctx.ticket.is_some());
                 Ok(StatusCode::NO_CONTENT.into_response())
             });
             let router = routes.router.with_state(Arc::clone(&app));

@@ -47,7 +47,7 @@ use std::sync::Arc;
 use proffer_cluster::Handle;
 
 use crate::context::app::App;
-use crate::context::leader_directory::Ways;
+use crate::context::leader_directory::LeaderDirectory;
 use crate::server::answering::Answering;
 use crate::server::routes::routes;
 
@@ -62,7 +62,7 @@ pub fn interface(handle: Handle, config: Config) -> Interface {
     interface
 }
 
-/// The interface of a node that reaches others by `ways` of its own: for tests and simulations.
-pub fn interface_with_ways(handle: Handle, ways: Arc<dyn Ways>, config: Config) -> Interface {
-    Interface::new(Arc::new(App { ways, ..App::new(handle, config, routes()) }))
+/// The interface of a node that reaches others by `leaders` of its own: for tests and simulations.
+pub fn interface_with_leaders(handle: Handle, leaders: Arc<dyn LeaderDirectory>, config: Config) -> Interface {
+    Interface::new(Arc::new(App { leaders, ..App::new(handle, config, routes()) }))
 }

@@ -40,6 +40,6 @@ pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revi
 pub struct Pause(pub Duration);
 
 /// How a type that writes answers looks.
-pub fn looks<T: JsonSchema + ?Sized>(generator: &mut SchemaGenerator) -> Schema {
+pub fn schema_of<T: JsonSchema + ?Sized>(generator: &mut SchemaGenerator) -> Schema {
     generator.subschema_for::<T>()
 }

@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use bincode::{Decode, Encode};
 use proffer_engine::keys::{ShardId, TenantId};
 use proffer_engine::learn::{Learned, Tallies};
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::evidence::Evidence;
 use proffer_engine::profile::shard::ShardState;
 use tokio::sync::Notify;
@@ -162,7 +162,7 @@ impl Learning {
     }
 
     /// A replica here has counted this. O(tenants).
-    fn post(&self, shard: ShardId, mark: Mark, state: &ShardState) {
+    fn leader_client(&self, shard: ShardId, mark: Mark, state: &ShardState) {
         let tenants = state.evidence_by_tenant().map(|(tenant, evidence)| (tenant.clone(), Arc::clone(evidence)));
         let mut board = self.board();
         if board.mark(shard).is_none_or(|known| known < mark) {
@@ -238,7 +238,7 @@ impl Learning {
             self.news.notified().await;
             let begun = Instant::now();
             let own = Arc::clone(&self);
-            if offload::call(&*offload, offload::Lane::Bulk, move || own.merge()).await.is_err() {
+            if offload::call(&*offload, offload::Pool::Bulk, move || own.merge()).await.is_err() {
                 tracing::error!("what shards have counted could not be added up; decisions go on with what was known");
             }
             // Where much is learned this takes a quarter of a thread's time, and not all of it.
@@ -268,7 +268,7 @@ impl Posting {
             self.due = Some(due);
             return;
         }
-        learning.post(shard, mark, state);
+        learning.leader_client(shard, mark, state);
         *self = Posting { posted: mark, posted_at: Some(now), due: None };
     }
 
@@ -284,7 +284,7 @@ mod tests {
     use proffer_engine::limits::STRATA_PER_TENANT;
     use proffer_engine::profile::evidence::Tally;
     use proffer_engine::profile::receptions::{Groups, Reception};
-    use proffer_engine::profile::strata::{Cohort, Cohorts, Place};
+    use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 
     use super::*;
 
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(learning.later_than(&learning.marks(), usize::MAX), (Vec::new(), false));
         let large = Tally { shown: u64::MAX, positive: u64::MAX };
         let cohort = Cohort { customers: u64::MAX, converted: u64::MAX };
-        let place = Place { model: Some(ModelKey(u32::MAX)), offer: OfferKey(u32::MAX), stratum: u8::MAX };
+        let place = StratumKey { model: Some(ModelKey(u32::MAX)), offer: OfferKey(u32::MAX), stratum: u8::MAX };
         let strata = vec![(place, Cohorts { treated: cohort, control: cohort }); 9];
         let groups = Groups::of([u8::MAX - 1; 8]);
         let reception = Reception { model: ModelKey(u32::MAX), offer: OfferKey(u32::MAX), groups };
@@ -363,7 +363,7 @@ mod tests {
     fn however_many_tenants_are_full_of_strata_what_p_follows_from_goes_to_every_node() {
         let arm = Cohort { customers: 2, converted: 1 };
         let full = |strata: usize| {
-            let place = |offer| Place { model: None, offer: OfferKey(offer as u32), stratum: 0 };
+            let place = |offer| StratumKey { model: None, offer: OfferKey(offer as u32), stratum: 0 };
             let groups = Groups::of([1]);
             let reception = |offer| Reception { model: ModelKey(1), offer: OfferKey(offer as u32), groups };
             let receptions = (0..strata).map(|offer| (reception(offer), Tally { shown: 1, positive: 0 })).collect();

@@ -15,9 +15,9 @@ use proffer_engine::profile::command::{DecisionId, OptOut, Position};
 use proffer_engine::profile::decision::{Decision, RemovalReason};
 use proffer_engine::profile::experiment_tally::ExperimentTally;
 use proffer_engine::profile::pages::PageKey;
-use proffer_engine::profile::receptions::Audience;
+use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::profile::shard::CHUNKS;
-use proffer_engine::profile::state::{Dealings, Exposure};
+use proffer_engine::profile::state::{Exposure, InteractionHistory};
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -163,7 +163,7 @@ pub struct Examined {
 
 /// Where calls about a customer are answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum LeaderLocation {
     /// On this node.
     Here,
     /// On this one, as far as is known.
@@ -256,7 +256,7 @@ pub struct RespondRequest {
     /// Whether it is evidence for learning (not for fallback, mandatory and held-out propositions).
     pub evidence: bool,
     /// The customer, as online learners saw them when that decision was made.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
     /// What an `opt_out` bars; `None` with any other outcome.
     pub opt_out: Option<OptOut>,
     /// The offer was withheld from a held-out customer: the outcome is recorded, and nothing is counted as shown.
@@ -316,7 +316,7 @@ pub struct ProfileView {
     /// Impressions, oldest first.
     pub exposures: Vec<Exposure>,
     /// Outcomes, opt-outs, reservations, keys.
-    pub dealings: Option<Box<Dealings>>,
+    pub interactions: Option<Box<InteractionHistory>>,
 }
 
 /// One customer's row of a schema.

@@ -11,7 +11,7 @@ use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{CapKey, CustomerId, Revision, TenantId};
 use proffer_engine::primitives::counting::Window;
-use proffer_engine::profile::state::{CapUse, Dealings, Exposure, Profile, Used};
+use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Used};
 use proffer_engine::profile::symbols::Symbols;
 use proffer_engine::profile::view::{EscrowView, Free, Instant};
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
@@ -390,7 +390,7 @@ impl Workload {
         let mut profile = Profile { attributes: attributes.collect(), ..Profile::default() };
         let catalog = self.tenant_catalog();
         let frame = self.at().frame;
-        let mut dealings = Dealings::default();
+        let mut interactions = InteractionHistory::default();
         let mut ages: Vec<i64> = (0..EXPOSURES).map(|_| dice.below(20 * 24) as i64 * HOUR_MS).collect();
         ages.sort_unstable_by_key(|age| std::cmp::Reverse(*age));
         for age in ages {
@@ -404,12 +404,12 @@ impl Workload {
             profile.exposures.push(exposure.in_category(category));
             for cap in catalog.caps(offer.key) {
                 let used = Used::Calendar(frame.week, 1 + dice.below(3));
-                if dealings.cap_uses.of(cap.cap).is_empty() {
-                    dealings.cap_uses.insert(CapUse { cap: cap.cap, used });
+                if interactions.cap_uses.of(cap.cap).is_empty() {
+                    interactions.cap_uses.insert(CapUse { cap: cap.cap, used });
                 }
             }
         }
-        profile.dealings = Some(Box::new(dealings));
+        profile.interactions = Some(Box::new(interactions));
         profile
     }
 

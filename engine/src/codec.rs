@@ -86,24 +86,24 @@ thread_local! {
 
 /// One level of what may hold its like, while it is read: reading takes the stack, and bytes can open a level with very few of them.
 /// Decoders cannot be told how deep they are, so the thread keeps count; where nothing is being read it is at zero.
-pub(crate) struct Level(());
+pub(crate) struct Nesting(());
 
-impl Level {
+impl Nesting {
     /// Goes one level deeper, until the result is dropped.
     ///
     /// # Errors
     /// Past [`DECODED_LEVELS_MAX`].
-    pub(crate) fn enter() -> Result<Level, bincode::error::DecodeError> {
+    pub(crate) fn enter() -> Result<Nesting, bincode::error::DecodeError> {
         let levels = LEVELS.get();
         if levels == DECODED_LEVELS_MAX {
             return Err(bincode::error::DecodeError::Other("nested too deep"));
         }
         LEVELS.set(levels + 1);
-        Ok(Level(()))
+        Ok(Nesting(()))
     }
 }
 
-impl Drop for Level {
+impl Drop for Nesting {
     fn drop(&mut self) {
         LEVELS.set(LEVELS.get() - 1);
     }

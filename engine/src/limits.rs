@@ -10,7 +10,7 @@ pub const RETENTION_MS: i64 = 400 * DAY_MS;
 pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Entries in each other list of a profile's dealings: outcomes, reservations, holds, decisions, opt-outs, ghosts, cap uses,
 /// answered keys. What happens at the limit: see profile/room.rs.
-pub const DEALINGS_PER_PROFILE: usize = 4_096;
+pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
 /// Outcomes of a profile's decisions that are remembered so that each counts once; and as many lapsed units.
 pub const ANSWERS_PER_PROFILE: usize = 16_384;
 /// Things that a profile's impressions are counted by once they have left the history.
@@ -49,7 +49,7 @@ pub const METRIC_SERIES_PER_PROFILE: usize = 256;
 pub const METRIC_BUCKETS_PER_SERIES: usize = 128;
 /// Bytes of the property that a group of a metric is named by; of longer ones nothing is counted.
 pub const METRIC_GROUP_BYTES: usize = 255;
-/// Experiments that a profile takes part in at a time. Their windows together are at most [`DEALINGS_PER_PROFILE`].
+/// Experiments that a profile takes part in at a time. Their windows together are at most [`INTERACTIONS_PER_PROFILE`].
 pub const EXPERIMENTS_PER_PROFILE: usize = 64;
 /// Kinds of outcomes that are kept of a customer in one experiment: all that a tenant can have.
 pub const OUTCOMES_PER_EXPERIMENT: usize = CUSTOM_OUTCOMES_MAX + 24;
@@ -74,7 +74,7 @@ pub const MERGED_MS: i64 = 30 * DAY_MS;
 /// Profiles merged into one within that time.
 pub const MERGES_PER_PROFILE: usize = 1_000;
 /// Bytes of a profile that is merged into another, as encoded: it has to fit a record of the log.
-pub const LUGGAGE_BYTES: usize = 768 * 1_024;
+pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;
 /// Propositions, ghosts, policy holds and units of soft caps, each, in one command.
 pub const PROPOSITIONS_PER_TAKE: usize = 10_000;
 /// Size in memory at which a piece of an encoded shard is closed; one profile may exceed it.

@@ -7,7 +7,7 @@ use bincode::de::Decoder;
 use bincode::error::{AllowedEnumVariants, DecodeError};
 use bincode::{Decode, Encode};
 
-use crate::codec::Level;
+use crate::codec::Nesting;
 
 /// A JSON-shaped value. Numbers are finite `f64` (one number type, domain.md §3): whoever constructs a value from
 /// outside refuses NaN and infinities. Cloning is O(1): text, lists and maps are shared.
@@ -115,11 +115,11 @@ impl<Context> Decode<Context> for Value {
             2 => Value::Number(Decode::decode(decoder)?),
             3 => Value::Text(Decode::decode(decoder)?),
             4 => {
-                let _level = Level::enter()?;
+                let _level = Nesting::enter()?;
                 Value::List(Decode::decode(decoder)?)
             }
             5 => {
-                let _level = Level::enter()?;
+                let _level = Nesting::enter()?;
                 Value::Map(Decode::decode(decoder)?)
             }
             found => {

@@ -184,7 +184,7 @@ fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
 
 /// What an address answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Face {
+enum ListenerRole {
     /// Everything.
     Whole,
     /// What channels and authors call.
@@ -193,28 +193,28 @@ enum Face {
     Operators,
 }
 
-impl Face {
+impl ListenerRole {
     fn shows(self, path: &str) -> bool {
         let is_probe = ["/livez", "/readyz"].contains(&path);
         let is_for_operators = path == "/metrics" || path.starts_with("/cluster/");
         match self {
-            Face::Whole => true,
-            Face::Clients => !is_for_operators,
-            Face::Operators => is_probe || is_for_operators,
+            ListenerRole::Whole => true,
+            ListenerRole::Clients => !is_for_operators,
+            ListenerRole::Operators => is_probe || is_for_operators,
         }
     }
 }
 
 /// What answers at a node's address: first that it is recovering, then the node.
 #[derive(Clone)]
-struct Front<N> {
+struct StartupSwitch<N> {
     starting: Arc<Starting>,
     node: Arc<OnceLock<N>>,
 }
 
-impl<N: Answer> Front<N> {
+impl<N: Answer> StartupSwitch<N> {
     fn new(starting: Starting) -> Self {
-        Front { starting: Arc::new(starting), node: Arc::new(OnceLock::new()) }
+        StartupSwitch { starting: Arc::new(starting), node: Arc::new(OnceLock::new()) }
     }
 
     /// From now on the node answers.
@@ -223,26 +223,26 @@ impl<N: Answer> Front<N> {
         let _ = self.node.set(node);
     }
 
-    /// What `face` shows of it.
-    fn behind(&self, face: Face) -> Facade<N> {
-        Facade { front: self.clone(), face }
+    /// What `role` shows of it.
+    fn behind(&self, role: ListenerRole) -> ListenerService<N> {
+        ListenerService { switch: self.clone(), role }
     }
 }
 
 /// A node as one of its addresses shows it.
 #[derive(Clone)]
-struct Facade<N> {
-    front: Front<N>,
-    face: Face,
+struct ListenerService<N> {
+    switch: StartupSwitch<N>,
+    role: ListenerRole,
 }
 
-impl<N: Answer + Sync> Answer for Facade<N> {
+impl<N: Answer + Sync> Answer for ListenerService<N> {
     async fn answer(self, request: Request) -> Response {
         let path = request.uri().path();
-        match self.front.node.get() {
-            _ if !self.face.shows(path) => Problem::not_found(path).into_response(),
+        match self.switch.node.get() {
+            _ if !self.role.shows(path) => Problem::not_found(path).into_response(),
             Some(node) => node.clone().answer(request).await,
-            None => self.front.starting.answer(&request),
+            None => self.switch.starting.answer(&request),
         }
     }
 }
@@ -269,7 +269,7 @@ impl Node {
     /// When the address is taken, the directory is in use or cannot be recovered, or a part does not start.
     pub async fn start(composition: Composition) -> anyhow::Result<Node> {
         let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let front = Front::new(Starting::new(&*entropy));
+        let switch = StartupSwitch::new(Starting::new(&*entropy));
         let certificate = composition.certificate.clone().map(|pair| {
             let files = vec![pair.certificate.clone(), pair.key.clone()];
             follow(files, move || pair.for_clients())
@@ -277,28 +277,31 @@ impl Node {
         let certificate = certificate.transpose()?;
         let scheme = if certificate.is_some() { "https" } else { "http" };
         let connections = Arc::new(Connections::new(room_for_clients()?));
-        let faces = match composition.admin {
-            None => vec![(composition.listen, Face::Whole, Arc::clone(&connections))],
+        let roles = match composition.admin {
+            None => vec![(composition.listen, ListenerRole::Whole, Arc::clone(&connections))],
             Some(admin) => {
                 // Clients who take all of theirs leave these.
                 let operators = Arc::new(Connections::new(OPERATOR_CONNECTIONS_MAX));
-                vec![(composition.listen, Face::Clients, Arc::clone(&connections)), (admin, Face::Operators, operators)]
+                vec![
+                    (composition.listen, ListenerRole::Clients, Arc::clone(&connections)),
+                    (admin, ListenerRole::Operators, operators),
+                ]
             }
         };
         let mut listeners = Vec::new();
-        for (listen, face, connections) in faces {
-            let option = if face == Face::Operators { "--admin HOST:PORT" } else { "--listen HOST:PORT" };
+        for (listen, role, connections) in roles {
+            let option = if role == ListenerRole::Operators { "--admin HOST:PORT" } else { "--listen HOST:PORT" };
             let listener = TcpListener::bind(listen).await.map_err(|error| bind::explain(&error, listen, option))?;
-            listeners.push((listener.local_addr()?, listener, face, connections));
+            listeners.push((listener.local_addr()?, listener, role, connections));
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
         let serve =
-            |(_, listener, face, connections)| serve(listener, certificate.clone(), connections, front.behind(face));
+            |(_, listener, role, connections)| serve(listener, certificate.clone(), connections, switch.behind(role));
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
         let memory_limit = composition.memory_limit;
-        match recover(composition, addresses[0], connections, &front, clock, entropy).await {
+        match recover(composition, addresses[0], connections, &switch, clock, entropy).await {
             Ok((handle, interface, settling)) => {
-                front.open(interface);
+                switch.open(interface);
                 let mut tasks = JoinSet::new();
                 tasks.spawn(memory::watch(handle.clone(), memory_limit));
                 Ok(Node { addresses, scheme, handle, servers, settling, _tasks: tasks })
@@ -353,7 +356,7 @@ async fn recover(
     composition: Composition,
     address: SocketAddr,
     connections: Arc<Connections>,
-    front: &Front<Interface>,
+    switch: &StartupSwitch<Interface>,
     clock: Arc<SystemClock>,
     entropy: Arc<SystemEntropy>,
 ) -> anyhow::Result<(Handle, Interface, Settling)> {
@@ -425,7 +428,7 @@ async fn recover(
         ..cluster::Config::default()
     };
     let handle = cluster::launch(config, ports).await?;
-    front.starting.know(handle.clone());
+    switch.starting.know(handle.clone());
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     // From here on the node answers what others forward: it may lead something that they wait for.
@@ -491,21 +494,25 @@ mod tests {
             ("/livez", true, true),
             ("/readyz", true, true),
         ] {
-            assert_eq!([Face::Clients, Face::Operators].map(|face| face.shows(path)), [clients, operators], "{path}");
-            assert!(Face::Whole.shows(path));
+            assert_eq!(
+                [ListenerRole::Clients, ListenerRole::Operators].map(|role| role.shows(path)),
+                [clients, operators],
+                "{path}"
+            );
+            assert!(ListenerRole::Whole.shows(path));
         }
     }
 
     #[tokio::test]
     async fn probes_answer_before_the_node_and_the_node_from_then_on() {
-        let front = Front::new(Starting::new(&SystemEntropy));
+        let switch = StartupSwitch::new(Starting::new(&SystemEntropy));
         let ask = async |path: &str| {
             let request = Request::builder().uri(path).body(Body::empty()).unwrap();
-            front.behind(Face::Whole).answer(request).await.status()
+            switch.behind(ListenerRole::Whole).answer(request).await.status()
         };
         assert_eq!((ask("/livez").await, ask("/readyz").await), (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
         assert_eq!(ask("/api/v1/offers").await, StatusCode::SERVICE_UNAVAILABLE);
-        front.open(Router::new().route("/api/v1/offers", get(|| async { "all of them" })));
+        switch.open(Router::new().route("/api/v1/offers", get(|| async { "all of them" })));
         assert_eq!((ask("/api/v1/offers").await, ask("/elsewhere").await), (StatusCode::OK, StatusCode::NOT_FOUND));
     }
 }

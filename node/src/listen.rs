@@ -67,10 +67,15 @@ pub(crate) fn serve(
     connections: Arc<Connections>,
     answers: impl Answer,
 ) -> Server {
-    serve_within(Door { listener, connections, said: None }, certificate, answers, CLIENT_TIMEOUT)
+    serve_within(ClientListener { listener, connections, said: None }, certificate, answers, CLIENT_TIMEOUT)
 }
 
-fn serve_within(mut door: Door, certificate: Certificate, answers: impl Answer, patience: Duration) -> Server {
+fn serve_within(
+    mut clients: ClientListener,
+    certificate: Certificate,
+    answers: impl Answer,
+    patience: Duration,
+) -> Server {
     let (drain, mut drained) = oneshot::channel::<()>();
     let ended = tokio::spawn(async move {
         let mut http = http1::Builder::new();
@@ -82,7 +87,7 @@ fn serve_within(mut door: Door, certificate: Certificate, answers: impl Answer, 
             let (stream, client, place) = tokio::select! {
                 biased;
                 _ = &mut drained => break,
-                accepted = door.next() => accepted,
+                accepted = clients.next() => accepted,
             };
             let acceptor = certificate.as_ref().map(|current| TlsAcceptor::from(current.load_full()));
             let answers = answers.clone();
@@ -108,7 +113,7 @@ fn serve_within(mut door: Door, certificate: Certificate, answers: impl Answer, 
                 drop(place);
             });
         }
-        drop((door, serving));
+        drop((clients, serving));
         conversations.shutdown().await;
     });
     Server { drain, ended }
@@ -179,14 +184,14 @@ impl<A: Answer> Answer for Secure<A> {
 }
 
 /// Where clients come in.
-struct Door {
+struct ClientListener {
     listener: TcpListener,
     connections: Arc<Connections>,
     /// When it was last said that there was no place for one.
     said: Option<Instant>,
 }
 
-impl Door {
+impl ClientListener {
     /// The next connection for which there is a place.
     async fn next(&mut self) -> (TcpStream, Client, Connected) {
         loop {
@@ -248,7 +253,7 @@ mod tests {
         let pausing = || async { Extension(Pause(3 * PATIENCE)) };
         let router = Router::new().route("/", get(|| async { "hello" })).route("/slow", get(slow));
         let router = router.route("/pausing", get(pausing)).route("/large", get(|| async { "x".repeat(8_000_000) }));
-        (serve_within(Door { listener, connections, said: None }, None, router, PATIENCE), address)
+        (serve_within(ClientListener { listener, connections, said: None }, None, router, PATIENCE), address)
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
-use proffer_cluster::types::fault_injection::Bug;
+use proffer_cluster::types::fault_injection::InjectedFault;
 use serde_json::{Value, json};
 
 /// A minute would take a debug build too long.
@@ -23,8 +23,12 @@ const FRESH: u64 = 10;
 /// Run twice.
 const TWICE: u64 = 3;
 /// Planted faults that one of a few seeds has to find; the others are tried with one, for a shorter time, and looked for by `simulate --planted`.
-const FOUND_SOON: [Bug; 4] =
-    [Bug::EscrowPerNode, Bug::KeysForgottenOnFailover, Bug::ExclusionNotAwaited, Bug::ReadsWithoutLease];
+const FOUND_SOON: [InjectedFault; 4] = [
+    InjectedFault::EscrowPerNode,
+    InjectedFault::KeysForgottenOnFailover,
+    InjectedFault::ExclusionNotAwaited,
+    InjectedFault::ReadsWithoutLease,
+];
 /// So few.
 const FEW: u64 = 12;
 /// So long.
@@ -91,7 +95,7 @@ fn run_clean(seeds: &[u64], seconds: u64, more: &[&str]) -> Vec<Value> {
 #[ignore = "slow: ops/test-long runs it"]
 fn planted_faults_are_found() {
     let table = Mutex::new(BTreeMap::new());
-    two_at_a_time(&Bug::ALL, |bug| {
+    two_at_a_time(&InjectedFault::ALL, |bug| {
         let is_soon = FOUND_SOON.contains(&bug);
         let (seeds, seconds) = if is_soon { (FEW, SECONDS_TO_FIND) } else { (1, SECONDS) };
         let found = (1..=seeds).find_map(|seed| {

@@ -27,9 +27,9 @@ pub struct Load {
 
 /// A call that was taken on, until it is answered.
 #[derive(Debug)]
-pub struct Place(Arc<Load>);
+pub struct LoadPermit(Arc<Load>);
 
-impl Drop for Place {
+impl Drop for LoadPermit {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -40,9 +40,9 @@ impl Load {
     ///
     /// # Errors
     /// [`Problem::Busy`] if the node has more to do than it can.
-    pub fn take(self: &Arc<Self>) -> Result<Place, Problem> {
+    pub fn take(self: &Arc<Self>) -> Result<LoadPermit, Problem> {
         let open = self.open.fetch_add(1, Ordering::Relaxed);
-        let place = Place(Arc::clone(self));
+        let place = LoadPermit(Arc::clone(self));
         if open < CALLS_AT_ONCE {
             return Ok(place);
         }
@@ -100,7 +100,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// More calls than a slow node takes on, for as long as they are kept.
-    pub(crate) fn overwhelm(load: &Arc<Load>) -> Vec<Place> {
+    pub(crate) fn overwhelm(load: &Arc<Load>) -> Vec<LoadPermit> {
         let places = (0..10 * CALLS_AT_ONCE).map(|_| load.take().unwrap()).collect();
         for _ in 0..20 {
             assert!(load.adapt(2 * LATE));

@@ -20,7 +20,7 @@ use proffer_cluster::types::metrics::Counter;
 use crate::auth::jwt::{self, Issuer};
 use crate::limits::RATES_FORGET_EVERY;
 use crate::problem::Problem;
-use crate::wire::forwarded::Came;
+use crate::wire::forwarded::ForwardedFrom;
 
 /// What is left to a client, and what it may at most, as draft-ietf-httpapi-ratelimit-headers-10 writes them.
 const LEFT: HeaderName = HeaderName::from_static("ratelimit");
@@ -131,7 +131,7 @@ impl Throttle {
     /// Counts a call; but not probes, nor what another node has counted.
     pub fn count(&self, request: &Request) -> Counted {
         let is_probe = ["/livez", "/readyz"].contains(&request.uri().path());
-        if is_probe || request.extensions().get::<Came>().is_some() {
+        if is_probe || request.extensions().get::<ForwardedFrom>().is_some() {
             return Counted::default();
         }
         let (mut left, mut policy, mut refused) = (Vec::new(), Vec::new(), None);
@@ -253,7 +253,7 @@ mod tests {
         let mut forwarded = request("10.0.0.1", "a", "/api/v1/recommend");
         let least_revision = proffer_engine::keys::Revision(0);
         let deadline = tokio::time::Instant::now();
-        forwarded.extensions_mut().insert(Came { forwards: 1, least_revision, deadline, moved: None });
+        forwarded.extensions_mut().insert(ForwardedFrom { forwards: 1, least_revision, deadline, moved: None });
         assert!(is_free(&forwarded));
     }
 

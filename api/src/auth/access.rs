@@ -6,7 +6,7 @@ use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
 
 use crate::problem::Problem;
-use crate::response::looks;
+use crate::response::schema_of;
 
 /// What a route asks of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,16 +28,16 @@ pub enum Weight {
 
 /// Which node can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Home {
+pub enum Affinity {
     /// Any: what it needs is known everywhere, or fetched.
     Anywhere,
     /// The one that leads the shard of the customer whom the call is about.
-    Customer(Repeat),
+    Customer(RetryPolicy),
 }
 
 /// Whether a call may be made once more when it is not known whether it was begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
+pub enum RetryPolicy {
     /// It changes nothing.
     Read,
     /// Twice is as good as once.
@@ -129,11 +129,11 @@ pub struct Route {
     /// Whether it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
     pub conditional: bool,
     /// Where it is answered.
-    pub home: Home,
+    pub affinity: Affinity,
     /// Whether it is answered without a catalogue lease too: then whoever was let in last is let in.
-    pub in_trouble: bool,
+    pub works_without_lease: bool,
     /// Whether it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
-    pub authors: bool,
+    pub writes_catalogue: bool,
     /// What its callers read of it.
     pub contract: Contract,
 }
@@ -187,7 +187,7 @@ impl Route {
 
     /// What it answers: what this type writes.
     pub(crate) const fn tells<T: JsonSchema>(self) -> Route {
-        self.answers(&[200], Content::Json(looks::<T>))
+        self.answers(&[200], Content::Json(schema_of::<T>))
     }
 }
 
@@ -221,9 +221,9 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
         reads_customers: false,
         weight: Weight::Ordinary,
         conditional: false,
-        home: Home::Anywhere,
-        in_trouble: false,
-        authors: false,
+        affinity: Affinity::Anywhere,
+        works_without_lease: false,
+        writes_catalogue: false,
         contract: Contract {
             summary: "",
             query: &[],
@@ -238,12 +238,12 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
 
 /// A write of what is authored.
 pub(crate) const fn write(method: &'static str, path: &'static str, access: Access) -> Route {
-    Route { authors: true, ..route(method, path, access) }
+    Route { writes_catalogue: true, ..route(method, path, access) }
 }
 
 /// A call about one customer.
-pub(crate) const fn customer(method: &'static str, path: &'static str, access: Access, repeat: Repeat) -> Route {
-    Route { home: Home::Customer(repeat), ..route(method, path, access) }
+pub(crate) const fn customer(method: &'static str, path: &'static str, access: Access, repeat: RetryPolicy) -> Route {
+    Route { affinity: Affinity::Customer(repeat), ..route(method, path, access) }
 }
 
 /// An update that honours `If-Match`.

@@ -13,7 +13,7 @@ use crate::auth::access::Route;
 use crate::auth::key::Pepper;
 use crate::context::config::Config;
 use crate::context::fairness::Fairness;
-use crate::context::leader_directory::Ways;
+use crate::context::leader_directory::LeaderDirectory;
 use crate::context::request_meters::{Meters, Requests};
 use crate::ids::RequestIds;
 use crate::tokens::traces::Traces;
@@ -22,7 +22,7 @@ use crate::tokens::traces::Traces;
 pub struct App {
     pub(crate) handle: Handle,
     /// To the nodes that lead what this one does not.
-    pub(crate) ways: Arc<dyn Ways>,
+    pub(crate) leaders: Arc<dyn LeaderDirectory>,
     pub(crate) config: Config,
     pub(crate) request_ids: RequestIds,
     pub(crate) pepper: Pepper,
@@ -43,11 +43,11 @@ impl App {
         let request_ids = RequestIds::new(&*config.entropy);
         let pepper = Pepper::of_cluster(&handle.secret());
         let fairness = Fairness::new(config.offload.processors());
-        let ways = Arc::new(handle.clone());
+        let leaders = Arc::new(handle.clone());
         let meters = Meters { requests: Requests::new(routes), panics: Counter::default() };
         let traces = Traces::default();
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        App { handle, ways, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters, traces }
+        App { handle, leaders, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters, traces }
     }
 
     /// Returns a tenant's use of the tables that each node has for itself.

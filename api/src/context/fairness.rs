@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
 use crate::admission::load;
-use crate::auth::access::{ADMIN, Home, Route, Weight};
+use crate::auth::access::{ADMIN, Affinity, Route, Weight};
 use crate::context::app::App;
-use crate::context::request::Asked;
+use crate::context::request::RequestContext;
 use crate::limits::{
     BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, DISCARD_TIME_PER_MIB,
     EDIT_PAUSE, FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT,
@@ -127,7 +127,7 @@ pub struct Ticket {
     turn: Option<OwnedMutexGuard<()>>,
     places: Vec<OwnedSemaphorePermit>,
     _open: Option<OwnedSemaphorePermit>,
-    _load: Option<load::Place>,
+    _load: Option<load::LoadPermit>,
     /// The call runs at low priority.
     pub is_background: bool,
     /// The call pays for its processor time.
@@ -244,19 +244,19 @@ impl Fairness {
     }
 
     /// Waits until a call whose body has arrived may work, and sets its priority.
-    pub async fn schedule(&self, ticket: &mut Ticket, route: &Route, asked: &Asked) -> Result<(), Problem> {
+    pub async fn schedule(&self, ticket: &mut Ticket, route: &Route, ctx: &RequestContext) -> Result<(), Problem> {
         let (share, activity, is_of_customer) =
-            (&*ticket.share, asked.handle().activity(), route.home != Home::Anywhere);
+            (&*ticket.share, ctx.handle().activity(), route.affinity != Affinity::Anywhere);
         if !route.is_of_tenant() {
             return Ok(());
         }
-        let throttle = share.throttle.get_or_init(|| asked.handle().throttle(asked.tenant()));
-        let quotas = asked.view.catalog.quotas();
+        let throttle = share.throttle.get_or_init(|| ctx.handle().throttle(ctx.tenant()));
+        let quotas = ctx.view.catalog.quotas();
         throttle.switch(quotas.throttled);
         if route.weight == Weight::Bulk {
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
-            if activity.is_contended(asked.view.number) && quotas.throttled {
+            if activity.is_contended(ctx.view.number) && quotas.throttled {
                 // A throttled import takes long. One at a time leaves the node's other places to other tenants.
                 ticket.turn = Some(Arc::clone(&share.throttled_bulk).lock_owned().await);
             }
@@ -264,9 +264,9 @@ impl Fairness {
             ticket.places.push(self.bulk.take().await);
             return Ok(());
         }
-        ticket.is_background = asked.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.authors;
+        ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalogue;
         // A forwarded call was counted and has waited at its first node. Two nodes that waited for each other's places would stop.
-        let is_forwarded = asked.came.is_some();
+        let is_forwarded = ctx.forwarded_from.is_some();
         if is_of_customer && !is_forwarded && quotas.calls_per_second > 0 {
             share
                 .count_against(quotas.calls_per_second)
@@ -276,18 +276,18 @@ impl Fairness {
             throttle.count_call();
         }
         let is_contended =
-            if is_of_customer { activity.note(asked.view.number) } else { activity.is_contended(asked.view.number) };
+            if is_of_customer { activity.note(ctx.view.number) } else { activity.is_contended(ctx.view.number) };
         if is_contended && is_of_customer && !ticket.is_background {
             ticket.is_metered = true;
             ticket.turn = Box::pin(self.wait(throttle.admit_call(is_forwarded))).await?;
         }
         if is_contended && !is_forwarded {
-            if !route.authors && ticket.is_background {
+            if !route.writes_catalogue && ticket.is_background {
                 ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
             }
-            if route.authors {
+            if route.writes_catalogue {
                 let _turn =
-                    Box::pin(self.wait(share.edits[usize::from(asked.identity.roles.contains(&Role::Admin))].take()))
+                    Box::pin(self.wait(share.edits[usize::from(ctx.identity.roles.contains(&Role::Admin))].take()))
                         .await?;
                 Box::pin(sleep(EDIT_PAUSE)).await;
             } else if ticket.is_background {
@@ -300,7 +300,7 @@ impl Fairness {
             }
         }
         // Operators and authors get in above all when too much is asked.
-        ticket._load = is_of_customer.then(|| asked.app.load.take()).transpose()?;
+        ticket._load = is_of_customer.then(|| ctx.app.load.take()).transpose()?;
         Ok(())
     }
 

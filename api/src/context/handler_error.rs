@@ -8,7 +8,7 @@ use crate::problem::Problem;
 
 /// Why a handler did not answer.
 #[derive(Debug, PartialEq)]
-pub enum Unanswered {
+pub enum HandlerError {
     /// The client is told this.
     Problem(Problem),
     /// This node leads the customer's shard.
@@ -19,23 +19,23 @@ pub enum Unanswered {
     Moved(CustomerId),
 }
 
-impl From<Problem> for Unanswered {
+impl From<Problem> for HandlerError {
     fn from(problem: Problem) -> Self {
-        Unanswered::Problem(problem)
+        HandlerError::Problem(problem)
     }
 }
 
-impl From<Error> for Unanswered {
+impl From<Error> for HandlerError {
     fn from(error: Error) -> Self {
         if let Error::NotLed { reason } = error {
-            Unanswered::NotLed(reason)
+            HandlerError::NotLed(reason)
         } else if let Error::Moved { into } = error {
-            Unanswered::Moved(into)
+            HandlerError::Moved(into)
         } else {
-            Unanswered::Problem(error.into())
+            HandlerError::Problem(error.into())
         }
     }
 }
 
 /// What a handler answers.
-pub type Answered = Result<Response, Unanswered>;
+pub type HandlerResult = Result<Response, HandlerError>;

@@ -1,30 +1,30 @@
 //! What forwarding needs of the cluster.
 
 use proffer_cluster::ports::propose::Pending;
-use proffer_cluster::requests::Place;
+use proffer_cluster::requests::LeaderLocation;
 use proffer_cluster::transport::Lane;
 use proffer_cluster::{Error, Handle};
 use proffer_engine::keys::{CustomerId, TenantId};
 use tokio::time::Instant;
 
 /// The ways to the nodes that lead. The cluster's [`Handle`] knows them; tests put others in its place.
-pub trait Ways: Send + Sync + 'static {
+pub trait LeaderDirectory: Send + Sync + 'static {
     /// Where calls about a customer are answered, as far as is known.
-    fn place(&self, tenant: &TenantId, customer: &CustomerId) -> Place;
+    fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation;
 
     /// Returns when they may be answered elsewhere than at `was`, at the latest at the deadline.
     fn place_changes<'a>(
         &'a self,
         tenant: &'a TenantId,
         customer: &'a CustomerId,
-        was: Place,
+        was: LeaderLocation,
         deadline: Instant,
     ) -> Pending<'a, ()>;
 
     /// All other nodes that are known.
     fn others(&self) -> Vec<u64>;
 
-    /// Has another node answer a call, which may have `came` from another node already, on the lane that takes both it and its answer.
+    /// Has another node answer a call, which may have `forwarded_from` from another node already, on the lane that takes both it and its answer.
     ///
     /// [`Error::NotLed`]: there is no way to it now, nothing was begun. [`Error::Unknown`]: it may have been.
     fn forward(
@@ -32,13 +32,13 @@ pub trait Ways: Send + Sync + 'static {
         node: u64,
         lane: Lane,
         call: Vec<u8>,
-        came: bool,
+        forwarded_from: bool,
         deadline: Instant,
     ) -> Pending<'_, Result<Vec<u8>, Error>>;
 }
 
-impl Ways for Handle {
-    fn place(&self, tenant: &TenantId, customer: &CustomerId) -> Place {
+impl LeaderDirectory for Handle {
+    fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation {
         Handle::place(self, tenant, customer)
     }
 
@@ -46,7 +46,7 @@ impl Ways for Handle {
         &'a self,
         tenant: &'a TenantId,
         customer: &'a CustomerId,
-        was: Place,
+        was: LeaderLocation,
         deadline: Instant,
     ) -> Pending<'a, ()> {
         Box::pin(Handle::place_changes(self, tenant, customer, was, deadline))
@@ -61,9 +61,9 @@ impl Ways for Handle {
         node: u64,
         lane: Lane,
         call: Vec<u8>,
-        came: bool,
+        forwarded_from: bool,
         deadline: Instant,
     ) -> Pending<'_, Result<Vec<u8>, Error>> {
-        Box::pin(Handle::forward(self, node, lane, call, came, deadline))
+        Box::pin(Handle::forward(self, node, lane, call, forwarded_from, deadline))
     }
 }

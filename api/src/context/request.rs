@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use proffer_cluster::Handle;
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::view::TenantView;
-use proffer_cluster::requests::{CallKey, Place};
+use proffer_cluster::requests::{CallKey, LeaderLocation};
 use proffer_engine::catalog::{Actor, Command, CommandV1, Op, Role};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
@@ -23,15 +23,15 @@ use tokio::time::{Instant, timeout_at};
 use crate::auth::access::{CHANNEL, allows};
 use crate::context::app::App;
 use crate::context::fairness::Ticket;
-use crate::context::handler_error::Unanswered;
+use crate::context::handler_error::HandlerError;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT, PACED_DISCARD_TIMEOUT};
 use crate::problem::Problem;
-use crate::wire::forwarded::Came;
+use crate::wire::forwarded::ForwardedFrom;
 use crate::wire::value;
 
 /// One admitted request.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct RequestContext {
     /// The application.
     pub app: Arc<App>,
     /// Who asks.
@@ -43,7 +43,7 @@ pub struct Asked {
     /// Parameters of the path, decoded.
     pub path: Vec<(String, String)>,
     /// Parameters of the query, decoded.
-    pub query: Queried,
+    pub query: QueryParams,
     /// Headers.
     pub headers: HeaderMap,
     /// The whole body, within its limit.
@@ -55,11 +55,11 @@ pub struct Asked {
     /// The catalogue revision that the client asks for at least.
     pub least_revision: Option<Revision>,
     /// Another node forwarded it.
-    pub came: Option<Came>,
+    pub forwarded_from: Option<ForwardedFrom>,
     /// The profile that the customer's was merged into.
     pub moved: Option<CustomerId>,
     /// The customer it is about, once that is known, and where calls about them were answered then.
-    pub about: OnceLock<(CustomerId, Place)>,
+    pub about: OnceLock<(CustomerId, LeaderLocation)>,
     /// The body has an idempotency key.
     pub keyed: OnceLock<()>,
     /// The places that the call holds, left when the last of it is dropped.
@@ -68,16 +68,16 @@ pub struct Asked {
 
 /// Parameters of a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Queried(BTreeMap<String, String>);
+pub struct QueryParams(BTreeMap<String, String>);
 
-impl Queried {
+impl QueryParams {
     /// Reads the query of `uri`.
     ///
     /// # Errors
     /// A parameter that is given twice or cannot be decoded.
     pub fn read(uri: &Uri) -> Result<Self, Problem> {
         if uri.query().is_none_or(str::is_empty) {
-            return Ok(Queried::default());
+            return Ok(QueryParams::default());
         }
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|error| Problem::invalid("/query", error.to_string()))?;
@@ -88,7 +88,7 @@ impl Queried {
             }
             query.insert(name, value);
         }
-        Ok(Queried(query))
+        Ok(QueryParams(query))
     }
 
     /// Refuses parameters that are not in `known`.
@@ -136,7 +136,7 @@ pub fn tenant_view(app: &App, identity: &Identity) -> Result<Arc<TenantView>, Pr
     app.handle.tenant(&identity.tenant).ok_or_else(|| Problem::Forbidden("the tenant is gone".to_owned()))
 }
 
-impl Asked {
+impl RequestContext {
     /// The cluster.
     pub fn handle(&self) -> &Handle {
         &self.app.handle
@@ -152,14 +152,16 @@ impl Asked {
     ///
     /// # Errors
     /// It does, or nobody is known to: the call is not answered here.
-    pub fn at_home(&self, named: &CustomerId) -> Result<CustomerId, Unanswered> {
+    pub fn require_leader(&self, named: &CustomerId) -> Result<CustomerId, HandlerError> {
         let customer = self.moved.as_ref().unwrap_or(named);
-        let place = self.app.ways.place(self.tenant(), customer);
+        let place = self.app.leaders.place(self.tenant(), customer);
         let _ = self.about.set((customer.clone(), place));
         match place {
-            Place::Here => Ok(customer.clone()),
-            Place::At(node) => Err(Unanswered::Elsewhere(node)),
-            Place::Nowhere => Err(Unanswered::NotLed("nobody is known to lead the customer's shard".to_owned())),
+            LeaderLocation::Here => Ok(customer.clone()),
+            LeaderLocation::At(node) => Err(HandlerError::Elsewhere(node)),
+            LeaderLocation::Nowhere => {
+                Err(HandlerError::NotLed("nobody is known to lead the customer's shard".to_owned()))
+            }
         }
     }
 
@@ -183,9 +185,9 @@ impl Asked {
     ///
     /// # Errors
     /// The tenant is gone.
-    pub fn renewed(&self) -> Result<Asked, Problem> {
+    pub fn renewed(&self) -> Result<RequestContext, Problem> {
         let view = tenant_view(&self.app, &self.identity)?;
-        Ok(Asked { view, about: OnceLock::new(), ..self.clone() })
+        Ok(RequestContext { view, about: OnceLock::new(), ..self.clone() })
     }
 
     /// Returns true if the caller may write single profiles.
@@ -234,7 +236,7 @@ impl Asked {
     /// The body as a JSON value.
     ///
     /// # Errors
-    /// As [`Asked::bytes`], and malformed JSON.
+    /// As [`RequestContext::bytes`], and malformed JSON.
     pub fn json(&self) -> Result<Value, Problem> {
         value::read(self.bytes(Accepted::Json)?)
     }

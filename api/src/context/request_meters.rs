@@ -32,7 +32,7 @@ const STATUSES: [StatusCode; 19] = [
 
 /// Where a route stands in the list of all routes.
 #[derive(Clone, Copy, Debug)]
-pub struct Place(pub usize);
+pub struct RouteIndex(pub usize);
 
 /// Answers by route.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Requests {
     }
 
     /// One was answered.
-    pub fn note(&self, Place(place): Place, status: StatusCode, took: Duration) {
+    pub fn note(&self, RouteIndex(place): RouteIndex, status: StatusCode, took: Duration) {
         let (_, answers) = &self.0[place];
         answers.took.note(took);
         let known = STATUSES.iter().position(|known| *known == status);
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn an_answer_counts_for_its_route_and_status() {
         let requests = Requests::new(routes());
-        let place = |path| Place(routes().iter().position(|route| route.path == path).unwrap());
+        let place = |path| RouteIndex(routes().iter().position(|route| route.path == path).unwrap());
         let took = Duration::from_millis(2);
         for status in [StatusCode::OK, StatusCode::OK, StatusCode::TOO_MANY_REQUESTS, StatusCode::IM_A_TEAPOT] {
             requests.note(place("/api/v1/recommend"), status, took);

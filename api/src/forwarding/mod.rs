@@ -1,6 +1,6 @@
 //! Calls about one customer are answered by the node that leads the customer's shard, whichever node is asked.
 //!
-//! A handler says whom its call is about ([`Asked::at_home`]). Where another node leads, the call goes there **whole** and its answer
+//! A handler says whom its call is about ([`RequestContext::require_leader`]). Where another node leads, the call goes there **whole** and its answer
 //! comes back as bytes: a decision is rendered where it was made. The node that was asked (the *entry*) waits while nobody leads,
 //! and asks again after a link broke if the call may be repeated. A node in between does neither: it answers at once that it
 //! does not lead, or passes the call on if it knows who does and it has been forwarded once only.
@@ -21,14 +21,14 @@ use proffer_engine::keys::{CustomerId, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::{Instrument, debug_span};
 
-use crate::auth::access::{Home, Repeat, Route, Weight};
-use crate::context::handler_error::Unanswered;
-use crate::context::request::Asked;
+use crate::auth::access::{Affinity, RetryPolicy, Route, Weight};
+use crate::context::handler_error::HandlerError;
+use crate::context::request::RequestContext;
 use crate::forwarding::wire::{ForwardedAnswer, ForwardedCall, response};
 use crate::ids::REQUEST_ID;
 use crate::limits::{FORWARDS_MAX, LAST_WORD, LOOK_AGAIN, LOST_RETRY_AFTER_MS, MOVES_MAX};
 use crate::problem::Problem;
-use crate::wire::forwarded::Unfinished;
+use crate::wire::forwarded::Reroute;
 
 /// Headers of a call that the node which answers it needs, and those by which it is followed (W3C Trace Context), also if this node follows none.
 /// What else a client sends changes no answer.
@@ -59,29 +59,33 @@ enum Sent {
 ///
 /// # Errors
 /// What the client is told.
-pub async fn answer<F>(asked: Asked, route: &Route, handler: impl Fn(Arc<Asked>) -> F) -> Result<Response, Problem>
+pub async fn answer<F>(
+    ctx: RequestContext,
+    route: &Route,
+    handler: impl Fn(Arc<RequestContext>) -> F,
+) -> Result<Response, Problem>
 where
-    F: Future<Output = Result<Response, Unanswered>>,
+    F: Future<Output = Result<Response, HandlerError>>,
 {
-    let mut asked = Arc::new(asked);
+    let mut ctx = Arc::new(ctx);
     let mut doubt = Doubt { repeat: None, in_doubt: false };
     let mut moves = 0;
     loop {
-        let answered = handler(Arc::clone(&asked)).await;
+        let answered = handler(Arc::clone(&ctx)).await;
         // Only who has read the body knows whether it has a key.
-        doubt.repeat = may_repeat(route.home, &asked);
+        doubt.repeat = may_repeat(route.affinity, &ctx);
         let sent = match answered {
             Ok(response) => Sent::Answered(response),
-            Err(Unanswered::Problem(problem)) if is_lost(&problem) => Sent::Lost,
-            Err(Unanswered::Problem(problem)) => return Err(doubt.judge(problem)),
-            Err(Unanswered::NotLed(reason)) => Sent::NotLed(reason),
-            Err(Unanswered::Moved(into)) => Sent::Moved(into),
-            Err(Unanswered::Elsewhere(node)) => {
+            Err(HandlerError::Problem(problem)) if is_lost(&problem) => Sent::Lost,
+            Err(HandlerError::Problem(problem)) => return Err(doubt.judge(problem)),
+            Err(HandlerError::NotLed(reason)) => Sent::NotLed(reason),
+            Err(HandlerError::Moved(into)) => Sent::Moved(into),
+            Err(HandlerError::Elsewhere(node)) => {
                 let span = debug_span!("forward", otel.kind = "client", to = %format_args!("n{node}"));
-                send(&asked, node).instrument(span).await.map_err(|problem| doubt.judge(problem))?
+                send(&ctx, node).instrument(span).await.map_err(|problem| doubt.judge(problem))?
             }
         };
-        if asked.came.is_some() {
+        if ctx.forwarded_from.is_some() {
             return Ok(pass_back(sent));
         }
         let reason = match sent {
@@ -93,31 +97,31 @@ where
                 if moves > MOVES_MAX {
                     return Err(doubt.judge(Error::Moved { into }.into()));
                 }
-                let again = asked.renewed().map_err(|problem| doubt.judge(problem))?;
-                asked = Arc::new(Asked { moved: Some(into), ..again });
+                let again = ctx.renewed().map_err(|problem| doubt.judge(problem))?;
+                ctx = Arc::new(RequestContext { moved: Some(into), ..again });
                 continue;
             }
         };
         let again = match route.weight {
-            Weight::Ordinary => look_again(&asked, &reason).await,
+            Weight::Ordinary => look_again(&ctx, &reason).await,
             // It is cut by shard, and each part waits for itself.
             Weight::Bulk => Err(not_led(reason)),
         };
-        asked = Arc::new(again.map_err(|problem| doubt.judge(problem))?);
+        ctx = Arc::new(again.map_err(|problem| doubt.judge(problem))?);
     }
 }
 
 /// Waits until the call may be answered elsewhere than where it was sent, for as long as its client waits.
-async fn look_again(asked: &Asked, reason: &str) -> Result<Asked, Problem> {
-    let (begin, last) = (Instant::now(), asked.deadline.checked_sub(LAST_WORD).unwrap_or(asked.deadline));
+async fn look_again(ctx: &RequestContext, reason: &str) -> Result<RequestContext, Problem> {
+    let (begin, last) = (Instant::now(), ctx.deadline.checked_sub(LAST_WORD).unwrap_or(ctx.deadline));
     if begin < last {
-        if let Some((customer, was)) = asked.about.get() {
-            asked.app.ways.place_changes(asked.tenant(), customer, *was, last).await;
+        if let Some((customer, was)) = ctx.about.get() {
+            ctx.app.leaders.place_changes(ctx.tenant(), customer, *was, last).await;
         }
         // A hint that flutters must not keep a core busy.
         sleep_until(last.min(begin + LOOK_AGAIN)).await;
         if Instant::now() < last {
-            return asked.renewed();
+            return ctx.renewed();
         }
     }
     Err(not_led(reason.to_owned()))
@@ -129,32 +133,32 @@ fn not_led(reason: String) -> Problem {
 
 /// What a node in between answers to the one before it: that waits and repeats, not this one.
 fn pass_back(sent: Sent) -> Response {
-    let (problem, unfinished) = match sent {
+    let (problem, reroute) = match sent {
         Sent::Answered(response) => return response,
-        Sent::NotLed(reason) => (not_led(reason.clone()), Unfinished::NotLed(reason)),
-        Sent::Lost => (lost(), Unfinished::Lost),
-        Sent::Moved(into) => (Error::Moved { into: into.clone() }.into(), Unfinished::Moved(into)),
+        Sent::NotLed(reason) => (not_led(reason.clone()), Reroute::NotLed(reason)),
+        Sent::Lost => (lost(), Reroute::Lost),
+        Sent::Moved(into) => (Error::Moved { into: into.clone() }.into(), Reroute::Moved(into)),
     };
     let mut response = problem.into_response();
-    response.extensions_mut().insert(unfinished);
+    response.extensions_mut().insert(reroute);
     response
 }
 
-async fn send(asked: &Asked, node: u64) -> Result<Sent, Problem> {
-    let forwards = asked.came.as_ref().map_or(0, |came| came.forwards);
+async fn send(ctx: &RequestContext, node: u64) -> Result<Sent, Problem> {
+    let forwards = ctx.forwarded_from.as_ref().map_or(0, |forwarded_from| forwarded_from.forwards);
     if forwards >= FORWARDS_MAX {
         return Ok(Sent::NotLed(format!("the call was forwarded {forwards} times, and node n{node} leads")));
     }
-    let target = asked.uri.path_and_query().map(|target| target.clone().into()).unwrap_or_default();
+    let target = ctx.uri.path_and_query().map(|target| target.clone().into()).unwrap_or_default();
     let call = ForwardedCall {
         forwards: forwards + 1,
-        body: asked.body.clone(),
-        moved: asked.moved.clone(),
-        ..call_of(asked, asked.method.clone(), target)
+        body: ctx.body.clone(),
+        moved: ctx.moved.clone(),
+        ..call_of(ctx, ctx.method.clone(), target)
     };
     let call = call.encode().map_err(|too_large| Problem::invalid("", too_large.to_string()))?;
-    let (ways, came) = (&asked.app.ways, asked.came.is_some());
-    let mut answer = match ways.forward(node, Lane::of(call.len()), call, came, asked.deadline).await {
+    let (leaders, forwarded_from) = (&ctx.app.leaders, ctx.forwarded_from.is_some());
+    let mut answer = match leaders.forward(node, Lane::of(call.len()), call, forwarded_from, ctx.deadline).await {
         // So a node answers that cannot ask its router yet.
         Ok(bytes) if bytes.is_empty() => return Ok(Sent::NotLed(format!("node n{node} is starting"))),
         Ok(bytes) => ForwardedAnswer::decode(bytes),
@@ -163,7 +167,7 @@ async fn send(asked: &Asked, node: u64) -> Result<Sent, Problem> {
         Err(error) => return Err(error.into()),
     };
     if let Ok(ForwardedAnswer::Kept(number)) = answer {
-        let fetched = ways.forward(node, Lane::Bulk, wire::fetch(number), came, asked.deadline).await;
+        let fetched = leaders.forward(node, Lane::Bulk, wire::fetch(number), forwarded_from, ctx.deadline).await;
         answer = fetched.map_or(Ok(ForwardedAnswer::Lost), ForwardedAnswer::decode);
     }
     Ok(match answer {
@@ -180,15 +184,15 @@ async fn send(asked: &Asked, node: u64) -> Result<Sent, Problem> {
 }
 
 /// A call of the same caller that goes no further than where it is sent.
-fn call_of(asked: &Asked, method: Method, target: Uri) -> ForwardedCall {
-    let headers = HEADERS.iter().filter_map(|name| Some((name.clone(), asked.headers.get(name)?.clone())));
+fn call_of(ctx: &RequestContext, method: Method, target: Uri) -> ForwardedCall {
+    let headers = HEADERS.iter().filter_map(|name| Some((name.clone(), ctx.headers.get(name)?.clone())));
     let mut headers = headers.collect();
-    if let Some(spans) = &asked.app.config.spans {
+    if let Some(spans) = &ctx.app.config.spans {
         spans.hand_on(&mut headers);
     }
     ForwardedCall {
         forwards: FORWARDS_MAX,
-        least_revision: asked.least_revision.unwrap_or(Revision(0)).max(asked.view.revision),
+        least_revision: ctx.least_revision.unwrap_or(Revision(0)).max(ctx.view.revision),
         method,
         target,
         headers,
@@ -198,9 +202,9 @@ fn call_of(asked: &Asked, method: Method, target: Uri) -> ForwardedCall {
 }
 
 /// Has another node do something on behalf of the same caller, of which it is enough to have tried it.
-pub async fn tell(asked: &Asked, node: u64, method: Method, target: Uri, deadline: Instant) {
-    let Ok(call) = call_of(asked, method, target).encode() else { return };
-    let told = asked.app.ways.forward(node, Lane::of(call.len()), call, true, deadline).await;
+pub async fn tell(ctx: &RequestContext, node: u64, method: Method, target: Uri, deadline: Instant) {
+    let Ok(call) = call_of(ctx, method, target).encode() else { return };
+    let told = ctx.app.leaders.forward(node, Lane::of(call.len()), call, true, deadline).await;
     if let Err(error) = told {
         tracing::info!(node, %error, "another node was not told");
     }
@@ -208,7 +212,7 @@ pub async fn tell(asked: &Asked, node: u64, method: Method, target: Uri, deadlin
 
 /// Whether an earlier attempt may have taken effect.
 struct Doubt {
-    repeat: Option<Repeat>,
+    repeat: Option<RetryPolicy>,
     in_doubt: bool,
 }
 
@@ -219,7 +223,7 @@ impl Doubt {
     /// There must be no other.
     fn lose(&mut self) -> Result<String, Problem> {
         let repeat = self.repeat.ok_or_else(lost)?;
-        self.in_doubt |= repeat != Repeat::Read;
+        self.in_doubt |= repeat != RetryPolicy::Read;
         Ok("the node that leads was lost".to_owned())
     }
 
@@ -235,12 +239,12 @@ impl Doubt {
     }
 }
 
-fn may_repeat(home: Home, asked: &Asked) -> Option<Repeat> {
-    let is_keyed = asked.headers.contains_key("idempotency-key") || asked.keyed.get().is_some();
-    match home {
-        Home::Anywhere => None,
-        Home::Customer(Repeat::Keyed) if !is_keyed => None,
-        Home::Customer(repeat) => Some(repeat),
+fn may_repeat(affinity: Affinity, ctx: &RequestContext) -> Option<RetryPolicy> {
+    let is_keyed = ctx.headers.contains_key("idempotency-key") || ctx.keyed.get().is_some();
+    match affinity {
+        Affinity::Anywhere => None,
+        Affinity::Customer(RetryPolicy::Keyed) if !is_keyed => None,
+        Affinity::Customer(repeat) => Some(repeat),
     }
 }
 

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_cluster::ports::offload::{self, Lane};
+use proffer_cluster::ports::offload::{self, Pool};
 
-use crate::context::request::Asked;
+use crate::context::request::RequestContext;
 use crate::limits::COMPUTATION_SLICE;
 use crate::problem::Problem;
 
@@ -15,33 +15,33 @@ use crate::problem::Problem;
 /// # Errors
 /// Those of `work`, and [`Problem::Internal`] if it panics.
 pub(super) async fn run_paced<T: Send + 'static>(
-    asked: &Arc<Asked>,
-    work: impl FnOnce(&Asked, &dyn Fn()) -> Result<T, Problem> + Send + 'static,
+    ctx: &Arc<RequestContext>,
+    work: impl FnOnce(&RequestContext, &dyn Fn()) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let own = Arc::clone(asked);
+    let own = Arc::clone(ctx);
     let job = move || {
         let slice_begun = Cell::new(None);
         work(&own, &|| pace(&own, &slice_begun))
     };
-    offload::call(&*asked.app.config.offload, Lane::Background, job).await.map_err(|lost| {
+    offload::call(&*ctx.app.config.offload, Pool::Background, job).await.map_err(|lost| {
         tracing::error!(%lost, "an import could not be checked");
         Problem::Internal
     })?
 }
 
 /// Pauses after each slice of processor time. A tenant that is alone reads no processor clock.
-fn pace(asked: &Asked, slice_begun: &Cell<Option<Duration>>) {
-    if !asked.handle().activity().is_contended(asked.view.number) {
+fn pace(ctx: &RequestContext, slice_begun: &Cell<Option<Duration>>) {
+    if !ctx.handle().activity().is_contended(ctx.view.number) {
         return slice_begun.set(None);
     }
-    let config = &asked.app.config;
+    let config = &ctx.app.config;
     let now = config.clock.thread_time();
     let used = slice_begun.get().map(|begun| now.saturating_sub(begun));
     if used.is_some_and(|used| used < COMPUTATION_SLICE) {
         return;
     }
     slice_begun.set(Some(now));
-    if let Some((used, throttle)) = used.zip(asked.handle().throttle_in_force(asked.tenant())) {
+    if let Some((used, throttle)) = used.zip(ctx.handle().throttle_in_force(ctx.tenant())) {
         config.offload.pause(throttle.computation_pause(used));
     }
 }

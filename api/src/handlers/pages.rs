@@ -5,7 +5,7 @@ use proffer_engine::catalog::table::Resolved;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::Ref;
 
-use crate::context::request::Asked;
+use crate::context::request::RequestContext;
 use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
 use crate::problem::Problem;
 
@@ -13,8 +13,8 @@ use crate::problem::Problem;
 ///
 /// # Errors
 /// None, or too many.
-pub fn limit(asked: &Asked) -> Result<usize, Problem> {
-    match asked.query.get("limit").map(str::parse) {
+pub fn limit(ctx: &RequestContext) -> Result<usize, Problem> {
+    match ctx.query.get("limit").map(str::parse) {
         None => Ok(PAGE_DEFAULT),
         Some(Ok(limit)) if (1..=PAGE_MAX).contains(&limit) => Ok(limit),
         Some(_) => Err(Problem::invalid("/query/limit", format!("must be a whole number from 1 to {PAGE_MAX}"))),
@@ -33,12 +33,12 @@ impl Page {
     ///
     /// # Errors
     /// It has another member, or one that means nothing.
-    pub fn read(asked: &Asked) -> Result<Self, Problem> {
+    pub fn read(ctx: &RequestContext) -> Result<Self, Problem> {
         let offer = |member: &str| {
-            let name = asked.query.get(member);
-            name.map(|name| offer_of(&asked.view.catalog, member, name)).transpose()
+            let name = ctx.query.get(member);
+            name.map(|name| offer_of(&ctx.view.catalog, member, name)).transpose()
         };
-        Ok(Page { only: offer("offerId")?, after: offer("cursor")?, limit: limit(asked)? })
+        Ok(Page { only: offer("offerId")?, after: offer("cursor")?, limit: limit(ctx)? })
     }
 
     /// What is on it of `all`, which come by offer; and whether more follow.

@@ -7,12 +7,12 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncod
 use prometheus_client::metrics::MetricType;
 
 /// Writes families. A family is there, with its help, also while it has no row.
-pub struct Pen<'a>(DescriptorEncoder<'a>);
+pub struct MetricsEncoder<'a>(DescriptorEncoder<'a>);
 
-impl<'a> Pen<'a> {
+impl<'a> MetricsEncoder<'a> {
     /// One that writes to `encoder`.
     pub fn new(encoder: DescriptorEncoder<'a>) -> Self {
-        Pen(encoder)
+        MetricsEncoder(encoder)
     }
 
     /// One number that goes up and down.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
-use proffer_cluster::client::gauges::Figures;
+use proffer_cluster::client::gauges::Gauges;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::prometheus_text::{CONTENT_TYPE, encode};
@@ -17,30 +17,30 @@ use prometheus_client::registry::Registry;
 
 use crate::auth::access::{Content, MONITOR, Route, route};
 use crate::context::app::App;
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::gate::Routes;
-use encoder::Pen;
+use encoder::MetricsEncoder;
 
 /// What one scrape is written from.
 #[derive(Debug)]
 struct Scrape {
     app: Arc<App>,
-    figures: Figures,
+    gauges: Gauges,
 }
 
 impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        families::write(&mut Pen::new(encoder), &self.app, &self.figures)
+        families::write(&mut MetricsEncoder::new(encoder), &self.app, &self.gauges)
     }
 }
 
 /// `GET /metrics`.
-pub async fn scrape(asked: Arc<Asked>) -> Answered {
-    let mut figures = asked.handle().figures().await;
-    figures.usage.iter_mut().for_each(|(tenant, tables)| tables.extend(asked.app.usage(tenant)));
+pub async fn scrape(ctx: Arc<RequestContext>) -> HandlerResult {
+    let mut gauges = ctx.handle().gauges().await;
+    gauges.usage.iter_mut().for_each(|(tenant, tables)| tables.extend(ctx.app.usage(tenant)));
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Scrape { app: Arc::clone(&asked.app), figures }));
+    registry.register_collector(Box::new(Scrape { app: Arc::clone(&ctx.app), gauges }));
     let mut text = String::new();
     encode(&mut text, &registry).expect("a string takes everything");
     let mut response = Response::new(Body::from(text));
@@ -51,7 +51,7 @@ pub async fn scrape(asked: Arc<Asked>) -> Answered {
 /// Adds `GET /metrics`.
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(
-        Route { in_trouble: true, ..route("GET", "/metrics", MONITOR) }
+        Route { works_without_lease: true, ..route("GET", "/metrics", MONITOR) }
             .says("What this node counts, in Prometheus' format")
             .answers(&[200], Content::Text),
         scrape,

@@ -15,9 +15,9 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::auth::access::{Access, Content, Home, Repeat, Route, Takes};
+use crate::auth::access::{Access, Affinity, Content, RetryPolicy, Route, Takes};
 use crate::context::app::App;
-use crate::context::request::Queried;
+use crate::context::request::QueryParams;
 use crate::handlers::admin::cluster::META;
 use crate::handlers::insights::budget::LINEARIZABLE;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_MAX};
@@ -59,7 +59,7 @@ const QUERY: &[(&str, &str)] = &[
 ];
 
 /// `GET /api/v1/docs`: the same for people, without anything from elsewhere.
-pub async fn serve_page(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
+pub async fn serve_page(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     const PAGE: &str = include_str!("page.html");
     let hash_of = |tag: &str| {
         let inner = PAGE.split_once(&format!("<{tag}>")).and_then(|(_, rest)| rest.split_once(&format!("</{tag}>")));
@@ -91,8 +91,8 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     let written: Vec<Vec<Value>> = routes
         .iter()
         .map(|route| match route.contract.answers {
-            Content::Json(looks) | Content::Lines(looks) => vec![looks(&mut generator).to_value()],
-            Content::JsonOrLines(looks, lines) => [looks, lines].map(|of| of(&mut generator).to_value()).into(),
+            Content::Json(schema_of) | Content::Lines(schema_of) => vec![schema_of(&mut generator).to_value()],
+            Content::JsonOrLines(schema_of, lines) => [schema_of, lines].map(|of| of(&mut generator).to_value()).into(),
             Content::Nothing
             | Content::Text
             | Content::File
@@ -225,7 +225,7 @@ fn parameters(route: &Route) -> Vec<Value> {
     let in_path = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let mut parameters: Vec<Value> =
         in_path.map(|name| json!({"name": name, "in": "path", "required": true, "schema": named_by(name)})).collect();
-    let wait = route.authors.then_some("wait");
+    let wait = route.writes_catalogue.then_some("wait");
     for name in route.contract.query.iter().copied().chain(wait) {
         let meaning = QUERY.iter().find(|(known, _)| *known == name).map_or("", |(_, meaning)| meaning);
         let mut parameter = json!({"name": name, "in": "query", "description": meaning, "schema": asked_for(name)});
@@ -245,7 +245,7 @@ fn parameters(route: &Route) -> Vec<Value> {
             revision,
         );
     }
-    if route.contract.keyed || matches!(route.home, Home::Customer(Repeat::Keyed)) {
+    if route.contract.keyed || matches!(route.affinity, Affinity::Customer(RetryPolicy::Keyed)) {
         let key = json!({"type": "string", "pattern": format!(r"^[\t -~]{{1,{IDEMPOTENCY_KEY_BYTES_MAX}}}$")});
         header("Idempotency-Key", "The same key gives the same answer, and takes nothing twice.", key);
     }

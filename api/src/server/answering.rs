@@ -14,7 +14,7 @@ use tower::ServiceExt;
 use crate::Interface;
 use crate::forwarding::wire::{ForwardedAnswer, ForwardedCall, Forwarding};
 use crate::limits::KEPT_ANSWERS_BYTES_MAX;
-use crate::wire::forwarded::{Came, Unfinished};
+use crate::wire::forwarded::{ForwardedFrom, Reroute};
 
 /// Answers what other nodes forward.
 #[derive(Clone, Debug)]
@@ -94,15 +94,16 @@ impl KeptAnswers {
 
 async fn answer(interface: Interface, call: ForwardedCall, deadline: Instant) -> ForwardedAnswer {
     let moved = call.moved.clone();
-    let came = Came { forwards: call.forwards, least_revision: call.least_revision, deadline, moved };
+    let forwarded_from =
+        ForwardedFrom { forwards: call.forwards, least_revision: call.least_revision, deadline, moved };
     let mut request = call.into_request();
-    request.extensions_mut().insert(came);
+    request.extensions_mut().insert(forwarded_from);
     let response = interface.oneshot(request).await.unwrap_or_else(|never| match never {});
     let (parts, body) = response.into_parts();
-    match parts.extensions.get::<Unfinished>() {
-        Some(Unfinished::NotLed(reason)) => return ForwardedAnswer::NotLed(reason.clone()),
-        Some(Unfinished::Lost) => return ForwardedAnswer::Lost,
-        Some(Unfinished::Moved(into)) => return ForwardedAnswer::Moved(into.clone()),
+    match parts.extensions.get::<Reroute>() {
+        Some(Reroute::NotLed(reason)) => return ForwardedAnswer::NotLed(reason.clone()),
+        Some(Reroute::Lost) => return ForwardedAnswer::Lost,
+        Some(Reroute::Moved(into)) => return ForwardedAnswer::Moved(into.clone()),
         None => {}
     }
     match body.collect().await {

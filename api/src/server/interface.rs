@@ -15,16 +15,16 @@ use futures_util::future::{BoxFuture, Either};
 use tokio::time::Instant;
 use tower::Service;
 
-use crate::auth::access::{Home, Route};
+use crate::auth::access::{Affinity, Route};
 use crate::context::app::App;
-use crate::context::request_meters::Place;
+use crate::context::request_meters::RouteIndex;
 use crate::gate::unwanted;
 use crate::ids::REQUEST_ID;
 use crate::limits::BUSY_PAUSE;
 use crate::response::Pause;
 use crate::server::middleware::{label, surround};
 use crate::server::routes::{all, routes};
-use crate::wire::forwarded::Came;
+use crate::wire::forwarded::ForwardedFrom;
 
 /// The HTTP interface of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -46,11 +46,11 @@ impl Interface {
     }
 
     /// The route of a call that is not worth more than a look at its head now.
-    fn refuses(&self, request: &Request) -> Option<Place> {
+    fn refuses(&self, request: &Request) -> Option<RouteIndex> {
         /// Of customers. Those whose path names one are left to the gate.
-        static ROUTES: LazyLock<Vec<(&Route, Place)>> = LazyLock::new(|| {
-            let routes = routes().iter().zip((0..).map(Place));
-            routes.filter(|(route, _)| route.home != Home::Anywhere && !route.path.contains('{')).collect()
+        static ROUTES: LazyLock<Vec<(&Route, RouteIndex)>> = LazyLock::new(|| {
+            let routes = routes().iter().zip((0..).map(RouteIndex));
+            routes.filter(|(route, _)| route.affinity != Affinity::Anywhere && !route.path.contains('{')).collect()
         });
         let is_asked = |route: &Route| request.uri().path() == route.path && request.method().as_str() == route.method;
         let asked = || ROUTES.iter().find(|(route, _)| is_asked(route)).map(|(_, place)| *place);
@@ -70,7 +70,7 @@ impl Service<Request> for Interface {
     fn call(&mut self, request: Request) -> Self::Future {
         let Some(place) = self.refuses(&request) else { return Either::Left(self.router.call(request)) };
         let (app, begun) = (Arc::clone(&self.app), Instant::now());
-        let is_forwarded = request.extensions().get::<Came>().is_some();
+        let is_forwarded = request.extensions().get::<ForwardedFrom>().is_some();
         Either::Right(Box::pin(async move {
             let id = app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
             let mut response = unwanted(&app, request, app.load.refuse()).await.into_response();

@@ -18,7 +18,7 @@ use crate::context::app::App;
 use crate::gate::unwanted;
 use crate::ids::REQUEST_ID;
 use crate::problem::Problem;
-use crate::wire::forwarded::Unfinished;
+use crate::wire::forwarded::Reroute;
 
 /// The outermost layer.
 pub async fn surround(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
@@ -45,7 +45,7 @@ pub async fn surround(State(app): State<Arc<App>>, mut request: Request, next: N
         tracing::error!(request_id = id.to_str().unwrap_or_default(), "a handler panicked");
         Problem::Internal.into_response()
     });
-    let is_passed_back = response.extensions().get::<Unfinished>().is_some();
+    let is_passed_back = response.extensions().get::<Reroute>().is_some();
     if response.status().is_server_error() && !is_passed_back {
         let request_id = id.to_str().unwrap_or_default();
         tracing::warn!(request_id, status = response.status().as_u16(), "failed");

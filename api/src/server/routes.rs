@@ -9,7 +9,7 @@ use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, Content, Route, route};
 use crate::context::app::App;
-use crate::context::request::Queried;
+use crate::context::request::QueryParams;
 use crate::gate::Routes;
 use crate::handlers::{admin, catalogue, customers, decisions, insights};
 use crate::problem::Problem;
@@ -60,7 +60,7 @@ fn document_routes(routes: Routes) -> Routes {
 }
 
 /// `GET /api/v1/openapi.json`.
-async fn serve_document(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
+async fn serve_document(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     static BYTES: LazyLock<Bytes> =
         LazyLock::new(|| serde_json::to_vec(document()).expect("a JSON value can be written").into());
     Ok(openapi::page(BYTES.clone().into(), "application/json"))
@@ -93,10 +93,10 @@ mod tests {
         let (mut count, mut waited) = (0, 0);
         for route in written {
             count += 1;
-            waited += usize::from(route.authors);
+            waited += usize::from(route.writes_catalogue);
         }
         assert_eq!((count, waited), (5 * 14 + 5 + 5, count));
-        assert!(routes().iter().all(|route| !(route.authors && route.method == "GET")));
+        assert!(routes().iter().all(|route| !(route.writes_catalogue && route.method == "GET")));
     }
 
     #[test]

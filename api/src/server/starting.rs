@@ -10,7 +10,7 @@ use proffer_cluster::{Handle, Outcome};
 
 use crate::auth::access::{MONITOR, allows};
 use crate::auth::key::Pepper;
-use crate::context::request::Queried;
+use crate::context::request::QueryParams;
 use crate::gate::knows_no_keys;
 use crate::handlers::admin::probes;
 use crate::ids::{REQUEST_ID, RequestIds};
@@ -51,7 +51,7 @@ impl Starting {
     }
 
     fn not_ready(&self, request: &Request) -> Result<Response, Problem> {
-        let verbose = Queried::read(request.uri())?.flag("verbose")?;
+        let verbose = QueryParams::read(request.uri())?.flag("verbose")?;
         let details = verbose.then(|| {
             let status = self
                 .handle

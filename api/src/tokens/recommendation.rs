@@ -15,7 +15,7 @@ use proffer_engine::codec;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::decision::{Ghost, PropositionKind};
-use proffer_engine::profile::receptions::Audience;
+use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::time::Timestamp;
 use sha2::Sha256;
 
@@ -49,7 +49,7 @@ pub struct Token {
     /// What was withheld.
     pub ghosts: Vec<Ghost>,
     /// The customer, as online learners saw them.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
 }
 
 /// Place in the flow's experiment.
@@ -257,7 +257,7 @@ mod tests {
             arm: TokenArm::Treated,
             propositions: vec![proposition; propositions],
             ghosts: Vec::new(),
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
         }
     }
 
@@ -293,7 +293,7 @@ mod tests {
         let mut largest = token(PROPOSITIONS_MAX as usize);
         largest.tenant = TenantId::new("t".repeat(64));
         let groups = Groups::of([0; 8]);
-        largest.audiences = vec![Audience { model: ModelKey(u32::MAX), groups }; LEARNERS_PER_FLOW];
+        largest.feature_bins = vec![FeatureBins { model: ModelKey(u32::MAX), groups }; LEARNERS_PER_FLOW];
         assert!(keys().seal(largest).len() <= RECOMMENDATION_ID_BYTES_MAX);
     }
 

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 /// What a request that another node forwarded carries beside what its client sent. Clients cannot set it: it travels as a type,
 /// not as a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Came {
+pub struct ForwardedFrom {
     /// How often it was forwarded.
     pub forwards: u8,
     /// The revision that the node before had.
@@ -19,7 +19,7 @@ pub struct Came {
 
 /// What a response to another node carries in place of an answer for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unfinished {
+pub enum Reroute {
     /// Nothing was begun.
     NotLed(String),
     /// It is not known whether it was.

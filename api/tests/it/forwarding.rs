@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
-use proffer_api::context::leader_directory::Ways;
+use proffer_api::context::leader_directory::LeaderDirectory;
 use proffer_api::forwarding::wire::Forwarding;
 use proffer_api::server::answering::Answering;
 use proffer_cluster::Error;
 use proffer_cluster::ports::propose::Pending;
-use proffer_cluster::requests::{Forwarded, Place};
+use proffer_cluster::requests::{Forwarded, LeaderLocation};
 use proffer_cluster::transport::Lane;
 use proffer_engine::keys::{CustomerId, TenantId};
 use serde_json::{Value, json};
@@ -34,10 +34,10 @@ enum Way {
 
 /// Ways to one other node.
 struct Script {
-    place: watch::Sender<Place>,
+    place: watch::Sender<LeaderLocation>,
     to: Arc<dyn Forwarded>,
     /// What happens to the next calls; from then on all pass.
-    ways: Mutex<Vec<Way>>,
+    leaders: Mutex<Vec<Way>>,
     sent: Mutex<Vec<Vec<u8>>>,
 }
 
@@ -45,11 +45,11 @@ const OTHER: u64 = 2;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Script {
-    fn to(node: &Node, place: Place, ways: &[Way]) -> Arc<Script> {
+    fn to(node: &Node, place: LeaderLocation, leaders: &[Way]) -> Arc<Script> {
         Arc::new(Script {
             place: watch::Sender::new(place),
             to: Arc::new(Answering::new(node.interface.clone(), 7)),
-            ways: Mutex::new(ways.to_vec()),
+            leaders: Mutex::new(leaders.to_vec()),
             sent: Mutex::default(),
         })
     }
@@ -59,8 +59,8 @@ impl Script {
     }
 }
 
-impl Ways for Script {
-    fn place(&self, _: &TenantId, _: &CustomerId) -> Place {
+impl LeaderDirectory for Script {
+    fn place(&self, _: &TenantId, _: &CustomerId) -> LeaderLocation {
         *self.place.borrow()
     }
 
@@ -68,7 +68,7 @@ impl Ways for Script {
         &'a self,
         _: &'a TenantId,
         _: &'a CustomerId,
-        was: Place,
+        was: LeaderLocation,
         deadline: Instant,
     ) -> Pending<'a, ()> {
         let mut place = self.place.subscribe();
@@ -93,9 +93,9 @@ impl Ways for Script {
         assert_eq!(node, OTHER);
         assert!(call.len() <= lane.body_bytes_max());
         self.sent.lock().unwrap().push(call.clone());
-        let mut ways = self.ways.lock().unwrap();
-        let way = if ways.is_empty() { Way::Open } else { ways.remove(0) };
-        drop(ways);
+        let mut leaders = self.leaders.lock().unwrap();
+        let way = if leaders.is_empty() { Way::Open } else { leaders.remove(0) };
+        drop(leaders);
         let answering = self.to.answer(call, deadline.saturating_duration_since(Instant::now()));
         Box::pin(async move {
             match way {
@@ -130,7 +130,7 @@ async fn bring_to(node: &Node, least: u64) {
 }
 
 /// Two nodes of one catalogue, and the first as one that reaches the other by a script.
-async fn entry_and_leader(place: Place, ways: &[Way]) -> (Node, Node, Arc<Script>, String) {
+async fn entry_and_leader(place: LeaderLocation, leaders: &[Way]) -> (Node, Node, Arc<Script>, String) {
     let (entry, leader) = (Node::start().await, Node::start().await);
     let mut offer = String::new();
     for node in [&entry, &leader] {
@@ -139,8 +139,8 @@ async fn entry_and_leader(place: Place, ways: &[Way]) -> (Node, Node, Arc<Script
         offer = node.create("offers", &body.to_string()).await;
     }
     bring_to(&leader, revision(&entry).await).await;
-    let script = Script::to(&leader, place, ways);
-    (entry.with_ways(script.clone(), PATIENCE), leader, script, offer)
+    let script = Script::to(&leader, place, leaders);
+    (entry.with_leaders(script.clone(), PATIENCE), leader, script, offer)
 }
 
 async fn recommend(node: &Node, key: Option<&str>) -> Reply {
@@ -158,7 +158,7 @@ async fn reserved(leader: &Node, offer: &str) -> Value {
 
 #[tokio::test]
 async fn whoever_is_asked_the_node_that_leads_answers() {
-    let (entry, leader, script, offer) = entry_and_leader(Place::At(OTHER), &[]).await;
+    let (entry, leader, script, offer) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     entry.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#).await;
     assert_eq!(leader.ok("GET", "/api/v1/profiles/ann", "").await["attributes"]["age"], 41);
     assert_eq!(entry.ok("GET", "/api/v1/profiles/ann", "").await["attributes"]["age"], 41);
@@ -186,7 +186,7 @@ async fn whoever_is_asked_the_node_that_leads_answers() {
 
 #[tokio::test]
 async fn what_a_call_is_followed_by_goes_with_it_through_nodes_that_follow_none() {
-    let (entry, _leader, script, _) = entry_and_leader(Place::At(OTHER), &[]).await;
+    let (entry, _leader, script, _) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     let request = Request::builder().uri("/api/v1/profiles/ann").header("X-API-Key", "admin-key");
     let request = request.header("traceparent", "00-a-b-01").header("tracestate", "c=d").header("X-Other", "e");
     entry.send(request.body(Body::empty()).unwrap()).await;
@@ -198,7 +198,7 @@ async fn what_a_call_is_followed_by_goes_with_it_through_nodes_that_follow_none(
 
 #[tokio::test]
 async fn a_call_about_an_old_id_is_asked_anew_where_the_merged_profile_is() {
-    let (entry, leader, script, _) = entry_and_leader(Place::At(OTHER), &[]).await;
+    let (entry, leader, script, _) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     let merged = entry.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "ann"}"#).await;
     assert_eq!((&merged["customerId"], script.sent()), (&json!("bob"), 1));
     let answer = recommend(&entry, Some("k")).await;
@@ -210,7 +210,7 @@ async fn a_call_about_an_old_id_is_asked_anew_where_the_merged_profile_is() {
 
 #[tokio::test]
 async fn a_deletion_takes_the_traces_with_it_that_other_nodes_keep() {
-    let (entry, former, _script, _) = entry_and_leader(Place::Here, &[]).await;
+    let (entry, former, _script, _) = entry_and_leader(LeaderLocation::Here, &[]).await;
     for customer in ["ann", "å/b ?"] {
         former.ok("PUT", "/api/v1/settings", r#"{"tracePercent": 100}"#).await;
         let body = json!({"customerId": customer, "channel": "web"}).to_string();
@@ -227,10 +227,10 @@ async fn a_deletion_takes_the_traces_with_it_that_other_nodes_keep() {
 
 #[tokio::test]
 async fn a_call_waits_for_a_leader_and_that_is_no_forward() {
-    let (entry, _leader, script, _) = entry_and_leader(Place::Nowhere, &[]).await;
+    let (entry, _leader, script, _) = entry_and_leader(LeaderLocation::Nowhere, &[]).await;
     let (answer, ()) = tokio::join!(recommend(&entry, None), async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        script.place.send_replace(Place::At(OTHER));
+        script.place.send_replace(LeaderLocation::At(OTHER));
     });
     assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
     assert_eq!(script.sent(), 1);
@@ -238,11 +238,11 @@ async fn a_call_waits_for_a_leader_and_that_is_no_forward() {
 
 #[tokio::test]
 async fn a_call_that_found_nobody_in_time_took_no_effect_and_may_be_made_again() {
-    let (entry, leader, script, _) = entry_and_leader(Place::Nowhere, &[]).await;
-    let entry = entry.with_ways(script.clone(), Duration::from_millis(150));
-    for place in [Place::Nowhere, Place::At(OTHER)] {
+    let (entry, leader, script, _) = entry_and_leader(LeaderLocation::Nowhere, &[]).await;
+    let entry = entry.with_leaders(script.clone(), Duration::from_millis(150));
+    for place in [LeaderLocation::Nowhere, LeaderLocation::At(OTHER)] {
         script.place.send_replace(place);
-        *script.ways.lock().unwrap() = vec![Way::Shut; 1_000];
+        *script.leaders.lock().unwrap() = vec![Way::Shut; 1_000];
         let begin = Instant::now();
         let answer = recommend(&entry, None).await;
         assert_eq!((answer.status, answer.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
@@ -255,7 +255,7 @@ async fn a_call_that_found_nobody_in_time_took_no_effect_and_may_be_made_again()
 
 #[tokio::test]
 async fn a_lost_call_is_made_again_where_that_is_as_good_as_once() {
-    let (entry, leader, script, offer) = entry_and_leader(Place::At(OTHER), &[Way::Breaks]).await;
+    let (entry, leader, script, offer) = entry_and_leader(LeaderLocation::At(OTHER), &[Way::Breaks]).await;
     assert_eq!(recommend(&entry, Some("k")).await.json()["count"], 1);
     assert_eq!((reserved(&leader, &offer).await, script.sent()), (json!(1), 2));
     for (method, path, body) in [
@@ -265,15 +265,15 @@ async fn a_lost_call_is_made_again_where_that_is_as_good_as_once() {
         ("DELETE", "/api/v1/profiles/ann/opt-outs", ""),
         ("DELETE", "/api/v1/profiles/ann", ""),
     ] {
-        *script.ways.lock().unwrap() = vec![Way::Breaks, Way::Shut, Way::Breaks];
+        *script.leaders.lock().unwrap() = vec![Way::Breaks, Way::Shut, Way::Breaks];
         entry.ok(method, path, body).await;
-        assert!(script.ways.lock().unwrap().is_empty(), "{method} {path}");
+        assert!(script.leaders.lock().unwrap().is_empty(), "{method} {path}");
     }
 }
 
 #[tokio::test]
 async fn a_decision_without_a_key_is_never_asked_for_twice() {
-    let (entry, leader, script, offer) = entry_and_leader(Place::At(OTHER), &[Way::Breaks]).await;
+    let (entry, leader, script, offer) = entry_and_leader(LeaderLocation::At(OTHER), &[Way::Breaks]).await;
     let answer = recommend(&entry, None).await;
     assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!((&answer.json()["outcome"], answer.header("retry-after")), (&json!("unknown"), "1"));
@@ -282,70 +282,70 @@ async fn a_decision_without_a_key_is_never_asked_for_twice() {
 
 #[tokio::test]
 async fn what_may_have_been_done_is_not_said_to_be_undone() {
-    let (entry, _leader, script, _) = entry_and_leader(Place::At(OTHER), &[]).await;
-    let entry = entry.with_ways(script.clone(), Duration::from_millis(150));
+    let (entry, _leader, script, _) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
+    let entry = entry.with_leaders(script.clone(), Duration::from_millis(150));
     for key in [Some("k"), None] {
-        let mut ways = vec![Way::Shut; 1_000];
-        ways[0] = Way::Breaks;
-        *script.ways.lock().unwrap() = ways;
+        let mut leaders = vec![Way::Shut; 1_000];
+        leaders[0] = Way::Breaks;
+        *script.leaders.lock().unwrap() = leaders;
         let answer = recommend(&entry, key).await;
         assert_eq!((answer.status, &answer.json()["outcome"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("unknown")));
     }
     // What changes nothing is never in doubt.
-    let mut ways = vec![Way::Shut; 1_000];
-    ways[0] = Way::Breaks;
-    *script.ways.lock().unwrap() = ways;
+    let mut leaders = vec![Way::Shut; 1_000];
+    leaders[0] = Way::Breaks;
+    *script.leaders.lock().unwrap() = leaders;
     let read = entry.call("GET", "/api/v1/profiles/ann", "").await;
     assert_eq!(read.json()["outcome"], "notApplied", "{read:?}");
 }
 
 #[tokio::test]
 async fn a_call_is_passed_on_once_more_and_then_given_back() {
-    let (middle, leader, on, _) = entry_and_leader(Place::At(OTHER), &[]).await;
+    let (middle, leader, on, _) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     let start = Node::start().await;
     bring_to(&middle, revision(&start).await).await;
     bring_to(&leader, revision(&middle).await).await;
-    let entry_ways = Script::to(&middle, Place::At(OTHER), &[]);
-    let entry = start.with_ways(entry_ways.clone(), PATIENCE);
+    let entry_leaders = Script::to(&middle, LeaderLocation::At(OTHER), &[]);
+    let entry = start.with_leaders(entry_leaders.clone(), PATIENCE);
     let answer = recommend(&entry, None).await;
-    assert_eq!((answer.status, entry_ways.sent(), on.sent()), (StatusCode::OK, 1, 1), "{answer:?}");
+    assert_eq!((answer.status, entry_leaders.sent(), on.sent()), (StatusCode::OK, 1, 1), "{answer:?}");
     // The leader takes a fourth node for the leader: the call has been forwarded twice and comes back, again and again.
-    let beyond = Script::to(&leader, Place::At(OTHER), &[]);
-    let follower = leader.with_ways(beyond.clone(), PATIENCE);
-    let middle = middle.with_ways(Script::to(&follower, Place::At(OTHER), &[]), PATIENCE);
-    let entry_ways = Script::to(&middle, Place::At(OTHER), &[]);
-    let entry = start.with_ways(entry_ways.clone(), Duration::from_millis(200));
+    let beyond = Script::to(&leader, LeaderLocation::At(OTHER), &[]);
+    let follower = leader.with_leaders(beyond.clone(), PATIENCE);
+    let middle = middle.with_leaders(Script::to(&follower, LeaderLocation::At(OTHER), &[]), PATIENCE);
+    let entry_leaders = Script::to(&middle, LeaderLocation::At(OTHER), &[]);
+    let entry = start.with_leaders(entry_leaders.clone(), Duration::from_millis(200));
     let answer = recommend(&entry, None).await;
     assert_eq!((answer.status, beyond.sent()), (StatusCode::SERVICE_UNAVAILABLE, 0));
     assert_eq!(answer.json()["outcome"], "notApplied");
-    assert!(entry_ways.sent() > 1, "the entry looks again");
+    assert!(entry_leaders.sent() > 1, "the entry looks again");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_in_between_neither_waits_nor_repeats() {
-    let (middle, leader, on, _) = entry_and_leader(Place::Nowhere, &[]).await;
+    let (middle, leader, on, _) = entry_and_leader(LeaderLocation::Nowhere, &[]).await;
     let start = Node::start().await;
     bring_to(&middle, revision(&start).await).await;
     bring_to(&leader, revision(&middle).await).await;
-    let ways = Script::to(&middle, Place::At(OTHER), &[]);
-    let entry = start.with_ways(ways.clone(), PATIENCE);
+    let leaders = Script::to(&middle, LeaderLocation::At(OTHER), &[]);
+    let entry = start.with_leaders(leaders.clone(), PATIENCE);
     let (answer, ()) = tokio::join!(recommend(&entry, None), async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        ways.place.send_replace(Place::Here);
+        leaders.place.send_replace(LeaderLocation::Here);
     });
-    assert!(ways.sent() > 1 && on.sent() == 0, "it was asked {} times, and asked none", ways.sent());
+    assert!(leaders.sent() > 1 && on.sent() == 0, "it was asked {} times, and asked none", leaders.sent());
     assert_eq!(answer.status, StatusCode::BAD_REQUEST, "answered at the entry, which has no channel: {answer:?}");
     // A loss behind it is told, and the entry repeats what may be.
-    ways.place.send_replace(Place::At(OTHER));
-    on.place.send_replace(Place::At(OTHER));
-    *on.ways.lock().unwrap() = vec![Way::Breaks, Way::Breaks];
+    leaders.place.send_replace(LeaderLocation::At(OTHER));
+    on.place.send_replace(LeaderLocation::At(OTHER));
+    *on.leaders.lock().unwrap() = vec![Way::Breaks, Way::Breaks];
     assert_eq!(recommend(&entry, Some("k")).await.status, StatusCode::OK);
     assert_eq!(on.sent(), 3);
 }
 
 #[tokio::test]
 async fn a_forwarded_call_is_answered_by_a_catalogue_no_older_than_the_entrys() {
-    let (entry, leader, _, _) = entry_and_leader(Place::At(OTHER), &[]).await;
+    let (entry, leader, _, _) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     bring_to(&entry, revision(&leader).await + 2).await;
     let (answer, ()) = tokio::join!(recommend(&entry, None), async {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -357,14 +357,14 @@ async fn a_forwarded_call_is_answered_by_a_catalogue_no_older_than_the_entrys() 
 
 #[tokio::test]
 async fn a_node_that_is_starting_has_begun_nothing() {
-    let (entry, leader, script, offer) = entry_and_leader(Place::At(OTHER), &[Way::Closed, Way::Closed]).await;
+    let (entry, leader, script, offer) = entry_and_leader(LeaderLocation::At(OTHER), &[Way::Closed, Way::Closed]).await;
     assert_eq!(recommend(&entry, None).await.status, StatusCode::OK, "asked again though it has no key");
     assert_eq!((script.sent(), reserved(&leader, &offer).await), (3, json!(1)));
 }
 
 #[tokio::test]
 async fn an_answer_too_large_for_its_lane_comes_on_the_other_one() {
-    let (entry, leader, script, offer) = entry_and_leader(Place::At(OTHER), &[]).await;
+    let (entry, leader, script, offer) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     let text = "x".repeat(25_000);
     for number in 0..12 {
         let offer = json!({"name": format!("B{number}"), "status": "active"});
@@ -386,11 +386,11 @@ async fn whom_a_token_names_the_node_that_answers_knows_too() {
     let leader = Node::start().await.taking(provider.issuer());
     let entry = Node::start().await.taking(provider.issuer());
     bring_to(&leader, revision(&entry).await).await;
-    let script = Script::to(&leader, Place::At(OTHER), &[]);
+    let script = Script::to(&leader, LeaderLocation::At(OTHER), &[]);
     let token = provider.token(&json!({"proffer_roles": ["channel"]}));
     let path = "/api/v1/profiles/ann";
     let body = r#"{"attributes": {"age": 41}}"#;
-    let written = call_with(&entry.with_ways(script.clone(), PATIENCE), &token, "PUT", path, body).await;
+    let written = call_with(&entry.with_leaders(script.clone(), PATIENCE), &token, "PUT", path, body).await;
     assert_eq!((written.status, script.sent()), (StatusCode::OK, 1), "{written:?}");
     assert_eq!(leader.ok("GET", path, "").await["attributes"]["age"], 41);
 }

@@ -6,9 +6,9 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
 use proffer_api::auth::jwt::Issuer;
 use proffer_api::auth::key::Pepper;
-use proffer_api::context::leader_directory::Ways;
+use proffer_api::context::leader_directory::LeaderDirectory;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
-use proffer_api::{Config, Interface, interface, interface_with_ways};
+use proffer_api::{Config, Interface, interface, interface_with_leaders};
 use proffer_cluster::catalogue::state::MetaState;
 use proffer_cluster::ports::clock::ManualClock;
 use proffer_cluster::ports::entropy::SeededEntropy;
@@ -129,12 +129,12 @@ impl Node {
         self.author(Op::RevokeApiKey { id: format!("key_{}", role.as_str()) }).await;
     }
 
-    /// The same node as one that reaches others by `ways`, and waits for so long.
-    pub fn with_ways(&self, ways: Arc<dyn Ways>, request_timeout: Duration) -> Node {
+    /// The same node as one that reaches others by `leaders`, and waits for so long.
+    pub fn with_leaders(&self, leaders: Arc<dyn LeaderDirectory>, request_timeout: Duration) -> Node {
         let config = Config { request_timeout, issuer: self.issuer.clone(), ..config(&self.clock, 6) };
         let (clock, handle) = (Arc::clone(&self.clock), self.handle.clone());
         Node {
-            interface: interface_with_ways(handle.clone(), ways, config),
+            interface: interface_with_leaders(handle.clone(), leaders, config),
             clock,
             handle,
             issuer: self.issuer.clone(),

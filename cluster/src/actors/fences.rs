@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::acknowledge::order;
-use crate::meta::leader::Surroundings;
+use crate::meta::leader::Context;
 use crate::types::limits::TELL_SHARDS_AGAIN_MS;
 use crate::types::task;
 
@@ -28,10 +28,10 @@ struct News {
 
 impl Fences {
     /// Begins with a fence that all know; the telling ends with `tasks`.
-    pub(super) fn new(around: &Surroundings, tasks: &mut JoinSet<()>) -> Self {
+    pub(super) fn new(context: &Context, tasks: &mut JoinSet<()>) -> Self {
         let fences = Fences { newest: watch::Sender::new(News::default()) };
-        for shard in 0..around.shards.len() {
-            task::spawn_in(tasks, tell(around.clone(), shard, fences.newest.subscribe()));
+        for shard in 0..context.shards.len() {
+            task::spawn_in(tasks, tell(context.clone(), shard, fences.newest.subscribe()));
         }
         fences
     }
@@ -55,14 +55,14 @@ impl Fences {
     }
 }
 
-async fn tell(around: Surroundings, shard: usize, mut newest: watch::Receiver<News>) {
+async fn tell(context: Context, shard: usize, mut newest: watch::Receiver<News>) {
     let id = ShardId(u16::try_from(shard).expect("at most 65,535 shards"));
     let mut known = News::default();
     loop {
         let Ok(news) = newest.wait_for(|newest| *newest != known).await.map(|news| *news) else { return };
         let fence = (news.fence > known.fence).then_some(ShardOp::Fence(news.fence));
         let level = (news.level > known.level).then_some(ShardOp::Level(news.level));
-        if matches!(order(&around, id, fence.into_iter().chain(level).collect()).await, Ok(Ok(_))) {
+        if matches!(order(&context, id, fence.into_iter().chain(level).collect()).await, Ok(Ok(_))) {
             known = news;
         } else {
             tokio::time::sleep(Duration::from_millis(TELL_SHARDS_AGAIN_MS)).await;

@@ -14,9 +14,9 @@ use crate::actors::timer::Alarm;
 use crate::catalogue::command::{Command, MetaOutcome};
 use crate::catalogue::compile::Compiled;
 use crate::catalogue::state::MetaState;
-use crate::meta::leader::{MetaLeader, Surroundings};
+use crate::meta::leader::{Context, MetaLeader};
 use crate::ports::fatal::Fatal;
-use crate::ports::offload::{self, Lane, Offload};
+use crate::ports::offload::{self, Offload, Pool};
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
 use crate::raft::groups::{Groups, ProposeMeta};
 use crate::types::task;
@@ -52,7 +52,7 @@ pub(crate) struct MetaActor;
 
 /// What it is started with.
 pub(crate) struct MetaStart {
-    pub(crate) around: Surroundings,
+    pub(crate) context: Context,
     pub(crate) groups: Arc<dyn Groups>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) fatal: Arc<dyn Fatal>,
@@ -63,7 +63,7 @@ pub(crate) struct MetaStart {
 /// What it owns.
 pub(crate) struct MetaBody {
     leader: MetaLeader,
-    around: Surroundings,
+    context: Context,
     propose: ProposeMeta,
     offload: Arc<dyn Offload>,
     fatal: Arc<dyn Fatal>,
@@ -119,7 +119,7 @@ impl Actor for MetaActor {
     type Arguments = MetaStart;
 
     async fn pre_start(&self, myself: ActorRef<MetaMsg>, start: MetaStart) -> Result<MetaBody, ActorProcessingErr> {
-        let MetaStart { around, groups, offload, fatal, state, applied } = start;
+        let MetaStart { context, groups, offload, fatal, state, applied } = start;
         let propose = groups.meta(Arc::new(MetaMachine(myself.clone())));
         let mut tasks = JoinSet::new();
         let mut leads = propose.leader();
@@ -132,18 +132,18 @@ impl Actor for MetaActor {
                 }
             }
         });
-        let (views, waker) = (Arc::clone(&around.views), myself.clone());
+        let (views, waker) = (Arc::clone(&context.views), myself.clone());
         task::spawn_in(&mut tasks, async move {
             // Once it is known how far the catalogue goes, what is recovered may be worth compiling.
             views.known().await;
             let _ = waker.cast(MetaMsg::Work);
         });
-        let fences = Fences::new(&around, &mut tasks);
-        let leader = MetaLeader::new(around.clone(), state, applied);
-        check_level(leader.level(), around.can)?;
+        let fences = Fences::new(&context, &mut tasks);
+        let leader = MetaLeader::new(context.clone(), state, applied);
+        check_level(leader.level(), context.can)?;
         Ok(MetaBody {
             leader,
-            around,
+            context,
             propose,
             offload,
             fatal,
@@ -164,7 +164,7 @@ impl Actor for MetaActor {
             MetaMsg::Work => body.summoned = false,
             MetaMsg::Apply { position, commands, reply } => {
                 let outcomes = body.leader.apply(position, &commands);
-                check_level(body.leader.level(), body.around.can)?;
+                check_level(body.leader.level(), body.context.can)?;
                 // Whoever proposed may have gone; the entry is applied all the same.
                 let _ = reply.send(outcomes);
             }
@@ -184,7 +184,7 @@ impl Actor for MetaActor {
             }
             MetaMsg::Install { state, position, reply } => {
                 body.leader.install(*state, position);
-                check_level(body.leader.level(), body.around.can)?;
+                check_level(body.leader.level(), body.context.can)?;
                 let _ = reply.send(());
             }
             MetaMsg::Abandon(reason) => return Err(reason.into()),
@@ -193,12 +193,12 @@ impl Actor for MetaActor {
                 return Ok(());
             }
         }
-        body.turn(&myself);
+        body.run_batch(&myself);
         Ok(())
     }
 
     async fn post_stop(&self, _: ActorRef<MetaMsg>, body: &mut MetaBody) -> Result<(), ActorProcessingErr> {
-        body.around.door.close();
+        body.context.inbox.close();
         Ok(())
     }
 }
@@ -207,25 +207,25 @@ impl MetaBody {
     /// This replica leads, or does not: calls are let in while it does.
     fn follow(&mut self, leader: Option<Leader>, myself: &ActorRef<MetaMsg>) {
         self.leader.follow(leader);
-        match (leader, self.around.door.is_up()) {
+        match (leader, self.context.inbox.is_up()) {
             (Some(_), false) => {
                 let woken = myself.clone();
-                self.around.door.open(Arc::new(move || drop(woken.cast(MetaMsg::Work))));
+                self.context.inbox.open(Arc::new(move || drop(woken.cast(MetaMsg::Work))));
             }
             (None, true) => {
-                self.around.door.close();
+                self.context.inbox.close();
                 self.leader.turn_away();
             }
             (Some(_), true) | (None, false) => {}
         }
     }
 
-    fn turn(&mut self, myself: &ActorRef<MetaMsg>) {
+    fn run_batch(&mut self, myself: &ActorRef<MetaMsg>) {
         while self.tasks.try_join_next().is_some() {}
         if let Some(compile) = self.leader.next_compile() {
             let (offload, fatal, myself) = (Arc::clone(&self.offload), Arc::clone(&self.fatal), myself.clone());
             task::spawn_in(&mut self.tasks, async move {
-                match offload::call(&*offload, Lane::Bulk, move || compile.run()).await {
+                match offload::call(&*offload, Pool::Bulk, move || compile.run()).await {
                     Ok(compiled) => drop(myself.cast(MetaMsg::Compiled(Box::new(compiled)))),
                     // The thread is gone: no later catalogue can be put in force.
                     Err(error) => fatal.stop(&format!("compiling the catalogue: {error}")),
@@ -239,7 +239,7 @@ impl MetaBody {
                 let _ = myself.cast(MetaMsg::Proposed(proposed));
             });
         }
-        if self.leader.wants_a_turn() && !self.summoned {
+        if self.leader.wants_a_batch() && !self.summoned {
             self.summoned = true;
             let _ = myself.cast(MetaMsg::Work);
         }
@@ -250,7 +250,7 @@ impl MetaBody {
         for ready in self.leader.acknowledgements() {
             // Its exclusion is committed, also if another leads by now.
             ready.fence.into_iter().for_each(|fence| self.fences.raise(fence));
-            task::spawn_in(&mut self.tasks, acknowledge(self.around.clone(), ready));
+            task::spawn_in(&mut self.tasks, acknowledge(self.context.clone(), ready));
         }
         // Last, so that whoever waits for the leases from this turn on is looked at.
         if self.leader.see_to_leases() {

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use crate::actors::meta::{MetaActor, MetaMsg, MetaStart};
 use crate::actors::shard::{ShardActor, ShardMsg, ShardStart};
 use crate::catalogue::state::MetaState;
-use crate::meta::leader::Surroundings as MetaSurroundings;
+use crate::meta::leader::Context as MetaContext;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::Offload;
 use crate::raft::groups::Groups;
-use crate::shard::leader::Surroundings as ShardSurroundings;
+use crate::shard::leader::Context as ShardContext;
 use crate::types::error::StartError;
 use crate::types::group::Group;
 use crate::types::limits::{
@@ -45,14 +45,14 @@ pub(crate) enum RootMsg {
 /// A group's state, ready for an actor.
 pub(crate) enum Recovered {
     Meta(MetaState, Position),
-    Shard(ShardSurroundings, ShardState, Position),
+    Shard(ShardContext, ShardState, Position),
 }
 
 impl Recovered {
     fn group(&self) -> Group {
         match self {
             Recovered::Meta(..) => Group::Meta,
-            Recovered::Shard(around, ..) => Group::Shard(around.shard),
+            Recovered::Shard(context, ..) => Group::Shard(context.shard),
         }
     }
 }
@@ -66,8 +66,8 @@ pub(crate) struct RootStart {
     pub(crate) groups: Arc<dyn Groups>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) fatal: Arc<dyn Fatal>,
-    pub(crate) meta: MetaSurroundings,
-    pub(crate) shards: Vec<ShardSurroundings>,
+    pub(crate) meta: MetaContext,
+    pub(crate) shards: Vec<ShardContext>,
     pub(crate) drained: watch::Sender<bool>,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct RootBody {
 pub(crate) struct Supervisor {
     root: ActorRef<RootMsg>,
     /// What each shard's actor needs of its node.
-    shards: Arc<Vec<ShardSurroundings>>,
+    shards: Arc<Vec<ShardContext>>,
 }
 
 impl Supervisor {
@@ -133,18 +133,18 @@ impl Supervisor {
 pub(crate) async fn recover(
     group: Group,
     groups: &dyn Groups,
-    shards: &[ShardSurroundings],
+    shards: &[ShardContext],
 ) -> Result<Recovered, StartError> {
     match group {
         Group::Meta => groups.recover_meta().await.map(|(state, at)| Recovered::Meta(state, at)),
         Group::Shard(shard) => {
-            let around = shards.get(usize::from(shard.0)).cloned();
-            let around = around.ok_or_else(|| StartError::Recovery {
+            let context = shards.get(usize::from(shard.0)).cloned();
+            let context = context.ok_or_else(|| StartError::Recovery {
                 what: group.to_string(),
                 reason: "the cluster has no such shard".to_owned(),
             })?;
             let (state, at) = groups.recover_shard(shard).await?;
-            Ok(Recovered::Shard(around, state, at))
+            Ok(Recovered::Shard(context, state, at))
         }
     }
 }
@@ -271,15 +271,15 @@ impl RootBody {
         match recovered {
             Recovered::Meta(state, applied) => {
                 let (offload, fatal) = (Arc::clone(&self.start.offload), Arc::clone(&self.start.fatal));
-                let around = self.start.meta.clone();
-                let start = MetaStart { around, groups, offload, fatal, state, applied };
+                let context = self.start.meta.clone();
+                let start = MetaStart { context, groups, offload, fatal, state, applied };
                 let (actor, _) = Actor::spawn_linked(name(Group::Meta), MetaActor, start, myself).await?;
                 self.groups.insert(actor.get_id(), Group::Meta);
                 self.meta = Some(actor);
             }
-            Recovered::Shard(around, state, applied) => {
-                let group = Group::Shard(around.shard);
-                let start = ShardStart { around, groups, state, applied };
+            Recovered::Shard(context, state, applied) => {
+                let group = Group::Shard(context.shard);
+                let start = ShardStart { context, groups, state, applied };
                 let (actor, _) = Actor::spawn_linked(name(group), ShardActor, start, myself).await?;
                 self.groups.insert(actor.get_id(), group);
                 self.shards.insert(group, actor);
@@ -291,7 +291,7 @@ impl RootBody {
     /// An actor died: recover and start it again, later each time; too often, and the process ends.
     fn died(&mut self, group: Group, why: &str, myself: ActorRef<RootMsg>) {
         tracing::error!(%group, why, "an actor died; it is recovered from snapshot and log");
-        self.close_door(group);
+        self.close_inbox(group);
         self.forget(group);
         if !self.start.groups.holds(group) {
             return;
@@ -321,13 +321,13 @@ impl RootBody {
             // One that does not stop in time is left to itself: its log feeds it no more.
             let _ = cell.stop_and_wait(None, Some(Duration::from_millis(DRAIN_MS_MAX))).await;
         }
-        self.close_door(group);
+        self.close_inbox(group);
     }
 
-    fn close_door(&self, group: Group) {
+    fn close_inbox(&self, group: Group) {
         match group {
-            Group::Meta => self.start.meta.door.close(),
-            Group::Shard(shard) => self.start.shards[usize::from(shard.0)].door.close(),
+            Group::Meta => self.start.meta.inbox.close(),
+            Group::Shard(shard) => self.start.shards[usize::from(shard.0)].inbox.close(),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::actors::check_level;
 use crate::actors::timer::Alarm;
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
 use crate::raft::groups::{Groups, ProposeShard};
-use crate::shard::leader::{ShardLeader, Surroundings};
+use crate::shard::leader::{Context, ShardLeader};
 use crate::types::config::Reads;
 use crate::types::limits::{CONFIRM_MS_MAX, LEASE_RETRY_MS};
 use crate::types::shard_command::Command;
@@ -50,7 +50,7 @@ pub(crate) struct ShardActor;
 
 /// What it is started with.
 pub(crate) struct ShardStart {
-    pub(crate) around: Surroundings,
+    pub(crate) context: Context,
     pub(crate) groups: Arc<dyn Groups>,
     pub(crate) state: ShardState,
     pub(crate) applied: Position,
@@ -59,7 +59,7 @@ pub(crate) struct ShardStart {
 /// What it owns.
 pub(crate) struct ShardBody {
     leader: ShardLeader,
-    around: Surroundings,
+    context: Context,
     propose: ProposeShard,
     proposals: JoinSet<()>,
     alarm: Alarm,
@@ -115,9 +115,9 @@ impl Actor for ShardActor {
     type Arguments = ShardStart;
 
     async fn pre_start(&self, myself: ActorRef<ShardMsg>, start: ShardStart) -> Result<ShardBody, ActorProcessingErr> {
-        let ShardStart { around, groups, state, applied } = start;
+        let ShardStart { context, groups, state, applied } = start;
         let machine = Arc::new(ShardMachine(myself.clone()));
-        let propose = groups.shard(around.shard, machine);
+        let propose = groups.shard(context.shard, machine);
         let mut proposals = JoinSet::new();
         let mut leads = propose.leader();
         let follower = myself.clone();
@@ -129,11 +129,11 @@ impl Actor for ShardActor {
                 }
             }
         });
-        let leader = ShardLeader::new(around.clone(), state, applied);
-        check_level(leader.level(), around.can)?;
+        let leader = ShardLeader::new(context.clone(), state, applied);
+        check_level(leader.level(), context.can)?;
         Ok(ShardBody {
             leader,
-            around,
+            context,
             propose,
             proposals,
             alarm: Alarm::default(),
@@ -152,7 +152,7 @@ impl Actor for ShardActor {
             ShardMsg::Work => body.summoned = false,
             ShardMsg::Apply { position, commands, reply } => {
                 let outcomes = body.leader.apply(position, &commands);
-                check_level(body.leader.level(), body.around.can)?;
+                check_level(body.leader.level(), body.context.can)?;
                 // Whoever proposed may have gone; the entry is applied all the same.
                 let _ = reply.send(outcomes);
             }
@@ -180,7 +180,7 @@ impl Actor for ShardActor {
             }
             ShardMsg::Install { state, position, reply } => {
                 body.leader.install(*state, position);
-                check_level(body.leader.level(), body.around.can)?;
+                check_level(body.leader.level(), body.context.can)?;
                 let _ = reply.send(());
             }
             ShardMsg::Abandon(reason) => return Err(reason.into()),
@@ -189,12 +189,12 @@ impl Actor for ShardActor {
                 return Ok(());
             }
         }
-        body.turn(&myself);
+        body.run_batch(&myself);
         Ok(())
     }
 
     async fn post_stop(&self, _: ActorRef<ShardMsg>, body: &mut ShardBody) -> Result<(), ActorProcessingErr> {
-        body.around.door.close();
+        body.context.inbox.close();
         Ok(())
     }
 }
@@ -203,14 +203,14 @@ impl ShardBody {
     /// This replica leads, or does not: calls are let in while it does.
     fn follow(&mut self, leader: Option<Leader>, myself: &ActorRef<ShardMsg>) {
         self.leader.follow(leader);
-        match (leader, self.around.door.is_open()) {
+        match (leader, self.context.inbox.is_open()) {
             (Some(leader), false) => {
                 // The door's waker sends the first `Work`.
                 self.summoned = true;
                 let woken = myself.clone();
-                self.around.door.open(leader.replica, Arc::new(move || drop(woken.cast(ShardMsg::Work))));
+                self.context.inbox.open(leader.replica, Arc::new(move || drop(woken.cast(ShardMsg::Work))));
             }
-            (None, true) => self.around.door.close(),
+            (None, true) => self.context.inbox.close(),
             (Some(_), true) | (None, false) => {}
         }
     }
@@ -234,9 +234,9 @@ impl ShardBody {
         });
     }
 
-    fn turn(&mut self, myself: &ActorRef<ShardMsg>) {
+    fn run_batch(&mut self, myself: &ActorRef<ShardMsg>) {
         // Looked at before the state is: what is read then was the newest when it was looked at.
-        let may_read = match self.around.reads {
+        let may_read = match self.context.reads {
             Reads::Lease => self.propose.may_read(),
             Reads::Quorum => {
                 self.confirm(myself);
@@ -248,7 +248,7 @@ impl ShardBody {
             let _ = myself.cast(ShardMsg::Work);
         }
         if let Some(reason) = self.propose.stuck() {
-            self.leader.refuse_formed(&reason);
+            self.leader.refuse_queued(&reason);
         }
         if let Some((commands, leader)) = self.leader.next_entry() {
             while self.proposals.try_join_next().is_some() {}
@@ -260,12 +260,12 @@ impl ShardBody {
             });
         }
         // Only now is the door's next call a reason to come again: what came before has been looked at.
-        if self.around.door.rest() && !self.summoned && may_read && !self.leader.is_held_up() {
+        if self.context.inbox.rest() && !self.summoned && may_read && !self.leader.is_held_up() {
             self.summoned = true;
             let _ = myself.cast(ShardMsg::Work);
         }
         let ring = myself.clone();
-        let lacks_lease = !may_read && self.around.reads == Reads::Lease && self.leader.leads();
+        let lacks_lease = !may_read && self.context.reads == Reads::Lease && self.leader.leads();
         let again = lacks_lease.then(|| Instant::now() + Duration::from_millis(LEASE_RETRY_MS));
         self.alarm
             .set(self.leader.next_timer().into_iter().chain(again).min(), move || drop(ring.cast(ShardMsg::Ring)));

@@ -5,7 +5,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId,
 };
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardCommand, ShardCommandV1, ShardOp, Take,
@@ -238,7 +238,7 @@ impl World {
             policies: Vec::new(),
             counts: Vec::new(),
             answerable_until: Timestamp(1 << 50),
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             answer: None,
             page: None,
         };

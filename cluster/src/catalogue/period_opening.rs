@@ -15,22 +15,22 @@ use crate::catalogue::state::{MetaState, global_caps};
 
 /// When the next account of a cap falls due. Derived; made again by every leader.
 #[derive(Debug, Default)]
-pub(crate) struct Openings {
+pub(crate) struct PeriodOpenings {
     due: BTreeSet<(Timestamp, TenantId, OfferKey)>,
     by_offer: BTreeMap<(TenantId, OfferKey), Timestamp>,
 }
 
-impl Openings {
+impl PeriodOpenings {
     /// The calendar of every offer with a global cap.
     pub(crate) fn of(state: &MetaState) -> Self {
-        let mut openings = Openings::default();
+        let mut period_openings = PeriodOpenings::default();
         for (tenant, number) in state.numbers() {
             let Some(catalog) = state.catalog().tenant(tenant) else { continue };
             for offer in catalog.offers().iter() {
-                openings.follow(tenant, number, catalog, offer.key, state.ledger());
+                period_openings.follow(tenant, number, catalog, offer.key, state.ledger());
             }
         }
-        openings
+        period_openings
     }
 
     /// An offer's caps or accounts have changed.

@@ -15,7 +15,7 @@ use proffer_engine::profile::command::Position;
 use proffer_engine::time::{Span, Timestamp};
 
 use crate::catalogue::command::{Change, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, is_exclusion};
-use crate::catalogue::roster::{Remnant, Roster};
+use crate::catalogue::roster::{Roster, SurvivingReplica};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 
@@ -136,9 +136,9 @@ impl MetaState {
             }
             MetaOp::Change(command) => self.change(Revision(position.index), command),
             MetaOp::Open(accounts) => MetaOutcome::Told(self.open(accounts)),
-            MetaOp::Settle { shard, reports } => MetaOutcome::Told(self.settle_all(0, *shard, reports)),
+            MetaOp::Settle { shard, reports } => MetaOutcome::Told(self.book_reports(0, *shard, reports)),
             MetaOp::SettleOf { generation, shard, reports } => {
-                MetaOutcome::Told(self.settle_all(*generation, *shard, reports))
+                MetaOutcome::Told(self.book_reports(*generation, *shard, reports))
             }
             MetaOp::Recover(recover) => {
                 let (now, revision) = (self.log_time, Revision(position.index));
@@ -205,9 +205,14 @@ impl MetaState {
     ///
     /// # Errors
     /// In words, if something does not lie there: nothing is changed.
-    pub(crate) fn begin_alone(&mut self, remnant: &Remnant, now: Timestamp, last: Position) -> Result<(), String> {
+    pub(crate) fn begin_alone(
+        &mut self,
+        surviving: &SurvivingReplica,
+        now: Timestamp,
+        last: Position,
+    ) -> Result<(), String> {
         let (at, revision) = (self.log_time.max(now), Revision(last.index));
-        self.arrange(|roster| roster.begin_alone(remnant, at, revision))?;
+        self.arrange(|roster| roster.begin_alone(surviving, at, revision))?;
         self.log_time = at;
         for shard in (0..self.shards()).map(ShardId) {
             self.ledger.begin_generation(shard, at);
@@ -339,7 +344,7 @@ impl MetaState {
     }
 
     /// Books reports of one generation of a shard; those of another say nothing of what is.
-    fn settle_all(
+    fn book_reports(
         &mut self,
         generation: u64,
         shard: ShardId,

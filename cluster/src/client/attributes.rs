@@ -57,7 +57,10 @@ impl Handle {
         Ok(names)
     }
 
-    pub(crate) async fn ask_all(&self, ask: ToShard, deadline: Instant) -> Result<Vec<Answer>, Error> {
-        try_join_all(self.inner.router.all().map(|shard| self.inner.post.shard(shard, ask.clone(), deadline))).await
+    pub(crate) async fn ask_all(&self, request: ToShard, deadline: Instant) -> Result<Vec<Answer>, Error> {
+        try_join_all(
+            self.inner.router.all().map(|shard| self.inner.leader_client.shard(shard, request.clone(), deadline)),
+        )
+        .await
     }
 }

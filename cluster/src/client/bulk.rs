@@ -125,8 +125,8 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
         self.known(tenant)?;
-        let ask = ToShard::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), part: at.part };
-        let answer = self.inner.post.shard(at.shard, ask, deadline).await?;
+        let request = ToShard::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), part: at.part };
+        let answer = self.inner.leader_client.shard(at.shard, request, deadline).await?;
         let Answer::Customers(customers, part) = answer else { return Err(Error::Unknown) };
         Ok((customers, part.map(|part| Listing { part, ..at })))
     }
@@ -241,8 +241,8 @@ async fn write_chunks(
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
         let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
         let result = loop {
-            let ask = ToShard::Write { tenant: tenant.clone(), ops: chunk.clone() };
-            match handle.inner.post.shard(shard, ask, deadline).await {
+            let request = ToShard::Write { tenant: tenant.clone(), ops: chunk.clone() };
+            match handle.inner.leader_client.shard(shard, request, deadline).await {
                 Ok(Answer::Applied(applied)) => break Ok(usize::try_from(applied).unwrap_or(usize::MAX)),
                 Ok(_) => break Err(Error::Unknown),
                 Err(Error::Overloaded { .. }) => {}

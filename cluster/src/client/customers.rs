@@ -13,8 +13,10 @@ use tokio::time::Instant;
 
 use crate::client::handle::Handle;
 use crate::inbox::reply::{answered, of_generation};
-use crate::inbox::shard::ShardDoor;
-use crate::inbox::shard_request::{Ask, DecideAsk, Lane, ReadAsk, Reply, RespondAsk, Told, WriteAsk};
+use crate::inbox::shard::ShardInbox;
+use crate::inbox::shard_request::{
+    CustomerEvent, DecideRequest, ReadRequest, RecordRequest, Reply, ShardRequest, TrafficClass, WriteRequest,
+};
 use crate::requests::{Call, Decided, ProfileView, ProfileWrite, ReleaseRequest, RespondRequest, Responded};
 use crate::types::error::Error;
 use crate::types::limits::EXCLUDED_TRIES;
@@ -29,9 +31,9 @@ impl Handle {
         self.known(&request.tenant)?;
         let shard = self.shard_of(&request.tenant, &request.customer);
         if call.dry_run {
-            let lane = Lane::Request(request.tenant.clone());
-            let ask = |reply| Ask::Read(ReadAsk::Inputs { request, reply });
-            let inputs = self.ask(shard, call.deadline, lane, ask).await?;
+            let lane = TrafficClass::Request(request.tenant.clone());
+            let make_request = |reply| ShardRequest::Read(ReadRequest::Inputs { request, reply });
+            let inputs = self.ask(shard, call.deadline, lane, make_request).await?;
             let tenant = inputs.request.tenant.clone();
             let decided = Box::pin(self.inner.background.run(&tenant, move || inputs.try_out(&call))).await??;
             shard.meter.tried.add(1);
@@ -39,11 +41,11 @@ impl Handle {
         }
         let (mut tries, founder) = (0, shard.founder());
         loop {
-            let lane = Lane::Request(request.tenant.clone());
-            let ask = |reply| Ask::Decide(Box::new(DecideAsk::new(request, call, reply)));
+            let lane = TrafficClass::Request(request.tenant.clone());
+            let make_request = |reply| ShardRequest::Decide(Box::new(DecideRequest::new(request, call, reply)));
             // What the answer that was overtaken took is held still.
             let doubt = |error: Error| if tries > 0 { error.in_doubt() } else { error };
-            let mut raw = self.ask(shard, call.deadline, lane, ask).await.map_err(doubt)?;
+            let mut raw = self.ask(shard, call.deadline, lane, make_request).await.map_err(doubt)?;
             // A node that was stopped meanwhile may not know what has been excluded since; and what was taken is taken.
             self.leased(call.deadline).await.map_err(Error::in_doubt)?;
             of_generation(shard, founder)?;
@@ -82,7 +84,7 @@ impl Handle {
     /// # Errors
     /// See [`Error`].
     pub async fn respond(&self, request: RespondRequest, call: Call) -> Result<Responded, Error> {
-        self.tell(Told::Outcome(request), call).await
+        self.tell(CustomerEvent::Outcome(request), call).await
     }
 
     /// Records an event: what the tenant's metrics make of it. Whether it was recorded before under the same key is answered.
@@ -98,20 +100,20 @@ impl Handle {
             self.inner.background.count(&request.tenant, &error);
             return Err(error);
         }
-        self.tell(Told::Event(request), call).await.map(|responded| responded.duplicate)
+        self.tell(CustomerEvent::Event(request), call).await.map(|responded| responded.duplicate)
     }
 
-    async fn tell(&self, told: Told, call: Call) -> Result<Responded, Error> {
+    async fn tell(&self, told: CustomerEvent, call: Call) -> Result<Responded, Error> {
         self.leased(call.deadline).await?;
         self.known(told.tenant())?;
         if call.idempotency.is_none() {
             return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
         }
         let shard = self.shard_of(told.tenant(), told.customer());
-        let is_outcome = matches!(told, Told::Outcome(_));
-        let lane = Lane::Request(told.tenant().clone());
-        let ask = |reply| Ask::Respond(Box::new(RespondAsk { told, call, reply, proposed: 0 }));
-        let responded = self.ask(shard, call.deadline, lane, ask).await?;
+        let is_outcome = matches!(told, CustomerEvent::Outcome(_));
+        let lane = TrafficClass::Request(told.tenant().clone());
+        let make_request = |reply| ShardRequest::Respond(Box::new(RecordRequest { told, call, reply, proposed: 0 }));
+        let responded = self.ask(shard, call.deadline, lane, make_request).await?;
         if is_outcome {
             shard.meter.note_responded(&responded);
         }
@@ -155,8 +157,8 @@ impl Handle {
     ) -> Result<Option<ProfileView>, Error> {
         self.known(tenant)?;
         let shard = self.shard_of(tenant, customer);
-        self.ask(shard, deadline, Lane::Request(tenant.clone()), |reply| {
-            Ask::Read(ReadAsk::Profile { tenant: tenant.clone(), customer: customer.clone(), reply })
+        self.ask(shard, deadline, TrafficClass::Request(tenant.clone()), |reply| {
+            ShardRequest::Read(ReadRequest::Profile { tenant: tenant.clone(), customer: customer.clone(), reply })
         })
         .await
     }
@@ -194,16 +196,16 @@ impl Handle {
         self.write_one(tenant.clone(), customer.clone(), op, deadline).await
     }
 
-    fn shard_of(&self, tenant: &TenantId, customer: &CustomerId) -> &Arc<ShardDoor> {
+    fn shard_of(&self, tenant: &TenantId, customer: &CustomerId) -> &Arc<ShardInbox> {
         &self.inner.shards[usize::from(self.inner.router.shard(tenant, customer).0)]
     }
 
     async fn ask<T>(
         &self,
-        shard: &ShardDoor,
+        shard: &ShardInbox,
         deadline: Instant,
-        lane: Lane,
-        make: impl FnOnce(Reply<T>) -> Ask,
+        lane: TrafficClass,
+        make: impl FnOnce(Reply<T>) -> ShardRequest,
     ) -> Result<T, Error> {
         self.open()?;
         let founder = shard.founder();
@@ -222,8 +224,8 @@ impl Handle {
     ) -> Result<(), Error> {
         self.known(&tenant)?;
         let shard = self.shard_of(&tenant, &customer);
-        self.ask(shard, deadline, Lane::Request(tenant), |reply| {
-            Ask::Write(WriteAsk { ops: vec![op], deadline: Some(deadline), reply })
+        self.ask(shard, deadline, TrafficClass::Request(tenant), |reply| {
+            ShardRequest::Write(WriteRequest { ops: vec![op], deadline: Some(deadline), reply })
         })
         .await
         .map(|_| ())

@@ -33,10 +33,10 @@ impl Handle {
         self.known(tenant)?;
         let now = Instant::now();
         let patience = now + deadline.saturating_duration_since(now) * 4 / 5;
-        let ask = ToShard::Experiment { tenant: tenant.clone(), experiment, slice, versus };
+        let request = ToShard::Experiment { tenant: tenant.clone(), experiment, slice, versus };
         let asks = self.inner.router.all().map(|shard| {
-            let ask = ask.clone();
-            async move { (shard, self.experiment_in(shard, ask, patience).await) }
+            let request = request.clone();
+            async move { (shard, self.experiment_in(shard, request, patience).await) }
         });
         let mut report = ExperimentReport::default();
         for (shard, answer) in join_all(asks).await {
@@ -50,9 +50,14 @@ impl Handle {
     }
 
     /// One shard's part. A busy one is asked again: it is a long way to O(profiles) for nothing.
-    async fn experiment_in(&self, shard: ShardId, ask: ToShard, patience: Instant) -> Result<ExperimentTally, Error> {
+    async fn experiment_in(
+        &self,
+        shard: ShardId,
+        request: ToShard,
+        patience: Instant,
+    ) -> Result<ExperimentTally, Error> {
         loop {
-            match self.inner.post.shard(shard, ask.clone(), patience).await {
+            match self.inner.leader_client.shard(shard, request.clone(), patience).await {
                 Ok(Answer::Experiment(tally)) => return Ok(tally),
                 Ok(_) => return Err(Error::Unknown),
                 Err(Error::Overloaded { .. }) if Instant::now() < patience => {

@@ -9,18 +9,18 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::meta_request::MetaAsk;
+use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::meter::ShardMeter;
 use crate::inbox::reply::answered;
-use crate::inbox::shard::ShardFigures;
-use crate::raft::gauges::ReplicaFigures;
+use crate::inbox::shard::ShardGauges;
+use crate::raft::gauges::ReplicaGauges;
 use crate::requests::Status;
-use crate::storage::log::gauges::LogFigures;
+use crate::storage::log::gauges::LogGauges;
 use crate::types::limits::HOLDINGS_WAIT_MS;
 
 /// How a node stands.
 #[derive(Clone, Debug)]
-pub struct Figures {
+pub struct Gauges {
     /// Whether it can decide, and under which catalogue.
     pub status: Status,
     /// Whether it holds a catalogue lease.
@@ -30,15 +30,15 @@ pub struct Figures {
     /// Tenants whose newest catalogue cannot be compiled.
     pub broken: usize,
     /// The shards that it leads.
-    pub shards: Vec<ShardFigures>,
+    pub shards: Vec<ShardGauges>,
     /// Calls to the catalogue that are admitted here and not answered.
     pub catalogue_open: usize,
     /// Calls to the catalogue that were refused here because too much waited, since the node started.
     pub catalogue_shed: u64,
     /// Its replicas of groups.
-    pub replicas: Vec<ReplicaFigures>,
+    pub replicas: Vec<ReplicaGauges>,
     /// Its log, if it has one.
-    pub log: Option<LogFigures>,
+    pub log: Option<LogGauges>,
     /// The global accounts, if it leads the catalogue.
     pub holdings: Option<Holdings>,
     /// Each tenant's use of its tables.
@@ -50,20 +50,20 @@ pub struct Figures {
 impl Handle {
     /// What was counted of each shard's calls here, whoever leads them now.
     pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
-        self.inner.shards.iter().map(|door| &door.meter)
+        self.inner.shards.iter().map(|inbox| &inbox.meter)
     }
 
     /// How the node stands. O(shards), and where the catalogue is led O(accounts × shards) once in a while.
-    pub async fn figures(&self) -> Figures {
+    pub async fn gauges(&self) -> Gauges {
         let (inner, holdings) = (&self.inner, self.holdings().await);
         let usage = self.local_usage().await;
-        let shards = inner.router.all().zip(&inner.shards).filter(|(_, door)| door.is_up());
-        Figures {
+        let shards = inner.router.all().zip(&inner.shards).filter(|(_, inbox)| inbox.is_up());
+        Gauges {
             status: self.status(),
-            is_leased: inner.tenure.is_held(),
+            is_leased: inner.lease_holder.is_held(),
             unled: inner.unled().len(),
             broken: inner.views.load().broken.len(),
-            shards: shards.map(|(shard, door)| door.figures(shard)).collect(),
+            shards: shards.map(|(shard, inbox)| inbox.gauges(shard)).collect(),
             catalogue_open: inner.meta.open_calls(),
             catalogue_shed: inner.meta.shed.get(),
             replicas: inner.groups.replicas(),
@@ -77,7 +77,7 @@ impl Handle {
     /// The global accounts all together, if the catalogue is led here by somebody who answers soon: one who waits for the log does not.
     async fn holdings(&self) -> Option<Holdings> {
         let (reply, answer) = oneshot::channel();
-        self.inner.meta.send(MetaAsk::Holdings(reply)).ok()?;
+        self.inner.meta.send(MetaRequest::Holdings(reply)).ok()?;
         answered(Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS), answer).await.ok()
     }
 }

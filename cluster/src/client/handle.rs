@@ -21,15 +21,15 @@ use crate::catalogue::view::{CatalogueAt, TenantView, Views};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::inbox::background::Background;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::shard::ShardDoor;
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::shard::ShardInbox;
 use crate::learning::Learning;
-use crate::lease::Tenure;
-use crate::membership::step_down::Surrender;
+use crate::lease::LeaseHolder;
+use crate::membership::step_down::StepDown;
 use crate::ports::entropy::Entropy;
 use crate::raft::groups::Groups;
-use crate::requests::{BudgetReport, Changed, Examined, Forwarded, Place, Status};
-use crate::routing::{Answer, Post, ToMeta, ToShard};
+use crate::requests::{BudgetReport, Changed, Examined, Forwarded, LeaderLocation, Status};
+use crate::routing::{Answer, LeaderClient, ToMeta, ToShard};
 use crate::transport;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
@@ -54,11 +54,11 @@ pub(crate) struct Inner {
     pub(crate) learning: Arc<Learning>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) background: Arc<Background>,
-    pub(crate) tenure: Arc<Tenure>,
-    pub(crate) shards: Vec<Arc<ShardDoor>>,
-    pub(crate) meta: Arc<MetaDoor>,
+    pub(crate) lease_holder: Arc<LeaseHolder>,
+    pub(crate) shards: Vec<Arc<ShardInbox>>,
+    pub(crate) meta: Arc<MetaInbox>,
     pub(crate) groups: Arc<dyn Groups>,
-    pub(crate) post: Post,
+    pub(crate) leader_client: LeaderClient,
     /// What ids are drawn from.
     pub(crate) entropy: Arc<dyn Entropy>,
     /// What the cluster was created with.
@@ -66,7 +66,7 @@ pub(crate) struct Inner {
     /// The newest roster that this node has applied.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// How it gives up what it leads, if there can be others to take it.
-    pub(crate) surrender: Option<Surrender>,
+    pub(crate) step_down: Option<StepDown>,
     /// What runs beside the actors, as long as the node does.
     pub(crate) tasks: Mutex<JoinSet<()>>,
     /// No call is admitted any more.
@@ -90,7 +90,7 @@ impl Inner {
             Group::Shard(shard) => self.shards[usize::from(shard.0)].is_up(),
         };
         let all = std::iter::once(Group::Meta).chain(self.router.all().map(Group::Shard));
-        all.filter(|group| !is_led(*group) && self.post.leader_elsewhere(*group).is_none()).collect()
+        all.filter(|group| !is_led(*group) && self.leader_client.leader_elsewhere(*group).is_none()).collect()
     }
 }
 
@@ -135,7 +135,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] if there is none.
     pub async fn leased(&self, deadline: Instant) -> Result<(), Error> {
-        self.inner.tenure.held(deadline).await
+        self.inner.lease_holder.held(deadline).await
     }
 
     /// Cluster time, as far as it is known here: since the first catalogue lease.
@@ -143,7 +143,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] before that.
     pub fn time(&self) -> Result<Timestamp, Error> {
-        self.inner.tenure.clock().known().ok_or_else(|| self.inner.tenure.refusal())
+        self.inner.lease_holder.clock().known().ok_or_else(|| self.inner.lease_holder.refusal())
     }
 
     /// Cluster time, if this node may authenticate now.
@@ -151,7 +151,7 @@ impl Handle {
     /// # Errors
     /// [`Error::Unavailable`] without a catalogue lease.
     pub fn leased_time(&self) -> Result<Timestamp, Error> {
-        if self.inner.tenure.is_held() { self.time() } else { Err(self.inner.tenure.refusal()) }
+        if self.inner.lease_holder.is_held() { self.time() } else { Err(self.inner.lease_holder.refusal()) }
     }
 
     /// Who holds the API key whose secret has this MAC, unless it has expired.
@@ -182,18 +182,27 @@ impl Handle {
     }
 
     /// Where calls about a customer are answered: a hint, for leaders change. O(nodes).
-    pub fn place(&self, tenant: &TenantId, customer: &CustomerId) -> Place {
+    pub fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation {
         let shard = self.inner.router.shard(tenant, customer);
         if self.inner.shards[usize::from(shard.0)].is_up() {
-            return Place::Here;
+            return LeaderLocation::Here;
         }
-        self.inner.post.leader_elsewhere(Group::Shard(shard)).map_or(Place::Nowhere, Place::At)
+        self.inner
+            .leader_client
+            .leader_elsewhere(Group::Shard(shard))
+            .map_or(LeaderLocation::Nowhere, LeaderLocation::At)
     }
 
     /// Returns when calls about a customer may be answered elsewhere than at `was`, a moment later in any case, and at the deadline at
     /// the latest.
-    pub async fn place_changes(&self, tenant: &TenantId, customer: &CustomerId, was: Place, deadline: Instant) {
-        let mut changes = self.inner.post.directory.watch();
+    pub async fn place_changes(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        was: LeaderLocation,
+        deadline: Instant,
+    ) {
+        let mut changes = self.inner.leader_client.directory.watch();
         let until = deadline.min(Instant::now() + Duration::from_millis(PLACE_LOOK_MS));
         while self.place(tenant, customer) == was {
             if !matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
@@ -204,7 +213,7 @@ impl Handle {
 
     /// All nodes but this one, as far as it knows them.
     pub fn other_nodes(&self) -> Vec<u64> {
-        self.inner.post.ways.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
+        self.inner.leader_client.ways.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
     }
 
     /// Asks another node to answer a call, which the layer above made into bytes and will read there; through a third node if there is
@@ -222,12 +231,12 @@ impl Handle {
         deadline: Instant,
     ) -> Result<Vec<u8>, Error> {
         self.open()?;
-        self.inner.post.forward(node, lane, call, came, deadline).await
+        self.inner.leader_client.forward(node, lane, call, came, deadline).await
     }
 
     /// From now on calls that other nodes forward are answered by `answerer`. Only the first one is taken.
     pub fn on_forwarded(&self, answerer: Arc<dyn Forwarded>) {
-        self.inner.post.answer_with(answerer);
+        self.inner.leader_client.answer_with(answerer);
     }
 
     /// Changes the catalogue. Answered when the snapshot that holds the change decides (and, for an emergency exclusion, when no
@@ -289,7 +298,12 @@ impl Handle {
             Some(throttle) => Some(throttle.acquire_within(Work::Edit, deadline).await?),
             None => None,
         };
-        match self.inner.post.meta(ToMeta::Change(commands), deadline.min(Instant::now() + PART_TIMEOUT)).await? {
+        match self
+            .inner
+            .leader_client
+            .meta(ToMeta::Change(commands), deadline.min(Instant::now() + PART_TIMEOUT))
+            .await?
+        {
             Answer::Changed(changed) => Ok(changed.into_iter().map(|changed| changed.map_err(Error::from))),
             _ => Err(Error::Unknown),
         }
@@ -316,7 +330,7 @@ impl Handle {
     /// [`Error::NotLed`] if nobody leads the catalogue, [`Error::Unavailable`] past the deadline.
     pub async fn wait_everywhere(&self, revision: Revision, deadline: Instant) -> Result<(), Error> {
         self.open()?;
-        match self.inner.post.meta(ToMeta::Everywhere(revision), deadline).await {
+        match self.inner.leader_client.meta(ToMeta::Everywhere(revision), deadline).await {
             Ok(_) => Ok(()),
             Err(Error::Unknown | Error::Expired) => Err(Error::Unavailable {
                 reason: format!("catalogue revision {revision} is not in force on every node yet"),
@@ -334,8 +348,8 @@ impl Handle {
     pub async fn has_history(&self, tenant: &TenantId, offer: OfferKey, deadline: Instant) -> Result<bool, Error> {
         self.known(tenant)?;
         for shard in self.inner.router.all() {
-            let ask = ToShard::History { tenant: tenant.clone(), offer };
-            if matches!(self.inner.post.shard(shard, ask, deadline).await?, Answer::Seen(true)) {
+            let request = ToShard::History { tenant: tenant.clone(), offer };
+            if matches!(self.inner.leader_client.shard(shard, request, deadline).await?, Answer::Seen(true)) {
                 return Ok(true);
             }
         }
@@ -360,8 +374,8 @@ impl Handle {
         let mut sides = Sides::default();
         let mut torn: BTreeSet<ShardId> = (0..self.inner.router.shards()).map(ShardId).collect();
         for _ in 0..BUDGET_READS_MAX {
-            let ask = ToMeta::Budget { tenant: tenant.clone(), offer };
-            if let Answer::Rows(rows) = self.inner.post.meta(ask, deadline).await? {
+            let request = ToMeta::Budget { tenant: tenant.clone(), offer };
+            if let Answer::Rows(rows) = self.inner.leader_client.meta(request, deadline).await? {
                 sides.ledger = rows;
             }
             let accounts: Vec<_> = sides.ledger.iter().map(|row| row.account).collect();
@@ -369,8 +383,8 @@ impl Handle {
             let now = Instant::now();
             let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
             let asks = torn.into_iter().map(|shard| {
-                let ask = ToShard::Held { tenant: tenant.clone(), accounts: accounts.clone() };
-                async move { (shard, self.inner.post.shard(shard, ask, patience).await) }
+                let request = ToShard::Held { tenant: tenant.clone(), accounts: accounts.clone() };
+                async move { (shard, self.inner.leader_client.shard(shard, request, patience).await) }
             });
             for (shard, answer) in join_all(asks).await {
                 match answer {
@@ -409,8 +423,8 @@ impl Handle {
             reasons.push("shutting down".to_owned());
         }
         reasons.extend(self.inner.unled().into_iter().map(|group| format!("nobody leads {}", group.in_words())));
-        if !self.inner.tenure.is_held() {
-            reasons.push(self.inner.tenure.refusal().to_string());
+        if !self.inner.lease_holder.is_held() {
+            reasons.push(self.inner.lease_holder.refusal().to_string());
         }
         reasons.extend(self.inner.groups.trouble());
         for (tenant, catalog) in &self.inner.views.load().broken {
@@ -435,7 +449,7 @@ impl Handle {
         let mut drained = self.inner.drained.clone();
         // An error means that the supervisor is gone: then there is nothing left to wait for.
         let _ = drained.wait_for(|drained| *drained).await;
-        self.inner.post.close();
+        self.inner.leader_client.close();
         self.inner.tasks.lock().expect("no holder panics").abort_all();
     }
 

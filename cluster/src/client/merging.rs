@@ -17,14 +17,14 @@ use proffer_engine::profile::merging::{Arrival, Arriving, Merge, MergeId, MergeS
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
-use crate::routing::{Answer, Post, ToShard};
+use crate::routing::{Answer, LeaderClient, ToShard};
 use crate::types::error::Error;
-use crate::types::limits::{COURIER_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
+use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
 use crate::types::sharding::Router;
 
 /// See the module.
 pub(crate) struct Merging {
-    pub(crate) post: Post,
+    pub(crate) leader_client: LeaderClient,
     pub(crate) router: Router,
 }
 
@@ -48,7 +48,7 @@ impl Merging {
     ) -> Result<(), Error> {
         let merge = Merge { tenant: of.tenant.clone(), customer: at.clone(), merge: of.merge, step };
         let order = ToShard::Order(vec![ShardOp::Merge(Box::new(merge))]);
-        let answer = self.post.shard(self.router.shard(of.tenant, at), order, deadline).await?;
+        let answer = self.leader_client.shard(self.router.shard(of.tenant, at), order, deadline).await?;
         if let Answer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
@@ -80,10 +80,10 @@ impl Merging {
         let (tenant, customer, into) = (tenant.clone(), source.clone(), target.clone());
         let shard = self.router.shard(&tenant, source);
         let seal = ToShard::Seal { tenant, customer, into, merge };
-        let Answer::Luggage(luggage) = self.post.shard(shard, seal, deadline).await? else {
+        let Answer::ProfileTransfer(transfer) = self.leader_client.shard(shard, seal, deadline).await? else {
             return Err(Error::Unknown);
         };
-        self.step(of, target, MergeStep::Receive(luggage), deadline).await
+        self.step(of, target, MergeStep::Receive(transfer), deadline).await
     }
 
     /// The source leaves, and the target is told.
@@ -95,8 +95,8 @@ impl Merging {
     /// What became of the merge for whose sake a profile is sealed.
     async fn look_after(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
-        let ask = ToShard::Arrival { tenant, customer, merge };
-        let answer = self.post.shard(self.router.shard(of.tenant, of.target), ask, deadline).await?;
+        let request = ToShard::Arrival { tenant, customer, merge };
+        let answer = self.leader_client.shard(self.router.shard(of.tenant, of.target), request, deadline).await?;
         let Answer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
         match arriving {
             None => self.step(of, of.source, MergeStep::Reopen, deadline).await,
@@ -124,9 +124,9 @@ impl Merging {
                 };
             }
             let mut open = Vec::new();
-            for (door, shard) in self.post.local.shards.iter().zip((0..).map(ShardId)) {
-                if door.is_merging() {
-                    open.extend(self.post.local.open_merges(shard, soon()).await.unwrap_or_default());
+            for (inbox, shard) in self.leader_client.local.shards.iter().zip((0..).map(ShardId)) {
+                if inbox.is_merging() {
+                    open.extend(self.leader_client.local.open_merges(shard, soon()).await.unwrap_or_default());
                 }
             }
             let found: BTreeSet<_> = open.iter().map(key).collect();
@@ -170,7 +170,7 @@ impl Merging {
 }
 
 fn soon() -> Instant {
-    Instant::now() + Duration::from_millis(COURIER_MS)
+    Instant::now() + Duration::from_millis(DELIVERY_MS)
 }
 
 impl Handle {
@@ -193,7 +193,7 @@ impl Handle {
             self.write_one(tenant.clone(), customer.clone(), ShardOp::Merge(Box::new(merge)), deadline).await?;
             // An earlier call may have begun the same.
             let known = self.get_profile(tenant, customer, deadline).await?;
-            let merges = known.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
+            let merges = known.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
             let mut arrivals = merges.map_or(&[][..], Merges::arrivals).iter();
             let is_open = |arrival: &&Arrival| arrival.from == *from && arrival.arriving != Arriving::Settled;
             if let Some(open) = arrivals.find(is_open) {
@@ -227,7 +227,7 @@ impl Handle {
             Err(Error::Moved { .. }) => return Ok(Vec::new()),
             known => known?,
         };
-        let merges = known.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
+        let merges = known.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
         let arrivals = merges.map_or(&[][..], Merges::arrivals);
         if arrivals.iter().any(|arrival| arrival.arriving != Arriving::Settled) {
             // It cannot be deleted now: until it can, the ids that lead to it have to.
@@ -246,6 +246,6 @@ impl Handle {
 
 impl Inner {
     pub(crate) fn merging(&self) -> Merging {
-        Merging { post: self.post.clone(), router: self.router }
+        Merging { leader_client: self.leader_client.clone(), router: self.router }
     }
 }

@@ -22,9 +22,9 @@ impl Handle {
     /// Nodes, groups, and who leads, as far as this node has heard. O(nodes × groups).
     pub fn report(&self) -> ClusterReport {
         let inner = &self.inner;
-        let (roster, directory) = (self.roster(), &inner.post.directory);
+        let (roster, directory) = (self.roster(), &inner.leader_client.directory);
         let own = directory.own();
-        let (leads, peers) = (directory.counts(), inner.post.ways.load_full());
+        let (leads, peers) = (directory.counts(), inner.leader_client.ways.load_full());
         let nodes = roster.nodes().map(|(node, record)| NodeReport {
             node,
             peer_address: record.info.peer_address.clone(),
@@ -36,7 +36,7 @@ impl Handle {
             replicas: roster.replicas_of(node).count(),
         });
         let groups = roster.groups().map(|(group, record)| {
-            let leader = inner.post.leader(group);
+            let leader = inner.leader_client.leader(group);
             let old: BTreeSet<u64> = record.now.voters.difference(&record.meant().voters).copied().collect();
             let kept = roster.nodes_of(&record.meant().voters);
             GroupReport {
@@ -72,7 +72,7 @@ impl Handle {
     /// # Errors
     /// If it was not done, or is not known to be.
     pub async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Result<String, String>, Error> {
-        let answer = self.inner.post.meta(ToMeta::Operate(operation), deadline).await?;
+        let answer = self.inner.leader_client.meta(ToMeta::Operate(operation), deadline).await?;
         if let Answer::Barred(reason) = answer {
             return Ok(Err(reason));
         }
@@ -92,7 +92,7 @@ impl Handle {
         by: String,
         deadline: Instant,
     ) -> Result<Result<String, String>, Error> {
-        let answer = self.inner.post.recover(ToRecover { shard, accept_loss, by }, deadline).await?;
+        let answer = self.inner.leader_client.recover(ToRecover { shard, accept_loss, by }, deadline).await?;
         if let Answer::Barred(reason) = answer {
             return Ok(Err(reason));
         }
@@ -102,8 +102,8 @@ impl Handle {
 
     /// Hands over everything that this node leads to those that have everything, as far as there are any. Calls go on being answered.
     pub async fn step_down(&self) {
-        if let Some(surrender) = &self.inner.surrender {
-            surrender.everything().await;
+        if let Some(step_down) = &self.inner.step_down {
+            step_down.everything().await;
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::{ShardTable, TableUse};
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::usage::Usage;
 use tokio::time::Instant;
 
@@ -54,7 +54,8 @@ impl Handle {
     /// The same for all tenants, by the shards that this node leads.
     pub(crate) async fn local_usage(&self) -> Vec<(TenantId, Vec<TableUse>)> {
         let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
-        let states = join_all(self.inner.router.all().map(|shard| self.inner.post.local.state(shard, deadline))).await;
+        let states =
+            join_all(self.inner.router.all().map(|shard| self.inner.leader_client.local.state(shard, deadline))).await;
         let in_force = self.inner.views.load();
         let tenants = in_force.tenants.iter().map(|(tenant, view)| {
             let shards: Vec<_> = states.iter().flatten().map(|state| state.usage(tenant)).collect();

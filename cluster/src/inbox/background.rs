@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use proffer_engine::keys::TenantId;
 use tokio::sync::Semaphore;
 
-use crate::ports::offload::{self, Lane, Offload};
+use crate::ports::offload::{self, Offload, Pool};
 use crate::types::activity::Activity;
 use crate::types::error::Error;
 use crate::types::limits::OVER_BUDGET_RULES_MAX;
@@ -51,7 +51,7 @@ impl Background {
         let thread = self.with_share(tenant, |share| Arc::clone(&share.threads)).acquire_owned().await;
         let permit = self.throttle(tenant).acquire(Work::Background).await;
         // The places come back with the result, so the pause begins before the next job does.
-        let done = offload::call(&*self.offload, Lane::Background, move || (work(), permit, thread)).await;
+        let done = offload::call(&*self.offload, Pool::Background, move || (work(), permit, thread)).await;
         done.map(|(result, ..)| result).map_err(|_lost| Error::Poisonous)
     }
 

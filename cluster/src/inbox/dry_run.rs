@@ -10,7 +10,7 @@ use proffer_engine::decide::{Scratch, Situation, decide as decide_on};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
 use proffer_engine::limits::EXPLANATION_BUDGETS;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::decision::{Decision, Explanation, Proposition};
 use proffer_engine::profile::pending::Pending;

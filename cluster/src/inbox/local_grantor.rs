@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::meta_request::LeaseAsk;
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::meta_request::LeaseRequest;
 use crate::lease::{Grant, Grantor, Renew, Report};
 use crate::ports::propose::Pending;
 
 /// See the module.
-pub(crate) struct LocalGrantor(pub(crate) Arc<MetaDoor>);
+pub(crate) struct LocalGrantor(pub(crate) Arc<MetaInbox>);
 
 impl Grantor for LocalGrantor {
     fn renew(&self, renew: Renew) -> Pending<'_, Option<Grant>> {
         let (reply, answer) = oneshot::channel();
-        self.0.ask_lease(LeaseAsk::Renew { renew, reply });
+        self.0.ask_lease(LeaseRequest::Renew { renew, reply });
         Box::pin(async move { answer.await.ok() })
     }
 
     fn report(&self, report: Report) {
-        self.0.ask_lease(LeaseAsk::Report(report));
+        self.0.ask_lease(LeaseRequest::Report(report));
     }
 }

@@ -10,20 +10,20 @@ use proffer_engine::keys::ShardId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::inbox::meta_request::{LeaseAsk, MetaAsk};
-use crate::inbox::wake_signal::{Bell, Waker};
+use crate::inbox::meta_request::{LeaseRequest, MetaRequest};
+use crate::inbox::wake_signal::{WakeSignal, Waker};
 use crate::types::error::Error;
 use crate::types::limits::{
-    BACKUP_HOLD_MS, ESCROW_MESSAGES_MAX, LEASE_ASKS_MAX, META_OPEN_BYTES_MAX, META_OPEN_MAX, RETRY_AFTER_BUSY_MS,
+    BACKUP_HOLD_MS, ESCROW_MESSAGES_MAX, LEASE_REQUESTS_MAX, META_OPEN_BYTES_MAX, META_OPEN_MAX, RETRY_AFTER_BUSY_MS,
 };
 use crate::types::metrics::Counter;
 
 /// The meta group's gate and queue. It outlives the actor behind it.
-pub(crate) struct MetaDoor {
+pub(crate) struct MetaInbox {
     waiting: Mutex<Waiting>,
-    bell: Bell,
+    wake_signal: WakeSignal,
     /// Rings for what concerns leases: it is heard also while an entry is under way.
-    lease_bell: Bell,
+    lease_signal: WakeSignal,
     /// Calls and bytes that may be open: admitted, and not answered.
     places: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
@@ -37,12 +37,12 @@ struct Waiting {
     reporting: VecDeque<ShardId>,
     reports: BTreeMap<ShardId, Reports>,
     calls: VecDeque<Admitted>,
-    leases: VecDeque<LeaseAsk>,
+    leases: VecDeque<LeaseRequest>,
     /// While a backup is taken, reports wait.
     hold: Option<Hold>,
 }
 
-/// See [`MetaDoor::hold_reports`].
+/// See [`MetaInbox::hold_reports`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Hold {
     backup: u64,
@@ -71,16 +71,16 @@ pub(crate) struct Room {
 
 /// A call with its room.
 pub(crate) struct Admitted {
-    pub(crate) ask: MetaAsk,
+    pub(crate) request: MetaRequest,
     pub(crate) room: Room,
 }
 
-impl Default for MetaDoor {
+impl Default for MetaInbox {
     fn default() -> Self {
-        MetaDoor {
+        MetaInbox {
             waiting: Mutex::default(),
-            bell: Bell::default(),
-            lease_bell: Bell::default(),
+            wake_signal: WakeSignal::default(),
+            lease_signal: WakeSignal::default(),
             places: Arc::new(Semaphore::new(META_OPEN_MAX)),
             bytes: Arc::new(Semaphore::new(META_OPEN_BYTES_MAX)),
             shed: Counter::default(),
@@ -88,21 +88,21 @@ impl Default for MetaDoor {
     }
 }
 
-impl MetaDoor {
+impl MetaInbox {
     pub(crate) fn is_up(&self) -> bool {
-        self.bell.is_up()
+        self.wake_signal.is_up()
     }
 
     /// A recovered actor stands behind the door from now on.
     pub(crate) fn open(&self, waker: Waker) {
-        self.lease_bell.open(Arc::clone(&waker));
-        self.bell.open(waker);
+        self.lease_signal.open(Arc::clone(&waker));
+        self.wake_signal.open(waker);
     }
 
     /// The actor is gone.
     pub(crate) fn close(&self) {
-        self.bell.close();
-        self.lease_bell.close();
+        self.wake_signal.close();
+        self.lease_signal.close();
         let mut waiting = self.lock();
         // Whoever asked asks again, at whoever leads then.
         waiting.leases.clear();
@@ -110,8 +110,8 @@ impl MetaDoor {
     }
 
     /// Who is woken while the catalogue is not led here and reports of shards wait.
-    pub(crate) fn when_not_led(&self, courier: Waker) {
-        self.bell.when_closed(courier);
+    pub(crate) fn when_not_led(&self, forwarder: Waker) {
+        self.wake_signal.when_closed(forwarder);
     }
 
     /// Reports that wait, if the catalogue is not led here.
@@ -120,20 +120,20 @@ impl MetaDoor {
     }
 
     /// Admits a call. O(its bytes).
-    pub(crate) fn send(&self, ask: MetaAsk) -> Result<(), Error> {
+    pub(crate) fn send(&self, request: MetaRequest) -> Result<(), Error> {
         if !self.is_up() {
             return Err(Error::NotLed { reason: "the catalogue".to_owned() });
         }
         // One that is larger than all the room there is goes in alone.
-        let bytes = u32::try_from(ask.bytes().min(META_OPEN_BYTES_MAX)).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(request.bytes().min(META_OPEN_BYTES_MAX)).unwrap_or(u32::MAX);
         let place = Arc::clone(&self.places).try_acquire_owned();
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(bytes);
         let (Ok(place), Ok(bytes)) = (place, bytes) else {
             self.shed.add(1);
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
-        self.lock().calls.push_back(Admitted { ask, room: Room { _place: place, _bytes: bytes } });
-        self.bell.ring();
+        self.lock().calls.push_back(Admitted { request, room: Room { _place: place, _bytes: bytes } });
+        self.wake_signal.ring();
         Ok(())
     }
 
@@ -143,23 +143,23 @@ impl MetaDoor {
     }
 
     /// A node has something to say for the sake of its lease. What finds nobody, or no room, is dropped: it is said again.
-    pub(crate) fn ask_lease(&self, ask: LeaseAsk) {
+    pub(crate) fn ask_lease(&self, request: LeaseRequest) {
         if !self.is_up() {
             return;
         }
         let mut waiting = self.lock();
-        if waiting.leases.len() < LEASE_ASKS_MAX {
-            waiting.leases.push_back(ask);
+        if waiting.leases.len() < LEASE_REQUESTS_MAX {
+            waiting.leases.push_back(request);
         }
         drop(waiting);
-        self.lease_bell.ring();
+        self.lease_signal.ring();
     }
 
     /// What nodes have said for the sake of their leases; when there is nothing more, the next word rings.
-    pub(crate) fn next_lease_ask(&self) -> Option<LeaseAsk> {
+    pub(crate) fn next_lease_request(&self) -> Option<LeaseRequest> {
         loop {
             let next = self.lock().leases.pop_front();
-            if next.is_some() || !self.lease_bell.rest(|| !self.lock().leases.is_empty()) {
+            if next.is_some() || !self.lease_signal.rest(|| !self.lock().leases.is_empty()) {
                 return next;
             }
         }
@@ -185,10 +185,10 @@ impl MetaDoor {
             *kept = EscrowReport { wish: report.wish.max(kept.wish), ..report };
         }
         drop(waiting);
-        self.bell.ring();
+        self.wake_signal.ring();
     }
 
-    /// Reports that come from now on wait until [`MetaDoor::let_reports_go`], or a little while: nothing that shards give back is booked. `term`: in
+    /// Reports that come from now on wait until [`MetaInbox::let_reports_go`], or a little while: nothing that shards give back is booked. `term`: in
     /// which the catalogue is led here.
     pub(crate) fn hold_reports(&self, backup: u64, term: u64) {
         self.lock().hold = Some(Hold { backup, term, until: Instant::now() + Duration::from_millis(BACKUP_HOLD_MS) });
@@ -200,7 +200,7 @@ impl MetaDoor {
         let was_held = waiting.is_held();
         let held = waiting.hold.take_if(|hold| hold.backup == backup);
         drop(waiting);
-        self.bell.ring();
+        self.wake_signal.ring();
         was_held && held.is_some_and(|held| held.term == term)
     }
 
@@ -228,7 +228,7 @@ impl MetaDoor {
 
     /// The actor has looked: says whether it has to look again.
     pub(crate) fn rest(&self) -> bool {
-        self.bell.rest(|| !self.is_empty())
+        self.wake_signal.rest(|| !self.is_empty())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -270,76 +270,77 @@ mod tests {
 
     #[test]
     fn reports_that_wait_are_one_an_account_and_keep_their_wish() {
-        let door = MetaDoor::default();
+        let inbox = MetaInbox::default();
         for spent in 0..1_000 {
-            door.report(ShardId(1), 0, vec![report(7, spent, u64::from(spent == 500)), report(8, spent, 0)]);
+            inbox.report(ShardId(1), 0, vec![report(7, spent, u64::from(spent == 500)), report(8, spent, 0)]);
         }
-        door.report(ShardId(2), 0, vec![report(7, 1, 0)]);
-        assert_eq!(door.next_reports(), Some((ShardId(1), 0, vec![report(7, 999, 1), report(8, 999, 0)])));
-        assert_eq!(door.next_reports(), Some((ShardId(2), 0, vec![report(7, 1, 0)])));
-        assert_eq!(door.next_reports(), None);
-        assert!(!door.rest());
+        inbox.report(ShardId(2), 0, vec![report(7, 1, 0)]);
+        assert_eq!(inbox.next_reports(), Some((ShardId(1), 0, vec![report(7, 999, 1), report(8, 999, 0)])));
+        assert_eq!(inbox.next_reports(), Some((ShardId(2), 0, vec![report(7, 1, 0)])));
+        assert_eq!(inbox.next_reports(), None);
+        assert!(!inbox.rest());
     }
 
     #[test]
     fn reports_of_a_lost_generation_do_not_stand_beside_those_of_the_next() {
-        let door = MetaDoor::default();
-        door.report(ShardId(1), 0, vec![report(7, 5, 1), report(8, 5, 1)]);
-        door.report(ShardId(1), 1, vec![report(7, 1, 0)]);
-        door.report(ShardId(1), 0, vec![report(7, 6, 1)]);
-        assert_eq!(door.next_reports(), Some((ShardId(1), 1, vec![report(7, 1, 0)])));
-        assert_eq!(door.next_reports(), None);
+        let inbox = MetaInbox::default();
+        inbox.report(ShardId(1), 0, vec![report(7, 5, 1), report(8, 5, 1)]);
+        inbox.report(ShardId(1), 1, vec![report(7, 1, 0)]);
+        inbox.report(ShardId(1), 0, vec![report(7, 6, 1)]);
+        assert_eq!(inbox.next_reports(), Some((ShardId(1), 1, vec![report(7, 1, 0)])));
+        assert_eq!(inbox.next_reports(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn reports_wait_while_a_backup_is_taken_and_whoever_takes_it_hears_if_they_did_not() {
-        let door = MetaDoor::default();
-        door.hold_reports(1, 7);
-        door.report(ShardId(1), 0, vec![report(7, 5, 1)]);
-        assert_eq!(door.next_reports(), None);
-        assert!(door.is_empty(), "nothing can be done about them");
-        assert!(door.let_reports_go(1, 7));
-        assert_eq!(door.next_reports(), Some((ShardId(1), 0, vec![report(7, 5, 1)])));
-        assert!(!door.let_reports_go(1, 7), "they were not held any more");
-        door.hold_reports(2, 7);
-        assert!(!door.let_reports_go(2, 8), "another term began");
-        door.hold_reports(3, 7);
-        door.close();
-        assert!(!door.let_reports_go(3, 7), "another may have led meanwhile");
-        door.hold_reports(4, 7);
-        door.report(ShardId(1), 0, vec![report(7, 6, 1)]);
+        let inbox = MetaInbox::default();
+        inbox.hold_reports(1, 7);
+        inbox.report(ShardId(1), 0, vec![report(7, 5, 1)]);
+        assert_eq!(inbox.next_reports(), None);
+        assert!(inbox.is_empty(), "nothing can be done about them");
+        assert!(inbox.let_reports_go(1, 7));
+        assert_eq!(inbox.next_reports(), Some((ShardId(1), 0, vec![report(7, 5, 1)])));
+        assert!(!inbox.let_reports_go(1, 7), "they were not held any more");
+        inbox.hold_reports(2, 7);
+        assert!(!inbox.let_reports_go(2, 8), "another term began");
+        inbox.hold_reports(3, 7);
+        inbox.close();
+        assert!(!inbox.let_reports_go(3, 7), "another may have led meanwhile");
+        inbox.hold_reports(4, 7);
+        inbox.report(ShardId(1), 0, vec![report(7, 6, 1)]);
         tokio::time::sleep(Duration::from_millis(BACKUP_HOLD_MS)).await;
-        assert!(door.next_reports().is_some(), "whoever held them may be gone");
-        assert!(!door.let_reports_go(4, 7));
+        assert!(inbox.next_reports().is_some(), "whoever held them may be gone");
+        assert!(!inbox.let_reports_go(4, 7));
     }
 
     #[test]
     fn more_reports_than_an_entry_holds_come_in_parts() {
-        let door = MetaDoor::default();
+        let inbox = MetaInbox::default();
         let many = u32::try_from(ESCROW_MESSAGES_MAX).unwrap() + 10;
-        door.report(ShardId(1), 0, (0..many).map(|account| report(account, 1, 0)).collect());
-        let sizes: Vec<usize> = std::iter::from_fn(|| door.next_reports()).map(|(.., reports)| reports.len()).collect();
+        inbox.report(ShardId(1), 0, (0..many).map(|account| report(account, 1, 0)).collect());
+        let sizes: Vec<usize> =
+            std::iter::from_fn(|| inbox.next_reports()).map(|(.., reports)| reports.len()).collect();
         assert_eq!(sizes, [ESCROW_MESSAGES_MAX, 10]);
     }
 
     #[tokio::test]
     async fn bytes_of_open_calls_are_bounded_until_they_are_answered() {
-        let door = MetaDoor::default();
-        door.open(Arc::new(|| {}));
+        let inbox = MetaInbox::default();
+        inbox.open(Arc::new(|| {}));
         let mebibytes = |count: usize| {
             let body = Value::map([("name", Value::text("x".repeat(count * 1024 * 1024)))]);
             let op = Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body };
             let actor = Actor::system("test");
             let command = CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
             let deadline = Instant::now() + Duration::from_secs(1);
-            MetaAsk::Change { commands: vec![Command::V1(command)], deadline, reply: oneshot::channel().0 }
+            MetaRequest::Change { commands: vec![Command::V1(command)], deadline, reply: oneshot::channel().0 }
         };
         let most = META_OPEN_BYTES_MAX / 1024 / 1024;
-        assert!(door.send(mebibytes(most * 2 / 3)).is_ok());
-        let open = door.next_call().unwrap();
-        assert!(matches!(door.send(mebibytes(most * 2 / 3)), Err(Error::Overloaded { .. })), "it is not answered yet");
+        assert!(inbox.send(mebibytes(most * 2 / 3)).is_ok());
+        let open = inbox.next_call().unwrap();
+        assert!(matches!(inbox.send(mebibytes(most * 2 / 3)), Err(Error::Overloaded { .. })), "it is not answered yet");
         drop(open);
-        assert!(door.send(mebibytes(most * 2)).is_ok(), "one alone always fits");
-        assert!(door.send(mebibytes(1)).is_err());
+        assert!(inbox.send(mebibytes(most * 2)).is_ok(), "one alone always fits");
+        assert!(inbox.send(mebibytes(1)).is_err());
     }
 }

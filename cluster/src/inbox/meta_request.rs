@@ -37,7 +37,7 @@ pub(crate) struct Enrolled {
 }
 
 /// One call to the meta group.
-pub(crate) enum MetaAsk {
+pub(crate) enum MetaRequest {
     /// Change the catalogue: one after the other, each wholly or not at all.
     Change { commands: Vec<Command>, deadline: Instant, reply: Reply<Vec<Result<Changed, Error>>> },
     /// The ledger's side of an offer's accounts.
@@ -65,48 +65,48 @@ pub(crate) enum MetaAsk {
 }
 
 /// What nodes say for the sake of their catalogue leases. It never waits for the log.
-pub(crate) enum LeaseAsk {
+pub(crate) enum LeaseRequest {
     /// A lease is asked for.
     Renew { renew: Renew, reply: oneshot::Sender<Grant> },
     /// A node says what is in force there.
     Report(Report),
 }
 
-impl MetaAsk {
+impl MetaRequest {
     /// About how many bytes it keeps in memory while it waits. O(those).
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            MetaAsk::Change { commands, .. } => {
+            MetaRequest::Change { commands, .. } => {
                 commands.iter().map(|command| codec::encode(command).len() + ENTRY_OVERHEAD_BYTES).sum()
             }
-            MetaAsk::Configured(report) => codec::encode(report).len(),
-            MetaAsk::Budget { .. }
-            | MetaAsk::Holdings(_)
-            | MetaAsk::Grants(_)
-            | MetaAsk::Over { .. }
-            | MetaAsk::Everywhere { .. }
-            | MetaAsk::Recover { .. }
-            | MetaAsk::Enroll { .. }
-            | MetaAsk::Replace { .. }
-            | MetaAsk::Able { .. }
-            | MetaAsk::Operate { .. } => 0,
+            MetaRequest::Configured(report) => codec::encode(report).len(),
+            MetaRequest::Budget { .. }
+            | MetaRequest::Holdings(_)
+            | MetaRequest::Grants(_)
+            | MetaRequest::Over { .. }
+            | MetaRequest::Everywhere { .. }
+            | MetaRequest::Recover { .. }
+            | MetaRequest::Enroll { .. }
+            | MetaRequest::Replace { .. }
+            | MetaRequest::Able { .. }
+            | MetaRequest::Operate { .. } => 0,
         }
     }
 
     /// Answers that it failed. Whoever asked may have stopped waiting.
     pub(crate) fn fail(self, error: Error) {
         match self {
-            MetaAsk::Change { reply, .. } => drop(reply.send(Err(error))),
-            MetaAsk::Budget { reply, .. } => drop(reply.send(Err(error))),
-            MetaAsk::Holdings(reply) => drop(reply.send(Err(error))),
-            MetaAsk::Grants(reply) => drop(reply.send(Err(error))),
-            MetaAsk::Over { reply, .. } => drop(reply.send(Err(error))),
-            MetaAsk::Enroll { reply, .. } | MetaAsk::Replace { reply, .. } => drop(reply.send(Err(error))),
-            MetaAsk::Recover { reply, .. } => drop(reply.send(Err(error))),
-            MetaAsk::Operate { reply, .. } => drop(reply.send(Err(error))),
-            MetaAsk::Everywhere { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Change { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Budget { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Holdings(reply) => drop(reply.send(Err(error))),
+            MetaRequest::Grants(reply) => drop(reply.send(Err(error))),
+            MetaRequest::Over { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Enroll { reply, .. } | MetaRequest::Replace { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Recover { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Operate { reply, .. } => drop(reply.send(Err(error))),
+            MetaRequest::Everywhere { reply, .. } => drop(reply.send(Err(error))),
             // Whoever leads the group, or is that node, says it again.
-            MetaAsk::Configured(_) | MetaAsk::Able { .. } => {}
+            MetaRequest::Configured(_) | MetaRequest::Able { .. } => {}
         }
     }
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::{CapKey, OfferKey, Revision};
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::Take;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::trials::Enrolment;
@@ -53,7 +53,7 @@ pub(crate) struct Searched<'a, L: ?Sized> {
     present: Option<Timestamp>,
 }
 
-impl<'a, L: Look + ?Sized> Searched<'a, L> {
+impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
     pub(crate) fn new(look: &'a L, tenant: u32, barren: bool) -> Self {
         Searched { look, tenant, missed: RefCell::default(), barren, present: None }
     }
@@ -63,7 +63,7 @@ impl<'a, L: Look + ?Sized> Searched<'a, L> {
     }
 }
 
-impl<L: Look + ?Sized> EscrowView for Searched<'_, L> {
+impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
         let escrow = self.look.escrow(self.tenant);
         if let Some(present) = self.present {
@@ -87,6 +87,6 @@ impl<L: Look + ?Sized> EscrowView for Searched<'_, L> {
 }
 
 /// Returns the offers that earlier calls with the same page key were given.
-pub(crate) fn offers_on_page(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
+pub(crate) fn offers_on_page(look: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
     call.page.and_then(|page| Some(look.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
 }

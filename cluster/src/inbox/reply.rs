@@ -5,14 +5,14 @@ use std::future::Future;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::inbox::shard::ShardDoor;
+use crate::inbox::shard::ShardInbox;
 use crate::types::error::Error;
 
 /// Whether the shard is of the same generation still as when `founder` was read: what was answered since is its answer.
 ///
 /// # Errors
 /// [`Error::Unknown`] if not: what the lost generation has done is lost, or not.
-pub(crate) fn of_generation(shard: &ShardDoor, founder: u64) -> Result<(), Error> {
+pub(crate) fn of_generation(shard: &ShardInbox, founder: u64) -> Result<(), Error> {
     if shard.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
 }
 

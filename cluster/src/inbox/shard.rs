@@ -13,19 +13,19 @@ use proffer_engine::profile::shard::ShardState;
 use tokio::sync::{Mutex as Turnstile, OwnedMutexGuard, Semaphore};
 
 use crate::inbox::meter::ShardMeter;
-use crate::inbox::shard_request::{Ask, Lane};
-use crate::inbox::wake_signal::{Bell, Waker};
+use crate::inbox::shard_request::{ShardRequest, TrafficClass};
+use crate::inbox::wake_signal::{WakeSignal, Waker};
 use crate::types::error::Error;
 use crate::types::limits::{
     BULK_SHARE_DIVISOR, RETRY_AFTER_BUSY_MS, SHARD_OPEN_MAX, SHARD_WAITING_MAX, SHARD_WORK_NS_MAX, WORK_NS_START,
 };
 
 /// One shard's gate and queue. It outlives the actor behind it: what waits is not lost when that is restarted.
-pub(crate) struct ShardDoor {
+pub(crate) struct ShardInbox {
     waiting: Mutex<Waiting>,
-    bell: Bell,
+    wake_signal: WakeSignal,
     /// Moving estimate of one deed's cost, in nanoseconds.
-    deed_ns: AtomicU64,
+    write_ns: AtomicU64,
     /// The replica that stood behind the door last.
     behind: AtomicU64,
     /// Replicas with lower ids are of a generation that was lost, and so are lower terms.
@@ -46,7 +46,7 @@ pub(crate) struct ShardDoor {
 #[derive(Default)]
 struct Waiting {
     /// The cluster's own: before all others, never refused.
-    own: VecDeque<Ask>,
+    own: VecDeque<ShardRequest>,
     /// The calls of each tenant that has any. The first tenant is served next, and then goes to the end.
     by_tenant: VecDeque<(TenantId, VecDeque<Waiter>)>,
     /// An empty queue, kept for its memory.
@@ -57,17 +57,17 @@ struct Waiting {
 }
 
 struct Waiter {
-    ask: Ask,
+    request: ShardRequest,
     bulk: bool,
     work_ns: u64,
 }
 
-impl ShardDoor {
+impl ShardInbox {
     pub(crate) fn new() -> Self {
-        ShardDoor {
+        ShardInbox {
             waiting: Mutex::new(Waiting::default()),
-            bell: Bell::default(),
-            deed_ns: AtomicU64::new(WORK_NS_START),
+            wake_signal: WakeSignal::default(),
+            write_ns: AtomicU64::new(WORK_NS_START),
             behind: AtomicU64::new(0),
             founder: AtomicU64::new(0),
             term_floor: AtomicU64::new(0),
@@ -86,8 +86,8 @@ impl ShardDoor {
     }
 
     /// How the shard, which is led here, stands.
-    pub(crate) fn figures(&self, shard: ShardId) -> ShardFigures {
-        ShardFigures {
+    pub(crate) fn gauges(&self, shard: ShardId) -> ShardGauges {
+        ShardGauges {
             shard,
             waiting: self.waiting(),
             open: SHARD_OPEN_MAX - self.places.available_permits(),
@@ -107,18 +107,18 @@ impl ShardDoor {
 
     /// Whether a recovered actor stands behind the door, and is not of a generation that was lost.
     pub(crate) fn is_up(&self) -> bool {
-        self.bell.is_up() && !self.is_lost()
+        self.wake_signal.is_up() && !self.is_lost()
     }
 
     /// Whether an actor stands behind the door, whatever it is of.
     pub(crate) fn is_open(&self) -> bool {
-        self.bell.is_up()
+        self.wake_signal.is_up()
     }
 
     /// A recovered actor stands behind the door from now on, which leads as this replica.
     pub(crate) fn open(&self, replica: u64, waker: Waker) {
         self.behind.store(replica, Ordering::SeqCst);
-        self.bell.open(waker);
+        self.wake_signal.open(waker);
     }
 
     /// The shard was begun anew: replicas before `founder` are of a lost generation, and nothing that they say counts any more.
@@ -143,44 +143,44 @@ impl ShardDoor {
     }
 
     /// Takes out every call that waits, to be answered: the shard is led elsewhere. The cluster's own goes on waiting.
-    pub(crate) fn turn_away(&self) -> Vec<Ask> {
+    pub(crate) fn turn_away(&self) -> Vec<ShardRequest> {
         let mut waiting = self.lock();
         let own = std::mem::take(&mut waiting.own);
         let turned_away = std::mem::replace(&mut *waiting, Waiting { own, ..Waiting::default() });
-        turned_away.by_tenant.into_iter().flat_map(|(_, calls)| calls).map(|waiter| waiter.ask).collect()
+        turned_away.by_tenant.into_iter().flat_map(|(_, calls)| calls).map(|waiter| waiter.request).collect()
     }
 
     /// The actor is gone: what waits goes on waiting, nothing new is admitted.
     pub(crate) fn close(&self) {
-        self.bell.close();
+        self.wake_signal.close();
     }
 
     /// Who is woken while the shard is not led here and something of the cluster's own waits.
-    pub(crate) fn when_not_led(&self, courier: Waker) {
-        self.bell.when_closed(courier);
+    pub(crate) fn when_not_led(&self, forwarder: Waker) {
+        self.wake_signal.when_closed(forwarder);
     }
 
     /// What waits of the cluster's own, if the shard is not led here.
-    pub(crate) fn take_own_unless_led(&self) -> VecDeque<Ask> {
+    pub(crate) fn take_own_unless_led(&self) -> VecDeque<ShardRequest> {
         if self.is_up() { VecDeque::new() } else { std::mem::take(&mut self.lock().own) }
     }
 
     /// Admits a call, or refuses it. O(tenants waiting).
-    pub(crate) fn send(&self, lane: Lane, mut ask: Ask) -> Result<(), Error> {
+    pub(crate) fn send(&self, lane: TrafficClass, mut request: ShardRequest) -> Result<(), Error> {
         let (tenant, bulk) = match lane {
-            Lane::Own => {
-                self.lock().own.push_back(ask);
-                self.bell.ring();
+            TrafficClass::Own => {
+                self.lock().own.push_back(request);
+                self.wake_signal.ring();
                 return Ok(());
             }
-            Lane::Request(tenant) => (tenant, false),
-            Lane::Bulk(tenant) => (tenant, true),
+            TrafficClass::Request(tenant) => (tenant, false),
+            TrafficClass::Bulk(tenant) => (tenant, true),
         };
         if !self.is_up() {
             let error = Error::NotLed { reason: "the customer's shard".to_owned() };
             return Err(error);
         }
-        let work_ns = self.deed_ns.load(Ordering::Relaxed).saturating_mul(ask.deeds() as u64);
+        let work_ns = self.write_ns.load(Ordering::Relaxed).saturating_mul(request.writes() as u64);
         let mut waiting = self.lock();
         let place = waiting.has_room(&tenant, bulk, work_ns).then(|| Arc::clone(&self.places).try_acquire_owned());
         let Some(Ok(place)) = place else {
@@ -191,24 +191,24 @@ impl ShardDoor {
             }
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
-        ask.hold(place);
-        waiting.push(tenant, Waiter { ask, bulk, work_ns });
+        request.hold(place);
+        waiting.push(tenant, Waiter { request, bulk, work_ns });
         drop(waiting);
-        self.bell.ring();
+        self.wake_signal.ring();
         Ok(())
     }
 
     /// Queues a call again that was admitted before, and still has its place.
-    pub(crate) fn resume(&self, tenant: TenantId, ask: Ask) {
+    pub(crate) fn resume(&self, tenant: TenantId, request: ShardRequest) {
         if !self.is_up() {
-            return ask.fail(Error::NotLed { reason: "the customer's shard".to_owned() });
+            return request.fail(Error::NotLed { reason: "the customer's shard".to_owned() });
         }
-        self.lock().push(tenant, Waiter { ask, bulk: false, work_ns: 0 });
-        self.bell.ring();
+        self.lock().push(tenant, Waiter { request, bulk: false, work_ns: 0 });
+        self.wake_signal.ring();
     }
 
     /// The next call, the cluster's own first.
-    pub(crate) fn next(&self) -> Option<Ask> {
+    pub(crate) fn next(&self) -> Option<ShardRequest> {
         let mut waiting = self.lock();
         if let Some(own) = waiting.own.pop_front() {
             return Some(own);
@@ -223,20 +223,20 @@ impl ShardDoor {
         } else {
             waiting.by_tenant.push_back((tenant, calls));
         }
-        Some(waiter.ask)
+        Some(waiter.request)
     }
 
     /// The actor has looked: says whether it has to come again.
     pub(crate) fn rest(&self) -> bool {
-        self.bell.rest(|| self.waiting() > 0)
+        self.wake_signal.rest(|| self.waiting() > 0)
     }
 
-    /// Learns how long `deeds` of work took.
-    pub(crate) fn observe(&self, deeds: usize, took: Duration) {
-        if deeds > 0 {
-            let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / deeds as u64;
-            let before = self.deed_ns.load(Ordering::Relaxed);
-            self.deed_ns.store(before - before / 16 + each / 16, Ordering::Relaxed);
+    /// Learns how long `writes` of work took.
+    pub(crate) fn observe(&self, writes: usize, took: Duration) {
+        if writes > 0 {
+            let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / writes as u64;
+            let before = self.write_ns.load(Ordering::Relaxed);
+            self.write_ns.store(before - before / 16 + each / 16, Ordering::Relaxed);
         }
     }
 
@@ -286,7 +286,7 @@ impl Waiting {
 
 /// A shard that is led here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShardFigures {
+pub struct ShardGauges {
     /// Which.
     pub shard: ShardId,
     /// Calls that wait for its turn.
@@ -303,80 +303,86 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::inbox::shard_request::{Reply, WriteAsk};
+    use crate::inbox::shard_request::{Reply, WriteRequest};
 
-    fn ask() -> Ask {
-        Ask::Write(WriteAsk { ops: vec![ShardOp::Tick], deadline: None, reply: Reply::new(oneshot::channel().0) })
+    fn request() -> ShardRequest {
+        ShardRequest::Write(WriteRequest {
+            ops: vec![ShardOp::Tick],
+            deadline: None,
+            reply: Reply::new(oneshot::channel().0),
+        })
     }
 
-    fn open_door() -> ShardDoor {
-        let door = ShardDoor::new();
-        door.open(1, Arc::new(|| {}));
+    fn open_inbox() -> ShardInbox {
+        let inbox = ShardInbox::new();
+        inbox.open(1, Arc::new(|| {}));
         // So cheap that only the count binds.
-        door.deed_ns.store(1, Ordering::Relaxed);
-        door
+        inbox.write_ns.store(1, Ordering::Relaxed);
+        inbox
     }
 
-    fn admitted(door: &ShardDoor, lane: impl Fn(TenantId) -> Lane, tenant: &str, tries: usize) -> usize {
-        (0..tries).filter(|_| door.send(lane(TenantId::new(tenant)), ask()).is_ok()).count()
+    fn admitted(inbox: &ShardInbox, lane: impl Fn(TenantId) -> TrafficClass, tenant: &str, tries: usize) -> usize {
+        (0..tries).filter(|_| inbox.send(lane(TenantId::new(tenant)), request()).is_ok()).count()
     }
 
     #[test]
     fn no_more_wait_than_may() {
-        let door = open_door();
-        assert_eq!(admitted(&door, Lane::Request, "a", 1_000), SHARD_WAITING_MAX);
-        assert!(door.next().is_some());
-        assert_eq!(admitted(&door, Lane::Request, "a", 1_000), 1, "room is given back");
+        let inbox = open_inbox();
+        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), SHARD_WAITING_MAX);
+        assert!(inbox.next().is_some());
+        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 1, "room is given back");
     }
 
     #[test]
     fn a_call_keeps_its_place_until_it_is_answered() {
-        let door = open_door();
+        let inbox = open_inbox();
         let mut open = Vec::new();
-        while open.len() < 2 * SHARD_OPEN_MAX && door.send(Lane::Request(TenantId::new("a")), ask()).is_ok() {
-            open.extend(door.next());
+        while open.len() < 2 * SHARD_OPEN_MAX
+            && inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_ok()
+        {
+            open.extend(inbox.next());
         }
         assert_eq!(open.len(), SHARD_OPEN_MAX, "nothing waits in the door, and yet no more is admitted");
         open.pop();
-        assert!(door.send(Lane::Request(TenantId::new("a")), ask()).is_ok());
+        assert!(inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_ok());
     }
 
     #[test]
     fn bulk_keeps_to_its_share_and_leaves_the_rest() {
-        let door = open_door();
-        assert_eq!(admitted(&door, Lane::Bulk, "a", 1_000), SHARD_WAITING_MAX / BULK_SHARE_DIVISOR);
-        assert!(admitted(&door, Lane::Request, "b", 1_000) >= SHARD_WAITING_MAX / 2);
+        let inbox = open_inbox();
+        assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 1_000), SHARD_WAITING_MAX / BULK_SHARE_DIVISOR);
+        assert!(admitted(&inbox, TrafficClass::Request, "b", 1_000) >= SHARD_WAITING_MAX / 2);
     }
 
     #[test]
     fn one_tenant_cannot_take_all_room_while_another_waits() {
-        let door = open_door();
-        assert!(door.send(Lane::Request(TenantId::new("small")), ask()).is_ok());
-        assert_eq!(admitted(&door, Lane::Request, "big", 1_000), SHARD_WAITING_MAX / 2);
-        assert!(door.send(Lane::Request(TenantId::new("small")), ask()).is_ok());
+        let inbox = open_inbox();
+        assert!(inbox.send(TrafficClass::Request(TenantId::new("small")), request()).is_ok());
+        assert_eq!(admitted(&inbox, TrafficClass::Request, "big", 1_000), SHARD_WAITING_MAX / 2);
+        assert!(inbox.send(TrafficClass::Request(TenantId::new("small")), request()).is_ok());
     }
 
     #[test]
     fn a_tenant_gets_into_a_full_queue_and_waits_for_one_call_of_another() {
-        let door = open_door();
-        admitted(&door, Lane::Request, "big", 1_000);
-        let two = WriteAsk { ops: vec![ShardOp::Tick; 2], deadline: None, reply: Reply::new(oneshot::channel().0) };
-        door.send(Lane::Request(TenantId::new("small")), Ask::Write(two)).unwrap();
-        assert_eq!([(); 3].map(|()| door.next().unwrap().deeds()), [1, 2, 1]);
+        let inbox = open_inbox();
+        admitted(&inbox, TrafficClass::Request, "big", 1_000);
+        let two = WriteRequest { ops: vec![ShardOp::Tick; 2], deadline: None, reply: Reply::new(oneshot::channel().0) };
+        inbox.send(TrafficClass::Request(TenantId::new("small")), ShardRequest::Write(two)).unwrap();
+        assert_eq!([(); 3].map(|()| inbox.next().unwrap().writes()), [1, 2, 1]);
     }
 
     #[test]
     fn estimated_work_binds_before_the_count_does() {
-        let door = open_door();
-        door.deed_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&door, Lane::Request, "a", 1_000), 4);
+        let inbox = open_inbox();
+        inbox.write_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
+        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 4);
     }
 
     #[test]
     fn a_door_without_an_actor_refuses_calls_but_keeps_the_clusters_own() {
-        let door = ShardDoor::new();
-        assert!(door.send(Lane::Request(TenantId::new("a")), ask()).is_err());
-        assert!(door.send(Lane::Own, ask()).is_ok());
-        assert_eq!(door.waiting(), 1);
+        let inbox = ShardInbox::new();
+        assert!(inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_err());
+        assert!(inbox.send(TrafficClass::Own, request()).is_ok());
+        assert_eq!(inbox.waiting(), 1);
     }
 }

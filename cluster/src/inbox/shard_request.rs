@@ -16,7 +16,7 @@ use crate::inbox::dry_run::{Inputs, Raw};
 use crate::inbox::planned::Offloaded;
 use crate::requests::{Call, ProfileView, RespondRequest, Responded};
 use crate::types::error::Error;
-use crate::types::metrics::Course;
+use crate::types::metrics::StageTimer;
 
 /// Where an answer goes, with what is known of the attempts made so far.
 pub(crate) struct Reply<T> {
@@ -54,7 +54,7 @@ impl<T> Reply<T> {
 }
 
 /// Whose share of a shard's room a call uses.
-pub(crate) enum Lane {
+pub(crate) enum TrafficClass {
     /// The cluster's own: escrow, fences, ticks.
     Own,
     /// A tenant's request.
@@ -64,83 +64,85 @@ pub(crate) enum Lane {
 }
 
 /// One call to a shard.
-pub(crate) enum Ask {
-    Decide(Box<DecideAsk>),
-    Respond(Box<RespondAsk>),
-    Write(WriteAsk),
-    Read(ReadAsk),
+pub(crate) enum ShardRequest {
+    Decide(Box<DecideRequest>),
+    Respond(Box<RecordRequest>),
+    Write(WriteRequest),
+    Read(ReadRequest),
     /// The ledger's totals.
     Notice(Notice),
 }
 
-impl Ask {
+impl ShardRequest {
     /// How many deeds of about the same cost it is.
-    pub(crate) fn deeds(&self) -> usize {
+    pub(crate) fn writes(&self) -> usize {
         match self {
-            Ask::Decide(_) | Ask::Respond(_) | Ask::Read(_) | Ask::Notice(_) => 1,
-            Ask::Write(write) => write.ops.len().max(1),
+            ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_) | ShardRequest::Notice(_) => 1,
+            ShardRequest::Write(write) => write.ops.len().max(1),
         }
     }
 
     /// Returns the tenant that pays for its processor time. The cluster's own calls have none, and bulk writes have their own pauses.
     pub(crate) fn payer(&self) -> Option<&TenantId> {
         match self {
-            Ask::Decide(ask) => Some(&ask.request.tenant),
-            Ask::Respond(ask) => Some(ask.told.tenant()),
-            Ask::Read(ReadAsk::Profile { tenant, .. }) => Some(tenant),
-            Ask::Read(ReadAsk::Inputs { request, .. }) => Some(&request.tenant),
-            Ask::Write(write) => match &write.ops[..] {
+            ShardRequest::Decide(request) => Some(&request.request.tenant),
+            ShardRequest::Respond(request) => Some(request.told.tenant()),
+            ShardRequest::Read(ReadRequest::Profile { tenant, .. }) => Some(tenant),
+            ShardRequest::Read(ReadRequest::Inputs { request, .. }) => Some(&request.tenant),
+            ShardRequest::Write(write) => match &write.ops[..] {
                 [ShardOp::PutProfile(put)] => Some(&put.tenant),
                 [ShardOp::PutRow(put)] => Some(&put.tenant),
                 [ShardOp::PatchProfile { tenant, .. } | ShardOp::DeleteProfile { tenant, .. }] => Some(tenant),
                 _ => None,
             },
-            Ask::Read(ReadAsk::State { .. } | ReadAsk::Escrow { .. }) | Ask::Notice(_) => None,
+            ShardRequest::Read(ReadRequest::State { .. } | ReadRequest::Escrow { .. }) | ShardRequest::Notice(_) => {
+                None
+            }
         }
     }
 
     /// Holds a place until it is answered.
     pub(crate) fn hold(&mut self, place: OwnedSemaphorePermit) {
         match self {
-            Ask::Decide(ask) => ask.reply.hold(place),
-            Ask::Respond(ask) => ask.reply.hold(place),
-            Ask::Write(write) => write.reply.hold(place),
-            Ask::Read(ReadAsk::Profile { reply, .. }) => reply.hold(place),
-            Ask::Read(ReadAsk::Inputs { reply, .. }) => reply.hold(place),
-            Ask::Read(ReadAsk::State { reply }) => reply.hold(place),
-            Ask::Read(ReadAsk::Escrow { reply, .. }) => reply.hold(place),
-            Ask::Notice(_) => {}
+            ShardRequest::Decide(request) => request.reply.hold(place),
+            ShardRequest::Respond(request) => request.reply.hold(place),
+            ShardRequest::Write(write) => write.reply.hold(place),
+            ShardRequest::Read(ReadRequest::Profile { reply, .. }) => reply.hold(place),
+            ShardRequest::Read(ReadRequest::Inputs { reply, .. }) => reply.hold(place),
+            ShardRequest::Read(ReadRequest::State { reply }) => reply.hold(place),
+            ShardRequest::Read(ReadRequest::Escrow { reply, .. }) => reply.hold(place),
+            ShardRequest::Notice(_) => {}
         }
     }
 
     /// Nobody waits for its answer any more.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
-            Ask::Decide(ask) => ask.reply.is_abandoned(),
-            Ask::Respond(ask) => ask.reply.is_abandoned(),
-            Ask::Write(write) => write.reply.is_abandoned(),
-            Ask::Read(read) => read.is_abandoned(),
-            Ask::Notice(_) => false,
+            ShardRequest::Decide(request) => request.reply.is_abandoned(),
+            ShardRequest::Respond(request) => request.reply.is_abandoned(),
+            ShardRequest::Write(write) => write.reply.is_abandoned(),
+            ShardRequest::Read(read) => read.is_abandoned(),
+            ShardRequest::Notice(_) => false,
         }
     }
 
     /// Answers that it failed.
     pub(crate) fn fail(self, error: Error) {
         match self {
-            Ask::Decide(ask) => ask.reply.send(Err(error)),
-            Ask::Respond(ask) => ask.reply.send(Err(error)),
-            Ask::Write(write) => write.reply.send(Err(error)),
-            Ask::Read(ReadAsk::Profile { reply, .. }) => reply.send(Err(error)),
-            Ask::Read(ReadAsk::Inputs { reply, .. }) => reply.send(Err(error)),
-            Ask::Read(ReadAsk::State { reply }) => reply.send(Err(error)),
-            Ask::Read(ReadAsk::Escrow { reply, .. }) => reply.send(Err(error)),
-            Ask::Notice(_) => {}
+            ShardRequest::Decide(request) => request.reply.send(Err(error)),
+            ShardRequest::Respond(request) => request.reply.send(Err(error)),
+            ShardRequest::Write(write) => write.reply.send(Err(error)),
+            ShardRequest::Read(ReadRequest::Profile { reply, .. }) => reply.send(Err(error)),
+            ShardRequest::Read(ReadRequest::Inputs { reply, .. }) => reply.send(Err(error)),
+            ShardRequest::Read(ReadRequest::State { reply }) => reply.send(Err(error)),
+            ShardRequest::Read(ReadRequest::Escrow { reply, .. }) => reply.send(Err(error)),
+            ShardRequest::Notice(_) => {}
         }
     }
 }
 
 /// A decision to make, with what became of it so far.
-pub(crate) struct DecideAsk {
+pub(crate) struct DecideRequest {
     pub(crate) request: Request,
     pub(crate) call: Call,
     pub(crate) reply: Reply<Raw>,
@@ -153,15 +155,15 @@ pub(crate) struct DecideAsk {
     /// It has waited for escrow: it takes what there is now.
     pub(crate) waited: bool,
     /// Where its time went.
-    pub(crate) course: Course,
+    pub(crate) stage_timer: StageTimer,
     /// The plan that a background thread has made for it.
     pub(crate) offloaded: Option<Box<Offloaded>>,
 }
 
-impl DecideAsk {
+impl DecideRequest {
     pub(crate) fn new(request: Request, call: Call, reply: Reply<Raw>) -> Self {
-        let course = Course::begin();
-        DecideAsk {
+        let stage_timer = StageTimer::begin();
+        DecideRequest {
             request,
             call,
             reply,
@@ -169,21 +171,21 @@ impl DecideAsk {
             contended: 0,
             proposed: 0,
             waited: false,
-            course,
+            stage_timer,
             offloaded: None,
         }
     }
 
     /// Answers, and gives the request back with it.
     pub(crate) fn answer(self, raw: Box<Raw>) {
-        let took = self.course.end();
+        let took = self.stage_timer.end();
         self.reply.send(Ok(Raw { request: Some(Box::new(self.request)), took, ..*raw }));
     }
 }
 
 /// Something that happened, to record.
-pub(crate) struct RespondAsk {
-    pub(crate) told: Told,
+pub(crate) struct RecordRequest {
+    pub(crate) told: CustomerEvent,
     pub(crate) call: Call,
     pub(crate) reply: Reply<Responded>,
     /// How often the log refused it.
@@ -191,33 +193,33 @@ pub(crate) struct RespondAsk {
 }
 
 /// What happened.
-pub(crate) enum Told {
+pub(crate) enum CustomerEvent {
     /// An outcome.
     Outcome(RespondRequest),
     /// Anything else that metrics may look at.
     Event(EventRequest),
 }
 
-impl Told {
+impl CustomerEvent {
     /// Whose catalogue says what it counts for.
     pub(crate) fn tenant(&self) -> &TenantId {
         match self {
-            Told::Outcome(request) => &request.tenant,
-            Told::Event(request) => &request.tenant,
+            CustomerEvent::Outcome(request) => &request.tenant,
+            CustomerEvent::Event(request) => &request.tenant,
         }
     }
 
     /// Whom it happened to.
     pub(crate) fn customer(&self) -> &CustomerId {
         match self {
-            Told::Outcome(request) => &request.customer,
-            Told::Event(request) => &request.customer,
+            CustomerEvent::Outcome(request) => &request.customer,
+            CustomerEvent::Event(request) => &request.customer,
         }
     }
 }
 
 /// Deeds that need no catalogue: applied in order.
-pub(crate) struct WriteAsk {
+pub(crate) struct WriteRequest {
     pub(crate) ops: Vec<ShardOp>,
     /// `None`: the cluster's own, which does not lapse.
     pub(crate) deadline: Option<Instant>,
@@ -226,7 +228,7 @@ pub(crate) struct WriteAsk {
 }
 
 /// Questions about a shard's state.
-pub(crate) enum ReadAsk {
+pub(crate) enum ReadRequest {
     /// A profile.
     Profile { tenant: TenantId, customer: CustomerId, reply: Reply<Option<ProfileView>> },
     /// Everything a decision reads, copied.
@@ -237,14 +239,14 @@ pub(crate) enum ReadAsk {
     Escrow { accounts: Vec<AccountId>, reply: Reply<Vec<Held>> },
 }
 
-impl ReadAsk {
+impl ReadRequest {
     /// Nobody waits for the answer any more.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
-            ReadAsk::Profile { reply, .. } => reply.is_abandoned(),
-            ReadAsk::Inputs { reply, .. } => reply.is_abandoned(),
-            ReadAsk::State { reply } => reply.is_abandoned(),
-            ReadAsk::Escrow { reply, .. } => reply.is_abandoned(),
+            ReadRequest::Profile { reply, .. } => reply.is_abandoned(),
+            ReadRequest::Inputs { reply, .. } => reply.is_abandoned(),
+            ReadRequest::State { reply } => reply.is_abandoned(),
+            ReadRequest::Escrow { reply, .. } => reply.is_abandoned(),
         }
     }
 }

@@ -8,17 +8,17 @@ pub(crate) type Waker = Arc<dyn Fn() + Send + Sync>;
 
 /// One door's bell.
 #[derive(Default)]
-pub(crate) struct Bell {
+pub(crate) struct WakeSignal {
     // Locked to look at it only, never while it is called.
     waker: Mutex<Option<Waker>>,
     /// Whom to wake while there is no actor.
-    courier: OnceLock<Waker>,
+    forwarder: OnceLock<Waker>,
     up: AtomicBool,
     /// The actor has been woken and has not come to rest yet.
     woken: AtomicBool,
 }
 
-impl Bell {
+impl WakeSignal {
     /// Whether a recovered actor stands behind the door.
     pub(crate) fn is_up(&self) -> bool {
         self.up.load(Ordering::SeqCst)
@@ -36,18 +36,18 @@ impl Bell {
     pub(crate) fn close(&self) {
         self.up.store(false, Ordering::SeqCst);
         *self.lock() = None;
-        self.send_courier();
+        self.wake_forwarder();
     }
 
     /// Who is woken from now on while no actor stands behind the door. Only the first is taken.
-    pub(crate) fn when_closed(&self, courier: Waker) {
+    pub(crate) fn when_closed(&self, forwarder: Waker) {
         // One courier serves a node for as long as it runs.
-        let _ = self.courier.set(courier);
+        let _ = self.forwarder.set(forwarder);
     }
 
-    fn send_courier(&self) {
-        if let Some(courier) = self.courier.get() {
-            courier();
+    fn wake_forwarder(&self) {
+        if let Some(forwarder) = self.forwarder.get() {
+            forwarder();
         }
     }
 
@@ -57,7 +57,7 @@ impl Bell {
         match waker {
             Some(waker) if !self.woken.swap(true, Ordering::SeqCst) => waker(),
             Some(_) => {}
-            None => self.send_courier(),
+            None => self.wake_forwarder(),
         }
     }
 
@@ -85,26 +85,26 @@ mod tests {
 
     #[test]
     fn it_rings_once_until_the_actor_rests_and_for_an_actor_only() {
-        let (bell, rung) = (Bell::default(), Arc::new(AtomicUsize::new(0)));
-        bell.ring();
-        assert!(!bell.is_up());
+        let (wake_signal, rung) = (WakeSignal::default(), Arc::new(AtomicUsize::new(0)));
+        wake_signal.ring();
+        assert!(!wake_signal.is_up());
         let counted = Arc::clone(&rung);
-        bell.open(Arc::new(move || {
+        wake_signal.open(Arc::new(move || {
             counted.fetch_add(1, Ordering::SeqCst);
         }));
-        assert!(bell.is_up());
-        bell.ring();
-        bell.ring();
+        assert!(wake_signal.is_up());
+        wake_signal.ring();
+        wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 1, "it was woken when it came");
-        assert!(bell.rest(|| true), "it has to come again");
-        bell.ring();
+        assert!(wake_signal.rest(|| true), "it has to come again");
+        wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 1, "and knows");
-        assert!(!bell.rest(|| false));
-        bell.ring();
+        assert!(!wake_signal.rest(|| false));
+        wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 2);
-        bell.close();
-        bell.rest(|| false);
-        bell.ring();
+        wake_signal.close();
+        wake_signal.rest(|| false);
+        wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 2);
     }
 }

@@ -8,7 +8,7 @@ use proffer_engine::keys::Revision;
 
 use super::Grant;
 use crate::ports::clock::Clock;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 
 /// The lease that a node holds, or does not.
 pub(crate) struct Lease {
@@ -33,7 +33,7 @@ impl Lease {
 
     /// What was asked for at `asked_at` was granted. Grants may come in any order, and more than once.
     pub(crate) fn granted(&self, asked_at: Duration, grant: Grant) {
-        let asked_at = if is(Bug::LeaseFromReceipt) { self.clock.boottime() } else { asked_at };
+        let asked_at = if is(InjectedFault::LeaseFromReceipt) { self.clock.boottime() } else { asked_at };
         // On a clock that is 5 % slow this is the lease's whole length.
         let held = Duration::from_millis(u64::from(grant.lease_ms)) * 95 / 100;
         // In this order: whoever sees the longer lease sees the fence it came with.

@@ -2,14 +2,14 @@
 //! new its catalogue has to be.
 //!
 //! `holder` is every node's side, `granter` the leader's; both are pure, time comes in. `cluster_clock` tells the time that grants
-//! carry. `tenure` keeps a node's lease renewed.
+//! carry. `lease_holder` keeps a node's lease renewed.
 
 mod cluster_clock;
 mod granter;
 mod holder;
+mod renewal;
 #[cfg(test)]
 mod schedules;
-mod tenure;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::Revision;
@@ -20,7 +20,7 @@ use crate::ports::propose::Pending;
 pub(crate) use cluster_clock::ClusterClock;
 pub(crate) use granter::{Clocks, Granter};
 pub(crate) use holder::Lease;
-pub(crate) use tenure::Tenure;
+pub(crate) use renewal::LeaseHolder;
 
 /// A node asks for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

@@ -115,7 +115,7 @@ impl Handle {
         let (report, before) = (self.report(), self.grants(deadline).await);
         let nodes = report.nodes.iter().map(|node| async move {
             let deadline = deadline.min(begun + Duration::from_millis(CONDITION_MS));
-            let answer = self.inner.post.send_on(node.node, ToDoctor::Condition, deadline).await;
+            let answer = self.inner.leader_client.send_on(node.node, ToDoctor::Condition, deadline).await;
             let condition = match answer {
                 Ok(Answer::Condition(condition)) => Some(condition),
                 Ok(_) | Err(_) => None,
@@ -133,7 +133,7 @@ impl Handle {
 
     async fn grants(&self, deadline: Instant) -> Option<Grants> {
         let deadline = deadline.min(Instant::now() + Duration::from_millis(CONDITION_MS));
-        match self.inner.post.meta(ToMeta::Grants, deadline).await {
+        match self.inner.leader_client.meta(ToMeta::Grants, deadline).await {
             Ok(Answer::Grants(grants)) => Some(grants),
             Ok(_) | Err(_) => None,
         }
@@ -145,9 +145,9 @@ impl Handle {
         nodes: &BTreeMap<u64, Option<Condition>>,
         deadline: Instant,
     ) -> Comparison {
-        let (post, group) = (&self.inner.post, report.shard.map_or(Group::Meta, Group::Shard));
+        let (leader_client, group) = (&self.inner.leader_client, report.shard.map_or(Group::Meta, Group::Shard));
         let deadline = deadline.min(Instant::now() + Duration::from_millis(COMPARE_MS));
-        let mark = match post.send_to_leader(group, ToDoctor::Mark { group }, deadline).await {
+        let mark = match leader_client.send_to_leader(group, ToDoctor::Mark { group }, deadline).await {
             Ok((_, Answer::Marked(mark))) => mark,
             Ok(_) | Err(_) => return Comparison { group, index: None, hashes: BTreeMap::new() },
         };
@@ -155,7 +155,7 @@ impl Handle {
         let hashes = members.into_iter().map(|node| async move {
             let answers = nodes.get(&node).is_some_and(Option::is_some);
             let hash = match answers {
-                true => post.send_on(node, ToDoctor::Hash { group, mark }, deadline).await,
+                true => leader_client.send_on(node, ToDoctor::Hash { group, mark }, deadline).await,
                 false => Err(Error::Expired),
             };
             let hash = match hash {

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::shard::ShardState;
 
-use crate::catalogue::roster::Remnant;
+use crate::catalogue::roster::SurvivingReplica;
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::raft::ReplicaPorts;
 use crate::raft::groups::RaftGroups;
-use crate::storage::identity::{self, Belonging, Identity};
-use crate::storage::identity_store::Home;
+use crate::storage::identity::{self, Belonging, DiskIdentity};
+use crate::storage::identity_store::NodeIdentityStore;
 use crate::types::error::StartError;
 use crate::types::group::Group;
 use crate::types::limits::GENERATION_GRACE_MS;
@@ -27,13 +27,14 @@ use crate::types::limits::GENERATION_GRACE_MS;
 /// [`StartError::Config`] with words if it is refused, and nothing was done; [`StartError::Recovery`] if what lies there cannot be read.
 pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<String, StartError> {
     let disk = Arc::clone(&ports.disk);
-    let found = offload::call(&*ports.offload, Lane::Bulk, move || identity::look(&*disk)).await;
+    let found = offload::call(&*ports.offload, Pool::Bulk, move || identity::look(&*disk)).await;
     let found = found.map_err(unread)?.map_err(unread)?;
-    let home = found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
-    let shards = home.founding.shards;
+    let identity_store =
+        found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
+    let shards = identity_store.founding.shards;
     let groups = std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard));
     let missing: Vec<String> =
-        groups.filter(|group| !home.seats.contains_key(group)).map(|group| group.to_string()).collect();
+        groups.filter(|group| !identity_store.seats.contains_key(group)).map(|group| group.to_string()).collect();
     if !missing.is_empty() {
         return Err(refused(&format!(
             "{} of {} groups do not lie on this disk ({}): it cannot be all that is left",
@@ -46,10 +47,10 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
         return Err(refused(&format!(
             "node n{} would be the only one, with the catalogue and {shards} shards as they lie here; what only other nodes knew is lost, and \
              none of their disks may ever run again. Nothing was done: accept that with --accept-loss",
-            home.node
+            identity_store.node
         )));
     }
-    Offline::open(ports).await?.begin(home, by).await
+    Offline::open(ports).await?.begin(identity_store, by).await
 }
 
 fn refused(words: &str) -> StartError {
@@ -58,7 +59,7 @@ fn refused(words: &str) -> StartError {
 
 /// What is left of a cluster.
 struct Offline {
-    home: Home,
+    identity_store: NodeIdentityStore,
     replicas: ReplicaPorts,
     ports: Ports,
 }
@@ -66,11 +67,11 @@ struct Offline {
 impl Offline {
     async fn open(ports: Ports) -> Result<Self, StartError> {
         let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
-        let identity = offload::call(&*ports.offload, Lane::Bulk, move || identity::start(&*disk, &*entropy)).await;
-        let identity: Identity = identity.map_err(unread)?.map_err(unread)?;
+        let identity = offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy)).await;
+        let identity: DiskIdentity = identity.map_err(unread)?.map_err(unread)?;
         let replicas = replicas_of(&ports, identity.log, identity.notes.unsynced).await?;
-        let home = Home::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
-        Ok(Offline { home, replicas, ports })
+        let identity_store = NodeIdentityStore::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
+        Ok(Offline { identity_store, replicas, ports })
     }
 
     /// Until the last write here everything lies as it lay; that names all the new replicas at once.
@@ -85,8 +86,8 @@ impl Offline {
         }
         let now = self.ports.clock.wall();
         let (survivor, last) = found[&Group::Meta];
-        let (legacy, mut catalogue) = groups.catalogue_of(survivor).await.map_err(unread)?;
-        catalogue.begin_alone(&Remnant { node, found, by }, now, last).map_err(|words| refused(&words))?;
+        let (source, mut catalogue) = groups.catalogue_of(survivor).await.map_err(unread)?;
+        catalogue.begin_alone(&SurvivingReplica { node, found, by }, now, last).map_err(|words| refused(&words))?;
         let roster = Arc::clone(catalogue.roster());
         let spent_by = catalogue.log_time().plus_ms(GENERATION_GRACE_MS);
         for (group, recovery) in roster.recoveries() {
@@ -96,18 +97,18 @@ impl Offline {
                 state.begin_generation(recovery.of.generation, (catalogue.ledger(), shard), fence, spent_by);
             };
             let (survivor, heir) = (recovery.of.survivor, recovery.founder);
-            groups.bequeath((survivor, heir), recovery.term_floor(), settle).await.map_err(unread)?;
+            groups.force_recover_shard((survivor, heir), recovery.term_floor(), settle).await.map_err(unread)?;
         }
         let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
         let (heir, term_floor) = (recovery.founder, recovery.term_floor());
-        groups.bequeath_catalogue(legacy, heir, term_floor, catalogue).await.map_err(unread)?;
+        groups.force_recover_catalogue(source, heir, term_floor, catalogue).await.map_err(unread)?;
         let heirs: BTreeMap<Group, u64> =
             roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
-        let settled = self.home.settle(|home| {
-            home.leaving.extend(seats.values());
-            home.left.extend(&seats);
-            home.seats = heirs;
-            home.peers.clear();
+        let settled = self.identity_store.settle(|identity_store| {
+            identity_store.leaving.extend(seats.values());
+            identity_store.left.extend(&seats);
+            identity_store.seats = heirs;
+            identity_store.peers.clear();
         });
         settled.await.map_err(unread)?;
         self.replicas.log.close().await.map_err(unread)?;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::ports::Ports;
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::raft::ReplicaPorts;
-use crate::routing::{PeerCarrier, Ways};
+use crate::routing::{PeerCarrier, PeerLinks};
 use crate::storage::log::{Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
 use crate::types::error::StartError;
@@ -33,13 +33,13 @@ pub(crate) async fn replicas_of(
     let options = LogOptions { expected: log, ..LogOptions::default() };
     let (log, _) = Log::open(options, log_ports).await.map_err(unread)?;
     let (disk, fatal) = (Arc::clone(&ports.disk), Arc::clone(&ports.fatal));
-    let snapshots = offload::call(&*ports.offload, Lane::Bulk, move || Snapshots::open(disk, fatal)).await;
+    let snapshots = offload::call(&*ports.offload, Pool::Bulk, move || Snapshots::open(disk, fatal)).await;
     Ok(ReplicaPorts {
         log,
         snapshots: snapshots.map_err(unread)?.map_err(unread)?,
         offload: Arc::clone(&ports.offload),
         entropy: Arc::clone(&ports.entropy),
-        carrier: Arc::new(PeerCarrier(Ways::default())),
+        carrier: Arc::new(PeerCarrier(PeerLinks::default())),
         timing: Timing::Fast,
         was_unsynced,
         building: Arc::default(),

@@ -14,21 +14,21 @@ use crate::actors::root::Supervisor;
 use crate::catalogue::roster::Roster;
 use crate::raft::groups::{Groups, RaftGroups};
 use crate::routing::directory::Directory;
-use crate::routing::{Answer, Post, ToMeta};
-use crate::storage::identity::{Belonging, Identity};
-use crate::storage::identity_store::Home;
+use crate::routing::{Answer, LeaderClient, ToMeta};
+use crate::storage::identity::{Belonging, DiskIdentity};
+use crate::storage::identity_store::NodeIdentityStore;
 use crate::transport::Peers;
 use crate::types::group::Group;
-use crate::types::limits::{COURIER_MS, GENERATION_GRACE_MS, HOSTING_RETRY_MS, HOSTING_ROUND_MS};
+use crate::types::limits::{DELIVERY_MS, GENERATION_GRACE_MS, HOSTING_RETRY_MS, HOSTING_ROUND_MS};
 
 /// See the module.
 pub(crate) struct Hosting {
     pub(crate) node: u64,
-    pub(crate) home: Arc<Home>,
+    pub(crate) identity_store: Arc<NodeIdentityStore>,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) supervisor: Supervisor,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) post: Post,
+    pub(crate) leader_client: LeaderClient,
     pub(crate) directory: Arc<Directory>,
     /// The highest feature level that this node can.
     pub(crate) can: Level,
@@ -56,7 +56,7 @@ impl Hosting {
 
     /// Does what the roster wants; after how many milliseconds to look again though nothing has changed.
     async fn follow(&mut self, roster: &Roster) -> Result<u64, String> {
-        let identity = self.home.identity().await;
+        let identity = self.identity_store.identity().await;
         if !self.groups.holds(Group::Meta) && !self.replace(&identity).await? {
             return Ok(HOSTING_RETRY_MS);
         }
@@ -65,12 +65,13 @@ impl Hosting {
             // where it says that others are, they may not be any more.
             return Ok(HOSTING_ROUND_MS);
         }
-        self.keep_ways(roster).await?;
+        self.keep_links(roster).await?;
         let begun = self.begin_generations(roster).await;
         let mut patience = HOSTING_ROUND_MS;
         if roster.able(self.node) != self.can {
             let ask = ToMeta::Able { disk: identity.disk_id, level: self.can };
-            if let Err(error) = self.post.meta(ask, Instant::now() + Duration::from_millis(COURIER_MS)).await {
+            if let Err(error) = self.leader_client.meta(ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
+            {
                 tracing::debug!(%error, "nobody has heard yet what this node can");
             }
             patience = HOSTING_RETRY_MS;
@@ -80,13 +81,14 @@ impl Hosting {
                 self.leave(group, replica).await?;
             }
         }
-        let home = self.home.identity().await.cluster;
-        let (leaving, left) = home.map(|home| (home.leaving, home.left)).unwrap_or_default();
+        let identity_store = self.identity_store.identity().await.cluster;
+        let (leaving, left) =
+            identity_store.map(|identity_store| (identity_store.leaving, identity_store.left)).unwrap_or_default();
         // What was given up and is a member still may be all that is left of its group.
         for replica in leaving.into_iter().filter(|replica| roster.has_left(*replica)) {
             self.groups.destroy(replica).await?;
-            self.settle(|home| {
-                home.leaving.remove(&replica);
+            self.settle(|identity_store| {
+                identity_store.leaving.remove(&replica);
             })
             .await?;
         }
@@ -111,11 +113,11 @@ impl Hosting {
 
     /// Asks for new replicas in place of those that were given up. One of the meta group begins at once: without it this node hears
     /// of no other. `false`: nobody has answered yet.
-    async fn replace(&mut self, identity: &Identity) -> Result<bool, String> {
-        let left = identity.cluster.as_ref().map(|home| home.left.clone()).unwrap_or_default();
+    async fn replace(&mut self, identity: &DiskIdentity) -> Result<bool, String> {
+        let left = identity.cluster.as_ref().map(|identity_store| identity_store.left.clone()).unwrap_or_default();
         let newest = left.get(&Group::Meta).copied();
         let ask = ToMeta::Replace { disk: identity.disk_id, given_up: left };
-        match self.post.meta(ask, Instant::now() + Duration::from_millis(COURIER_MS)).await {
+        match self.leader_client.meta(ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await {
             Ok(Answer::Enrolled { replica, .. }) => {
                 if !self.groups.holds(Group::Meta) && newest.is_none_or(|newest| newest < replica) {
                     self.take_in(Group::Meta, replica).await?;
@@ -137,7 +139,7 @@ impl Hosting {
             roster.group(*group).is_some_and(|record| record.now.voters.iter().eq([replica]))
         };
         let alone: BTreeSet<Group> = self.groups.seats().into_iter().filter(is_alone).map(|(group, _)| group).collect();
-        let noted = self.home.change(|identity| identity.notes.alone = alone).await;
+        let noted = self.identity_store.change(|identity| identity.notes.alone = alone).await;
         noted.map_err(|error| error.to_string())
     }
 
@@ -148,7 +150,12 @@ impl Hosting {
             let (Group::Shard(shard), survivor, heir) = (group, recovery.of.survivor, recovery.founder) else {
                 continue;
             };
-            let held = self.home.identity().await.cluster.and_then(|home| home.seats.get(&group).copied());
+            let held = self
+                .identity_store
+                .identity()
+                .await
+                .cluster
+                .and_then(|identity_store| identity_store.seats.get(&group).copied());
             if roster.node_of(heir) != Some(self.node) || held != Some(survivor) {
                 continue;
             }
@@ -166,11 +173,11 @@ impl Hosting {
                 let fence = catalogue.fence();
                 state.begin_generation(recovery.of.generation, (catalogue.ledger(), shard), fence, spent_by);
             };
-            self.groups.bequeath((survivor, heir), recovery.term_floor(), settle).await?;
-            self.settle(|home| {
-                home.seats.insert(group, heir);
-                home.leaving.insert(survivor);
-                home.left.insert(group, survivor);
+            self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), settle).await?;
+            self.settle(|identity_store| {
+                identity_store.seats.insert(group, heir);
+                identity_store.leaving.insert(survivor);
+                identity_store.left.insert(group, survivor);
             })
             .await?;
             self.groups.seat(group, heir);
@@ -180,7 +187,7 @@ impl Hosting {
     }
 
     /// Where the others are: also on the disk, for a start when nobody can be asked.
-    async fn keep_ways(&self, roster: &Roster) -> Result<(), String> {
+    async fn keep_links(&self, roster: &Roster) -> Result<(), String> {
         let others = roster.nodes().filter(|(node, _)| *node != self.node);
         let ways: BTreeMap<u64, String> = others
             .filter(|(_, record)| !record.info.peer_address.is_empty())
@@ -194,9 +201,9 @@ impl Hosting {
         for (node, _) in roster.removed() {
             self.peers.forget(node);
         }
-        self.settle(|home| {
-            home.peers.retain(|node, _| roster.node(*node).is_some());
-            home.peers.extend(ways);
+        self.settle(|identity_store| {
+            identity_store.peers.retain(|node, _| roster.node(*node).is_some());
+            identity_store.peers.extend(ways);
         })
         .await
     }
@@ -205,10 +212,10 @@ impl Hosting {
     /// must never run again.
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "a replica leaves this node");
-        self.settle(|home| {
-            home.seats.remove(&group);
-            home.leaving.insert(replica);
-            home.left.insert(group, replica);
+        self.settle(|identity_store| {
+            identity_store.seats.remove(&group);
+            identity_store.leaving.insert(replica);
+            identity_store.left.insert(group, replica);
         })
         .await?;
         self.unbegun.remove(&group);
@@ -219,8 +226,8 @@ impl Hosting {
 
     async fn take_in(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "a replica begins on this node");
-        self.settle(|home| {
-            home.seats.insert(group, replica);
+        self.settle(|identity_store| {
+            identity_store.seats.insert(group, replica);
         })
         .await?;
         self.groups.seat(group, replica);
@@ -237,6 +244,6 @@ impl Hosting {
     }
 
     async fn settle(&self, change: impl FnOnce(&mut Belonging)) -> Result<(), String> {
-        self.home.settle(change).await.map_err(|error| error.to_string())
+        self.identity_store.settle(change).await.map_err(|error| error.to_string())
     }
 }

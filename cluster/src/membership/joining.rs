@@ -14,17 +14,17 @@ use tokio::time::Instant;
 use crate::catalogue::roster::change::too_old;
 use crate::catalogue::roster::{NodeInfo, Roster};
 use crate::catalogue::view::Views;
-use crate::membership::stale_disk_check::Witness;
+use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::ports::entropy::Entropy;
 use crate::ports::network::Network;
 use crate::raft::groups::RaftGroups;
-use crate::routing::{Answer, Post, ToMeta};
+use crate::routing::{Answer, LeaderClient, ToMeta};
 use crate::storage::identity::{Belonging, Reach};
-use crate::transport::{Gatekeeper, Hello, PeersConfig, ask_address};
+use crate::transport::{Hello, PeerAdmission, PeersConfig, ask_address};
 use crate::types::error::StartError;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
-use crate::types::limits::{COURIER_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
+use crate::types::limits::{DELIVERY_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
 use crate::types::timing::Timing;
 
 /// What a newcomer asks.
@@ -69,14 +69,14 @@ pub(crate) struct Admitted {
 
 /// The side that lets in.
 pub(crate) struct Admission {
-    pub(crate) post: Post,
+    pub(crate) leader_client: LeaderClient,
     pub(crate) views: Arc<Views>,
     pub(crate) founding: Founding,
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// What the nodes of the cluster run with.
     pub(crate) timing: Timing,
     pub(crate) groups: Arc<RaftGroups>,
-    pub(crate) witness: Arc<Witness>,
+    pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
 }
 
 impl Admission {
@@ -113,12 +113,12 @@ impl Admission {
             (Some(true), Some(false)) => return Reply::Barred(CLOSED.to_owned()),
             _ => {}
         }
-        match self.post.meta(ToMeta::Enroll(info), deadline).await {
+        match self.leader_client.meta(ToMeta::Enroll(info), deadline).await {
             Ok(Answer::Enrolled { node, replica }) => {
                 let roster = self.roster.borrow();
                 let others = roster.nodes().filter(|(other, _)| *other != node);
                 let peers = others.map(|(other, record)| (other, record.info.peer_address.clone())).collect();
-                let seen = self.witness.seen().into_iter().chain(self.groups.reaches()).collect();
+                let seen = self.stale_disk_check.seen().into_iter().chain(self.groups.reaches()).collect();
                 Reply::Admitted(Admitted { founding: self.founding, node, replica, peers, seen })
             }
             Ok(Answer::Barred(reason)) => Reply::Barred(reason),
@@ -137,7 +137,7 @@ const CLOSED: &str =
 /// Takes nobody in and lets nobody wait: a newcomer has nothing to judge by.
 struct Stranger;
 
-impl Gatekeeper for Stranger {
+impl PeerAdmission for Stranger {
     fn about(&self) -> Vec<u8> {
         Vec::new()
     }
@@ -167,7 +167,7 @@ pub(crate) async fn join(
         for address in addresses {
             let config = PeersConfig::new(None, 0, info.disk, info.boots, &info.peer_address).with(timing);
             let (network, entropy) = (Arc::clone(&network), Arc::clone(&entropy));
-            let within = Duration::from_millis(COURIER_MS);
+            let within = Duration::from_millis(DELIVERY_MS);
             let asked = ask_address(config, network, entropy, Arc::new(Stranger), address, body.clone(), within).await;
             let reply = match asked {
                 Ok(reply) => {
@@ -204,10 +204,10 @@ pub(crate) async fn join(
 }
 
 /// Says at each start of a node where it is, until the cluster has taken note of it.
-pub(crate) async fn enroll(post: Post, info: NodeInfo) {
+pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
     loop {
-        let deadline = Instant::now() + Duration::from_millis(COURIER_MS);
-        match post.meta(ToMeta::Enroll(info.clone()), deadline).await {
+        let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
+        match leader_client.meta(ToMeta::Enroll(info.clone()), deadline).await {
             Ok(Answer::Barred(reason)) => tracing::error!(%reason, "the cluster does not take this node back"),
             Ok(_) => return,
             Err(error) => tracing::debug!(%error, "the cluster has not taken note of this start yet"),

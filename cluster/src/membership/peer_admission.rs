@@ -9,10 +9,10 @@ use tokio::sync::watch;
 
 use crate::catalogue::roster::Roster;
 use crate::catalogue::roster::change::too_old;
-use crate::membership::stale_disk_check::Witness;
+use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::raft::groups::RaftGroups;
 use crate::storage::identity::Reach;
-use crate::transport::{Gatekeeper, Hello};
+use crate::transport::{Hello, PeerAdmission};
 use crate::types::timing::Timing;
 
 /// What a node's hello says of it.
@@ -31,17 +31,17 @@ pub(crate) enum About {
 }
 
 /// Judges by the newest roster that this node has applied, and by what it has heard before.
-pub(crate) struct Porter {
+pub(crate) struct RosterAdmission {
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     pub(crate) groups: Arc<RaftGroups>,
-    pub(crate) witness: Arc<Witness>,
+    pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
     /// The highest feature level that this node can.
     pub(crate) can: Level,
     /// What this node runs with.
     pub(crate) timing: Timing,
 }
 
-impl Porter {
+impl RosterAdmission {
     fn judge_disk(&self, hello: &Hello) -> Result<(), String> {
         let roster = self.roster.borrow();
         if roster.removed().any(|(node, disk)| node == hello.node || disk == hello.disk) {
@@ -64,7 +64,7 @@ impl Porter {
     }
 }
 
-impl Gatekeeper for Porter {
+impl PeerAdmission for RosterAdmission {
     fn about(&self) -> Vec<u8> {
         let at = self.roster.borrow().level();
         codec::encode(&About::V1 { reaches: self.groups.reaches(), can: self.can, at, timing: self.timing })
@@ -89,9 +89,9 @@ impl Gatekeeper for Porter {
         }
         if !is_met {
             // One that is connected already may have gone on since it said this.
-            self.witness.judge(&reaches).map_err(|reason| format!("node n{}: {reason}", hello.node))?;
+            self.stale_disk_check.judge(&reaches).map_err(|reason| format!("node n{}: {reason}", hello.node))?;
         }
-        self.witness.note(&reaches);
+        self.stale_disk_check.note(&reaches);
         Ok(())
     }
 }

@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::ports::disk::{Disk, DiskError};
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::raft::groups::GivenUp;
 use crate::raft::{ReplicaPorts, is_indispensable};
-use crate::storage::identity::{Belonging, Identity};
-use crate::storage::identity_store::Home;
+use crate::storage::identity::{Belonging, DiskIdentity};
+use crate::storage::identity_store::NodeIdentityStore;
 use crate::storage::log::{Corruption, Log, LogOptions, LogPorts, OnCorruption, OpenError, Recovery};
 use crate::types::error::StartError;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 
 impl Belonging {
     /// The replica of a group that lies here is never to run again.
     pub(crate) fn give_up(&mut self, group: Group) {
-        if is(Bug::ReplicaIdReused) {
+        if is(InjectedFault::ReplicaIdReused) {
             return;
         }
         if let Some(replica) = self.seats.remove(&group) {
@@ -39,12 +39,12 @@ fn failed(what: &str, reason: impl ToString) -> StartError {
 /// # Errors
 /// As [`Log::open`]; rot is an error where something lies nowhere else.
 pub(crate) async fn open_log(
-    home: &Home,
+    identity_store: &NodeIdentityStore,
     options: LogOptions,
     ports: LogPorts,
 ) -> Result<(Log, Recovery, GivenUp), StartError> {
     let what = "the write-ahead log";
-    let identity = home.identity().await;
+    let identity = identity_store.identity().await;
     let options = LogOptions { expected: identity.log, on_corruption: OnCorruption::Refuse, ..options };
     let corruptions = match Log::open(options, ports.clone()).await {
         Ok((log, recovery)) => return Ok((log, recovery, GivenUp::new())),
@@ -56,8 +56,9 @@ pub(crate) async fn open_log(
     };
     let words = OpenError::Corrupt(corruptions.clone()).to_string();
     tracing::error!(reason = %words, groups = ?hurt.keys().collect::<Vec<_>>(), "replicas are given up, and renewed from others");
-    let can_be_told = corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(Bug::ReplicaIdReused);
-    let kept = home.change(|identity| {
+    let can_be_told =
+        corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(InjectedFault::ReplicaIdReused);
+    let kept = identity_store.change(|identity| {
         if !can_be_told {
             identity.log = None;
         }
@@ -70,7 +71,7 @@ pub(crate) async fn open_log(
         LogOptions { on_corruption: OnCorruption::Isolate, ..options }
     } else {
         let (disk, boots) = (Arc::clone(&ports.disk), identity.boots);
-        let aside = offload::call(&*ports.offload, Lane::Bulk, move || set_aside(&*disk, boots)).await;
+        let aside = offload::call(&*ports.offload, Pool::Bulk, move || set_aside(&*disk, boots)).await;
         aside.map_err(|lost| failed(what, lost))?.map_err(|error| failed(what, error))?;
         LogOptions { expected: None, ..options }
     };
@@ -79,7 +80,7 @@ pub(crate) async fn open_log(
 }
 
 /// The groups of replicas that are hurt, with why; `None` if one of them lies nowhere else.
-fn hurt(identity: &Identity, corruptions: &[Corruption]) -> Option<GivenUp> {
+fn hurt(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> {
     let cluster = identity.cluster.as_ref()?;
     let mut hurt = GivenUp::new();
     for (group, replica) in &cluster.seats {
@@ -104,8 +105,11 @@ fn set_aside(disk: &dyn Disk, boots: u64) -> Result<(), DiskError> {
 ///
 /// # Errors
 /// If the disk fails, or what lies nowhere else cannot be read.
-pub(crate) async fn give_up_unsynced(home: &Home, ports: &ReplicaPorts) -> Result<GivenUp, StartError> {
-    let identity = home.identity().await;
+pub(crate) async fn give_up_unsynced(
+    identity_store: &NodeIdentityStore,
+    ports: &ReplicaPorts,
+) -> Result<GivenUp, StartError> {
+    let identity = identity_store.identity().await;
     let mut given_up = GivenUp::new();
     let seats = identity.cluster.map(|cluster| cluster.seats).unwrap_or_default();
     let shards = seats.into_iter().filter(|(group, _)| identity.notes.unsynced && *group != Group::Meta);
@@ -118,7 +122,7 @@ pub(crate) async fn give_up_unsynced(home: &Home, ports: &ReplicaPorts) -> Resul
         }
     }
     let groups: BTreeSet<Group> = given_up.keys().copied().collect();
-    let kept = home.settle(|cluster| groups.iter().for_each(|group| cluster.give_up(*group)));
+    let kept = identity_store.settle(|cluster| groups.iter().for_each(|group| cluster.give_up(*group)));
     kept.await.map_err(|error| failed("the disk's identity", error))?;
     Ok(given_up)
 }

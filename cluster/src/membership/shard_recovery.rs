@@ -10,14 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::catalogue::roster::{Recover, Roster};
-use crate::inbox::meta_request::MetaAsk;
+use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::reply::answered;
-use crate::raft::Remains;
+use crate::raft::ReplicaSurvey;
 use crate::routing::message::ToMeta;
-use crate::routing::{Answer, Message, Post, ToRecover};
+use crate::routing::{Answer, LeaderClient, Message, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{PLACE_LOOK_MS, REMAINS_MS};
+use crate::types::limits::{PLACE_LOOK_MS, SURVEY_MS};
 
 /// What is left of a group, as far as nodes answer.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct Survey {
     /// The nodes on which it has replicas, each with its own.
     placed: BTreeMap<u64, u64>,
     /// What nodes said; one that has nothing that runs said nothing.
-    found: BTreeMap<u64, Remains>,
+    found: BTreeMap<u64, ReplicaSurvey>,
 }
 
 /// The replica to begin anew with.
@@ -37,13 +37,13 @@ struct Survivor {
     last: Position,
 }
 
-impl Post {
+impl LeaderClient {
     /// Has a shard begun anew, wherever the meta group is led; what it comes to is told in words, and so is why it is refused.
     ///
     /// # Errors
     /// If it was not done, or is not known to be.
     pub(crate) async fn recover(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
-        self.local.door(ask.shard)?;
+        self.local.inbox(ask.shard)?;
         loop {
             let mut changes = self.directory.watch();
             let answer = if self.local.meta.is_up() {
@@ -60,7 +60,7 @@ impl Post {
         }
     }
 
-    /// As [`Post::recover`], where the meta group is led.
+    /// As [`LeaderClient::recover`], where the meta group is led.
     pub(crate) async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
         if !self.local.meta.is_up() {
             return Err(crate::routing::not_led("the catalogue"));
@@ -86,7 +86,7 @@ impl Post {
         let recover = Recover { group, generation, survivor: replica, last, by: ask.by };
         tracing::warn!(%group, by = recover.by, generation, %loss, "a shard is to begin anew");
         let (reply, answer) = oneshot::channel();
-        self.local.meta.send(MetaAsk::Recover { recover, reply })?;
+        self.local.meta.send(MetaRequest::Recover { recover, reply })?;
         let words = match answered(deadline, answer).await? {
             Ok(words) => words,
             Err(reason) => return Ok(Answer::Barred(reason)),
@@ -112,23 +112,23 @@ impl Post {
     /// Who leads a group, of a generation that is not lost.
     pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
         let Group::Shard(shard) = group else { return self.directory.leader(group) };
-        let door = self.local.door(shard).ok()?;
-        self.directory.leader(group).filter(|(_, term)| *term > door.term_floor() || door.term_floor() == 0)
+        let inbox = self.local.inbox(shard).ok()?;
+        self.directory.leader(group).filter(|(_, term)| *term > inbox.term_floor() || inbox.term_floor() == 0)
     }
 
     async fn survey(&self, group: Group, roster: &Roster, deadline: Instant) -> Survey {
         let placed: BTreeMap<u64, u64> =
             roster.replicas().filter(|(_, of)| of.group == group).map(|(replica, of)| (of.node, replica)).collect();
-        let until = deadline.min(Instant::now() + Duration::from_millis(REMAINS_MS));
+        let until = deadline.min(Instant::now() + Duration::from_millis(SURVEY_MS));
         let mut asked = JoinSet::new();
         for (node, replica) in placed.clone() {
-            let post = self.clone();
+            let leader_client = self.clone();
             asked.spawn(async move {
-                let remains = if node == post.directory.own() {
-                    post.local.groups.remains(group)
+                let remains = if node == leader_client.directory.own() {
+                    leader_client.local.groups.remains(group)
                 } else {
-                    match timeout_at(until, post.ask(node, &Message::Remains(group), until)).await {
-                        Ok(Ok(Answer::Remains(remains))) => remains,
+                    match timeout_at(until, leader_client.ask(node, &Message::ReplicaSurvey(group), until)).await {
+                        Ok(Ok(Answer::ReplicaSurvey(remains))) => remains,
                         Ok(_) | Err(_) => None,
                     }
                 };
@@ -201,14 +201,14 @@ mod tests {
 
     use super::*;
 
-    fn remains(replica: u64, last: Option<(u64, u64)>, voters: &[&[u64]]) -> Remains {
+    fn remains(replica: u64, last: Option<(u64, u64)>, voters: &[&[u64]]) -> ReplicaSurvey {
         let last = last.map(|(term, index)| Position { leader: Leader { term, replica: 11 }, index });
         let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
-        Remains { replica, last, term: 9, voters, leads: false }
+        ReplicaSurvey { replica, last, term: 9, voters, leads: false }
     }
 
     /// Replicas 11, 12 and 13 on nodes 1, 2 and 3, of which these answer.
-    fn survey(found: Vec<(u64, Remains)>) -> Survey {
+    fn survey(found: Vec<(u64, ReplicaSurvey)>) -> Survey {
         let placed = [(1, 11), (2, 12), (3, 13)].into();
         Survey { group: Group::Shard(ShardId(4)), placed, found: found.into_iter().collect() }
     }
@@ -230,7 +230,7 @@ mod tests {
         let refused = |found| survey(found).judge().unwrap_err();
         let words = refused(vec![(1, remains(11, Some((3, 90)), voters)), (2, remains(12, Some((3, 80)), voters))]);
         assert!(words.contains("majority") && words.contains("n1, n2"), "{words}");
-        let leads = Remains { leads: true, ..remains(11, Some((3, 90)), voters) };
+        let leads = ReplicaSurvey { leads: true, ..remains(11, Some((3, 90)), voters) };
         assert!(refused(vec![(1, leads)]).contains("led by node 1"));
         for nothing in [vec![], vec![(3, remains(13, None, &[]))]] {
             let words = refused(nothing);

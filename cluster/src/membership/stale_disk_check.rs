@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use crate::catalogue::roster::Roster;
 use crate::raft::groups::RaftGroups;
-use crate::routing::{Message, Post};
+use crate::routing::{LeaderClient, Message};
 use crate::storage::identity::Reach;
-use crate::storage::identity_store::Home;
-use crate::types::fault_injection::{Bug, is};
-use crate::types::limits::{COURIER_MS, REACH_TELL_MS, REACHES_KEPT_EVERY, REACHES_MAX};
+use crate::storage::identity_store::NodeIdentityStore;
+use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::limits::{DELIVERY_MS, REACH_TELL_MS, REACHES_KEPT_EVERY, REACHES_MAX};
 
 impl Reach {
     /// Whether a replica that was at `before` cannot be here any more. Terms and entries only rise, but that a leader of a later term
@@ -29,14 +29,14 @@ impl Reach {
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Witness {
+pub(crate) struct StaleDiskCheck {
     seen: Mutex<BTreeMap<u64, Reach>>,
 }
 
-impl Witness {
+impl StaleDiskCheck {
     /// Of a node that wrote this down.
     pub(crate) fn new(seen: BTreeMap<u64, Reach>) -> Self {
-        Witness { seen: Mutex::new(seen) }
+        StaleDiskCheck { seen: Mutex::new(seen) }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Reach>> {
@@ -53,7 +53,7 @@ impl Witness {
     /// # Errors
     /// Why its disk is not what it was.
     pub(crate) fn judge(&self, reaches: &[(u64, Reach)]) -> Result<(), String> {
-        if is(Bug::ReplicaIdReused) {
+        if is(InjectedFault::ReplicaIdReused) {
             return Ok(());
         }
         let seen = self.lock();
@@ -97,22 +97,22 @@ fn in_words(reach: &Reach) -> String {
 /// Tells the other nodes how far the replicas here have come, and writes down what they told. Goes on for ever: stop it by dropping its
 /// task.
 pub(crate) async fn testify(
-    post: Post,
+    leader_client: LeaderClient,
     groups: Arc<RaftGroups>,
-    witness: Arc<Witness>,
-    home: Arc<Home>,
+    stale_disk_check: Arc<StaleDiskCheck>,
+    identity_store: Arc<NodeIdentityStore>,
     roster: watch::Receiver<Arc<Roster>>,
 ) {
     for round in 1_u64.. {
         tokio::time::sleep(Duration::from_millis(REACH_TELL_MS)).await;
         let reaches = groups.reaches();
         if !reaches.is_empty() {
-            post.tell_all(&Message::Reached(reaches), Duration::from_millis(COURIER_MS));
+            leader_client.tell_all(&Message::Reached(reaches), Duration::from_millis(DELIVERY_MS));
         }
         if round % REACHES_KEPT_EVERY == 0 {
-            witness.forget(&roster.borrow());
-            let seen = witness.seen();
-            if let Err(error) = home.change(|identity| identity.notes.seen = seen).await {
+            stale_disk_check.forget(&roster.borrow());
+            let seen = stale_disk_check.seen();
+            if let Err(error) = identity_store.change(|identity| identity.notes.seen = seen).await {
                 tracing::warn!(%error, "what was heard of other nodes' replicas is not written down");
             }
         }
@@ -133,8 +133,8 @@ mod tests {
 
     #[test]
     fn an_older_copy_is_behind_and_one_whose_end_a_later_leader_took_back_is_not() {
-        let witness = Witness::default();
-        witness.note(&[(7, reach(3, Some((3, 150))))]);
+        let stale_disk_check = StaleDiskCheck::default();
+        stale_disk_check.note(&[(7, reach(3, Some((3, 150))))]);
         for (now, is_old) in [
             (reach(3, Some((3, 150))), false),
             (reach(3, Some((3, 151))), false),
@@ -144,21 +144,21 @@ mod tests {
             (reach(4, Some((3, 149))), false),
             (reach(4, Some((4, 120))), false),
         ] {
-            assert_eq!(witness.judge(&[(6, Reach::default()), (7, now)]).is_err(), is_old, "{now:?}");
+            assert_eq!(stale_disk_check.judge(&[(6, Reach::default()), (7, now)]).is_err(), is_old, "{now:?}");
         }
-        let words = witness.judge(&[(7, reach(3, Some((3, 149))))]).unwrap_err();
+        let words = stale_disk_check.judge(&[(7, reach(3, Some((3, 149))))]).unwrap_err();
         assert!(words.contains("older copy") && words.contains("entry 150"), "{words}");
-        assert!(witness.judge(&[(8, Reach::default())]).is_ok(), "nothing is known of it");
+        assert!(stale_disk_check.judge(&[(8, Reach::default())]).is_ok(), "nothing is known of it");
     }
 
     #[test]
     fn what_is_noted_late_takes_nothing_back() {
-        let witness = Witness::default();
-        witness.note(&[(7, reach(3, Some((3, 150))))]);
-        witness.note(&[(7, reach(3, Some((3, 140))))]);
-        assert!(witness.judge(&[(7, reach(3, Some((3, 145))))]).is_err());
-        witness.note(&[(7, reach(5, Some((3, 140))))]);
-        assert!(witness.judge(&[(7, reach(5, Some((3, 140))))]).is_ok());
+        let stale_disk_check = StaleDiskCheck::default();
+        stale_disk_check.note(&[(7, reach(3, Some((3, 150))))]);
+        stale_disk_check.note(&[(7, reach(3, Some((3, 140))))]);
+        assert!(stale_disk_check.judge(&[(7, reach(3, Some((3, 145))))]).is_err());
+        stale_disk_check.note(&[(7, reach(5, Some((3, 140))))]);
+        assert!(stale_disk_check.judge(&[(7, reach(5, Some((3, 140))))]).is_ok());
     }
 
     proptest! {
@@ -166,7 +166,7 @@ mod tests {
         /// got lost or came late, it is let in.
         #[test]
         fn nobody_is_refused_who_is_what_he_was(steps in prop::collection::vec((0..3_u8, 1..20_u64, any::<bool>()), 1..60)) {
-            let (mut now, witness, mut late) = (reach(1, None), Witness::default(), Vec::new());
+            let (mut now, stale_disk_check, mut late) = (reach(1, None), StaleDiskCheck::default(), Vec::new());
             for (kind, by, is_told) in steps {
                 let index = now.last.map_or(0, |last| last.index);
                 match kind {
@@ -179,10 +179,10 @@ mod tests {
                         now.last = now.last.filter(|_| left > 0).map(|last| Position { index: left, ..last });
                     }
                 }
-                prop_assert!(witness.judge(&[(1, now)]).is_ok());
-                if is_told { witness.note(&[(1, now)]) } else { late.push((1, now)) }
-                if by == 7 { witness.note(&late) }
-                prop_assert!(witness.judge(&[(1, now)]).is_ok());
+                prop_assert!(stale_disk_check.judge(&[(1, now)]).is_ok());
+                if is_told { stale_disk_check.note(&[(1, now)]) } else { late.push((1, now)) }
+                if by == 7 { stale_disk_check.note(&late) }
+                prop_assert!(stale_disk_check.judge(&[(1, now)]).is_ok());
             }
         }
     }

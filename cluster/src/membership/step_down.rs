@@ -8,13 +8,13 @@ use proffer_engine::keys::Revision;
 use tokio::time::Instant;
 
 use crate::actors::root::Supervisor;
-use crate::lease::Tenure;
+use crate::lease::LeaseHolder;
 use crate::raft::groups::RaftGroups;
 use crate::raft::{HandOver, Replica};
 use crate::routing::directory::Directory;
 use crate::types::group::Group;
 use crate::types::limits::{
-    FENCE_LACKING_MS, HAND_OVER_RETRY_MS, REVISION_LACKING_MS, SURRENDER_AFTER_MS, SURRENDER_LOOK_MS, SURRENDER_MS_MAX,
+    FENCE_LACKING_MS, HAND_OVER_RETRY_MS, REVISION_LACKING_MS, STEP_DOWN_AFTER_MS, STEP_DOWN_MS_MAX, STEP_DOWN_POLL_MS,
 };
 
 /// What was named to this node and has not come into force here, since then: it may be cut off from the catalogue's leader, and have its
@@ -33,21 +33,21 @@ impl Lacking {
 
 /// See the module.
 #[derive(Clone)]
-pub(crate) struct Surrender {
-    pub(crate) tenure: Arc<Tenure>,
+pub(crate) struct StepDown {
+    pub(crate) lease_holder: Arc<LeaseHolder>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) supervisor: Supervisor,
 }
 
-impl Surrender {
+impl StepDown {
     /// Looks again and again: stop it by dropping its task.
     pub(crate) async fn run(self) {
         let (mut fence, mut newest) = (Lacking::default(), Lacking::default());
         loop {
-            tokio::time::sleep(Duration::from_millis(SURRENDER_LOOK_MS)).await;
-            let lost = self.tenure.lost_for();
-            let (fenced, named, in_force) = self.tenure.named();
+            tokio::time::sleep(Duration::from_millis(STEP_DOWN_POLL_MS)).await;
+            let lost = self.lease_holder.lost_for();
+            let (fenced, named, in_force) = self.lease_holder.named();
             let lacks = [(&mut fence, fenced, FENCE_LACKING_MS), (&mut newest, named, REVISION_LACKING_MS)].map(
                 |(lacking, named, ms)| {
                     let lacked = lacking.look(named, in_force, Duration::from_millis(ms));
@@ -55,11 +55,11 @@ impl Surrender {
                     lacked.is_some_and(|revision| self.directory.is_in_force_elsewhere(revision))
                 },
             );
-            let is_unleased = lost.is_some_and(|lost| lost >= Duration::from_millis(SURRENDER_AFTER_MS));
+            let is_unleased = lost.is_some_and(|lost| lost >= Duration::from_millis(STEP_DOWN_AFTER_MS));
             let is_unfit = is_unleased || lacks.contains(&true);
             self.directory.is_unfit(is_unfit);
             for group in self.groups.led().into_keys() {
-                let is_wrong = group == Group::Meta && self.tenure.clock().off_by().is_some();
+                let is_wrong = group == Group::Meta && self.lease_holder.clock().off_by().is_some();
                 if is_unfit || is_wrong {
                     // When all nodes start together none has a lease yet, and none could lead better.
                     let has_heir = self.hand_over(group).await;
@@ -74,7 +74,7 @@ impl Surrender {
     /// Hands over everything, as far as somebody else can lead it, for a while: this node is about to end.
     pub(crate) async fn everything(&self) {
         self.directory.take_leads(false);
-        let until = Instant::now() + Duration::from_millis(SURRENDER_MS_MAX);
+        let until = Instant::now() + Duration::from_millis(STEP_DOWN_MS_MAX);
         while Instant::now() < until {
             let mut is_left = false;
             for group in self.groups.led().into_keys() {

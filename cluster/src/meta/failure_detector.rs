@@ -10,21 +10,21 @@ use tokio::time::Instant;
 use crate::types::limits::{NODE_GONE_MS, REPLACE_AFTER_MS, SILENCE_STEP_MS_MAX};
 
 /// Collects who was heard between two looks. Whoever talks with other nodes says so here.
-pub(crate) struct Hearing {
+pub(crate) struct Heartbeats {
     heard: Mutex<BTreeSet<u64>>,
     replace_after: Duration,
 }
 
-impl Default for Hearing {
+impl Default for Heartbeats {
     fn default() -> Self {
-        Hearing::new(Duration::from_millis(REPLACE_AFTER_MS))
+        Heartbeats::new(Duration::from_millis(REPLACE_AFTER_MS))
     }
 }
 
-impl Hearing {
+impl Heartbeats {
     /// What a node holds is replaced when it was silent for so long.
     pub(crate) fn new(replace_after: Duration) -> Self {
-        Hearing { heard: Mutex::default(), replace_after }
+        Heartbeats { heard: Mutex::default(), replace_after }
     }
 
     /// A node of the cluster was heard.
@@ -39,18 +39,18 @@ impl Hearing {
 
 /// How long each node has been silent.
 #[derive(Default)]
-pub(super) struct Silences {
+pub(super) struct FailureDetector {
     of: BTreeMap<u64, Duration>,
     last: Option<Instant>,
 }
 
-impl Silences {
+impl FailureDetector {
     /// Looks who was heard since the last look; `nodes` are all there are but the own one.
-    pub(super) fn look(&mut self, hearing: &Hearing, nodes: impl Iterator<Item = u64>, now: Instant) {
+    pub(super) fn look(&mut self, heartbeats: &Heartbeats, nodes: impl Iterator<Item = u64>, now: Instant) {
         let step = self.last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
         let step = step.min(Duration::from_millis(SILENCE_STEP_MS_MAX));
         self.last = Some(now);
-        let heard = hearing.take();
+        let heard = heartbeats.take();
         let before = std::mem::take(&mut self.of);
         let silence = |node| {
             if heard.contains(&node) { Duration::ZERO } else { before.get(&node).map_or(step, |so_far| *so_far + step) }
@@ -64,8 +64,8 @@ impl Silences {
     }
 
     /// Nodes that are to be replaced.
-    pub(super) fn silent(&self, hearing: &Hearing) -> BTreeSet<u64> {
-        self.since(hearing.replace_after)
+    pub(super) fn silent(&self, heartbeats: &Heartbeats) -> BTreeSet<u64> {
+        self.since(heartbeats.replace_after)
     }
 
     fn since(&self, at_least: Duration) -> BTreeSet<u64> {
@@ -79,20 +79,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_is_silent_when_it_was_looked_for_often_enough_and_not_after_one_long_pause() {
-        let hearing = Hearing::new(Duration::from_secs(5));
-        let mut silences = Silences::default();
-        silences.look(&hearing, [2, 3].into_iter(), Instant::now());
+        let heartbeats = Heartbeats::new(Duration::from_secs(5));
+        let mut failure_detector = FailureDetector::default();
+        failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
         tokio::time::advance(Duration::from_secs(3_600)).await;
-        silences.look(&hearing, [2, 3].into_iter(), Instant::now());
-        assert!(silences.gone().is_empty(), "this process was stopped");
+        failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
+        assert!(failure_detector.gone().is_empty(), "this process was stopped");
         for _ in 0..10 {
-            hearing.hear(2);
+            heartbeats.hear(2);
             tokio::time::advance(Duration::from_millis(500)).await;
-            silences.look(&hearing, [2, 3].into_iter(), Instant::now());
+            failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
         }
-        assert_eq!((silences.gone(), silences.silent(&hearing)), ([3].into(), [3].into()));
-        hearing.hear(3);
-        silences.look(&hearing, [2, 3].into_iter(), Instant::now());
-        assert!(silences.gone().is_empty());
+        assert_eq!((failure_detector.gone(), failure_detector.silent(&heartbeats)), ([3].into(), [3].into()));
+        heartbeats.hear(3);
+        failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
+        assert!(failure_detector.gone().is_empty());
     }
 }

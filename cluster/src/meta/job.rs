@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::catalogue::command::MetaOutcome;
 use crate::inbox::meta::Room;
 use crate::inbox::meta_request::Reply;
-use crate::meta::membership_coordinator::Errand;
+use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::requests::Changed;
 use crate::types::error::Error;
 
@@ -70,7 +70,7 @@ pub(super) enum Part {
     },
     /// What a shard reported.
     Settle(ShardId, Vec<EscrowReport>),
-    Roster(Errand),
+    Roster(PendingMembershipChange),
     /// This node's own enrolment.
     OwnStart,
     Own,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::catalogue::roster::Roster;
 use crate::catalogue::state::MetaState;
 use crate::inbox::meta::Room;
-use crate::inbox::meta_request::{LeaseAsk, Reply};
+use crate::inbox::meta_request::{LeaseRequest, Reply};
 use crate::lease::{Clocks, Grant, Granter, Renew};
 use crate::ports::clock::Clock;
 use crate::types::error::Error;
@@ -20,7 +20,7 @@ use crate::types::group::Group;
 use crate::types::limits::{CLOCK_WARNING_MS, LEASE_LOOK_MS, LEASE_MS};
 
 /// Who asked, with where the answer goes; of each node the newest.
-type Asked = BTreeMap<u64, (Renew, oneshot::Sender<Grant>)>;
+type WaitingRenewals = BTreeMap<u64, (Renew, oneshot::Sender<Grant>)>;
 
 /// What the leader has before its eyes: its state and the time.
 pub(super) struct Sight<'a> {
@@ -44,22 +44,22 @@ impl Sight<'_> {
 }
 
 /// See the module.
-pub(super) struct Leasing {
+pub(super) struct LeaseGranter {
     granter: Granter,
     /// Who waits for the next round.
-    asked: Asked,
+    asked: WaitingRenewals,
     /// The round under way.
-    round: Option<Asked>,
+    round: Option<WaitingRenewals>,
     fences: Vec<(Revision, oneshot::Sender<()>)>,
     everywhere: Vec<(Revision, Reply<()>, Room)>,
     warned_at: Option<Instant>,
 }
 
-impl Leasing {
+impl LeaseGranter {
     pub(super) fn new() -> Self {
-        Leasing {
+        LeaseGranter {
             granter: Granter::new(LEASE_MS),
-            asked: Asked::new(),
+            asked: WaitingRenewals::new(),
             round: None,
             fences: Vec::new(),
             everywhere: Vec::new(),
@@ -85,17 +85,17 @@ impl Leasing {
     }
 
     /// A node has something to say.
-    pub(super) fn hear(&mut self, ask: LeaseAsk, roster: &Roster) {
+    pub(super) fn hear(&mut self, request: LeaseRequest, roster: &Roster) {
         // The founder asks before it has enrolled itself.
         let is_known = |node| roster.node(node).is_some() || roster.nodes().next().is_none();
-        match ask {
-            LeaseAsk::Renew { renew, reply } if is_known(renew.report.node) => {
+        match request {
+            LeaseRequest::Renew { renew, reply } if is_known(renew.report.node) => {
                 self.granter.reported(renew.report);
                 self.asked.insert(renew.report.node, (renew, reply));
             }
-            LeaseAsk::Report(report) if is_known(report.node) => self.granter.reported(report),
+            LeaseRequest::Report(report) if is_known(report.node) => self.granter.reported(report),
             // It was removed. Without an answer it has no lease.
-            LeaseAsk::Renew { .. } | LeaseAsk::Report(_) => {}
+            LeaseRequest::Renew { .. } | LeaseRequest::Report(_) => {}
         }
     }
 

@@ -14,7 +14,7 @@ use crate::catalogue::planner;
 use crate::catalogue::roster::{Configured, GroupRecord, NodeInfo, NodeStanding, Recover, Roster};
 use crate::inbox::meta::Room;
 use crate::inbox::meta_request::{Enrolled, Reply, Verdict};
-use crate::meta::failure_detector::{Hearing, Silences};
+use crate::meta::failure_detector::{FailureDetector, Heartbeats};
 use crate::requests::Operation;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -26,7 +26,7 @@ pub(crate) struct Whereabouts {
     /// What this node says of itself.
     pub(crate) info: NodeInfo,
     /// Who has been heard.
-    pub(crate) hearing: Arc<Hearing>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
     /// The roster as it is applied here, whoever leads.
     pub(crate) roster: watch::Sender<Arc<Roster>>,
     /// Index of the entry that the published one stands at.
@@ -38,7 +38,7 @@ impl Whereabouts {
     pub(crate) fn of(info: NodeInfo) -> Self {
         Whereabouts {
             info,
-            hearing: Arc::default(),
+            heartbeats: Arc::default(),
             roster: watch::Sender::new(Arc::default()),
             published: Arc::default(),
         }
@@ -46,14 +46,14 @@ impl Whereabouts {
 }
 
 /// Who waits for a command about the roster.
-pub(super) enum Errand {
+pub(super) enum PendingMembershipChange {
     Enroll(Reply<Verdict<Enrolled>>, Room),
     Operate { words: String, reply: Reply<Verdict<String>>, room: Room },
     Own,
 }
 
 /// Something asked, that is not proposed yet.
-enum Asked {
+enum QueuedChange {
     Enroll(MetaOp, Reply<Verdict<Enrolled>>, Room),
     Report(Configured, Room),
     Own(MetaOp, Room),
@@ -62,10 +62,10 @@ enum Asked {
 }
 
 /// The meta leader's part that sees to the roster.
-pub(super) struct Keeper {
-    around: Whereabouts,
-    asked: VecDeque<Asked>,
-    silences: Silences,
+pub(super) struct MembershipCoordinator {
+    context: Whereabouts,
+    asked: VecDeque<QueuedChange>,
+    failure_detector: FailureDetector,
     next_round: Instant,
     /// The roster that the planner has nothing to add to, and who was silent then.
     settled: Option<(Arc<Roster>, std::collections::BTreeSet<u64>)>,
@@ -73,27 +73,27 @@ pub(super) struct Keeper {
     is_barred: bool,
 }
 
-impl Keeper {
-    pub(super) fn new(around: Whereabouts, roster: &Arc<Roster>, applied: u64) -> Self {
-        let keeper = Keeper {
-            around,
+impl MembershipCoordinator {
+    pub(super) fn new(context: Whereabouts, roster: &Arc<Roster>, applied: u64) -> Self {
+        let coordinator = MembershipCoordinator {
+            context,
             asked: VecDeque::new(),
-            silences: Silences::default(),
+            failure_detector: FailureDetector::default(),
             next_round: Instant::now(),
             settled: None,
             is_barred: false,
         };
-        keeper.publish(roster, applied);
-        keeper
+        coordinator.publish(roster, applied);
+        coordinator
     }
 
     /// Tells the node what is applied, if that is another roster than before. Where it stands in the log never goes back: an actor that
     /// recovers begins with an older one.
     pub(super) fn publish(&self, roster: &Arc<Roster>, applied: u64) {
-        if self.around.published.fetch_max(applied, Ordering::SeqCst) > applied {
+        if self.context.published.fetch_max(applied, Ordering::SeqCst) > applied {
             return;
         }
-        self.around.roster.send_if_modified(|known| {
+        self.context.roster.send_if_modified(|known| {
             let is_news = !Arc::ptr_eq(known, roster);
             if is_news {
                 *known = Arc::clone(roster);
@@ -104,34 +104,34 @@ impl Keeper {
 
     /// This replica leads from now on: who is silent is found out anew.
     pub(super) fn lead(&mut self) {
-        self.silences = Silences::default();
+        self.failure_detector = FailureDetector::default();
         self.settled = None;
     }
 
     /// A node says what it is, or what it holds no more.
     pub(super) fn enroll(&mut self, op: MetaOp, reply: Reply<Verdict<Enrolled>>, room: Room) {
-        self.asked.push_back(Asked::Enroll(op, reply, room));
+        self.asked.push_back(QueuedChange::Enroll(op, reply, room));
     }
 
     /// A node says what it can. It is said again while the roster does not know it.
     pub(super) fn enable(&mut self, op: MetaOp, room: Room) {
-        self.asked.push_back(Asked::Own(op, room));
+        self.asked.push_back(QueuedChange::Own(op, room));
     }
 
     pub(super) fn report(&mut self, report: Configured, room: Room) {
-        self.asked.push_back(Asked::Report(report, room));
+        self.asked.push_back(QueuedChange::Report(report, room));
     }
 
     pub(super) fn operate(&mut self, operation: Operation, reply: Reply<Verdict<String>>, room: Room) {
-        self.asked.push_back(Asked::Operate(operation, reply, room));
+        self.asked.push_back(QueuedChange::Operate(operation, reply, room));
     }
 
     pub(super) fn recover(&mut self, recover: Recover, reply: Reply<Verdict<String>>, room: Room) {
-        self.asked.push_back(Asked::Recover(recover, reply, room));
+        self.asked.push_back(QueuedChange::Recover(recover, reply, room));
     }
 
     /// Whether something asked is not proposed yet.
-    pub(super) fn has_asks(&self) -> bool {
+    pub(super) fn has_requests(&self) -> bool {
         !self.asked.is_empty()
     }
 
@@ -142,23 +142,23 @@ impl Keeper {
 
     /// The start of this node, while the roster does not know it.
     pub(super) fn own_enrolment(&self, roster: &Roster) -> Option<MetaOp> {
-        let info = &self.around.info;
+        let info = &self.context.info;
         let is_known = roster.knows_start(info.disk, info.boots);
         let is_own = roster.nodes().next().is_none() || roster.node_of_disk(info.disk).is_some();
         (!self.is_barred && !is_known && is_own).then(|| MetaOp::Enroll(info.clone()))
     }
 
     /// The next thing asked, as commands that go into one entry; those who wait for nothing more are answered.
-    pub(super) fn next_asked(&mut self, roster: &Roster) -> Option<Vec<(MetaOp, Errand)>> {
+    pub(super) fn next_request(&mut self, roster: &Roster) -> Option<Vec<(MetaOp, PendingMembershipChange)>> {
         Some(match self.asked.pop_front()? {
-            Asked::Enroll(op, reply, room) => vec![(op, Errand::Enroll(reply, room))],
-            Asked::Own(op, _room) => vec![(op, Errand::Own)],
-            Asked::Report(report, _room) => {
+            QueuedChange::Enroll(op, reply, room) => vec![(op, PendingMembershipChange::Enroll(reply, room))],
+            QueuedChange::Own(op, _room) => vec![(op, PendingMembershipChange::Own)],
+            QueuedChange::Report(report, _room) => {
                 let record = roster.group(report.group);
                 let is_news = record.is_some_and(|record| is_news(record, &report));
-                is_news.then_some((MetaOp::Configured(report), Errand::Own)).into_iter().collect()
+                is_news.then_some((MetaOp::Configured(report), PendingMembershipChange::Own)).into_iter().collect()
             }
-            Asked::Recover(recover, reply, room) => match roster.check_recover(&recover) {
+            QueuedChange::Recover(recover, reply, room) => match roster.check_recover(&recover) {
                 Err(words) => {
                     let _ = reply.send(Ok(Err(words)));
                     Vec::new()
@@ -166,10 +166,10 @@ impl Keeper {
                 Ok(node) => {
                     let Recover { group, generation, .. } = &recover;
                     let words = format!("{group} begins anew on node n{node}, as generation {generation}");
-                    vec![(MetaOp::Recover(recover), Errand::Operate { words, reply, room })]
+                    vec![(MetaOp::Recover(recover), PendingMembershipChange::Operate { words, reply, room })]
                 }
             },
-            Asked::Operate(operation, reply, room) => match self.commands_of(operation, roster) {
+            QueuedChange::Operate(operation, reply, room) => match self.commands_of(operation, roster) {
                 Err(words) => {
                     let _ = reply.send(Ok(Err(words)));
                     Vec::new()
@@ -179,15 +179,15 @@ impl Keeper {
                         let _ = reply.send(Ok(Ok(words)));
                         return Some(Vec::new());
                     };
-                    let own = ops.into_iter().map(|op| (op, Errand::Own));
-                    own.chain([(last, Errand::Operate { words, reply, room })]).collect()
+                    let own = ops.into_iter().map(|op| (op, PendingMembershipChange::Own));
+                    own.chain([(last, PendingMembershipChange::Operate { words, reply, room })]).collect()
                 }
             },
         })
     }
 
     fn commands_of(&self, operation: Operation, roster: &Roster) -> Result<(String, Vec<MetaOp>), String> {
-        let gone = self.silences.gone();
+        let gone = self.failure_detector.gone();
         let stand = |node, standing| match roster.node(node) {
             Some(record) if record.standing != standing => vec![MetaOp::SetStanding { node, standing }],
             Some(_) | None => Vec::new(),
@@ -218,7 +218,7 @@ impl Keeper {
                 let pinned = roster.groups().filter(|(_, record)| record.pinned);
                 let free = |(group, record): (Group, &GroupRecord)| led_by(roster, group, record, record.leader, false);
                 let ops: Vec<MetaOp> = pinned.map(free).collect();
-                Ok((planner::outlook(roster, &self.silences.silent(&self.around.hearing)), ops))
+                Ok((planner::outlook(roster, &self.failure_detector.silent(&self.context.heartbeats)), ops))
             }
         }
     }
@@ -229,10 +229,10 @@ impl Keeper {
             return Vec::new();
         }
         self.next_round = now + Duration::from_millis(PLANNER_ROUND_MS);
-        let own = roster.node_of_disk(self.around.info.disk);
+        let own = roster.node_of_disk(self.context.info.disk);
         let others = roster.nodes().map(|(node, _)| node).filter(|node| Some(*node) != own);
-        self.silences.look(&self.around.hearing, others, now);
-        let silent = self.silences.silent(&self.around.hearing);
+        self.failure_detector.look(&self.context.heartbeats, others, now);
+        let silent = self.failure_detector.silent(&self.context.heartbeats);
         let is_settled =
             self.settled.as_ref().is_some_and(|(known, before)| Arc::ptr_eq(known, roster) && *before == silent);
         if is_settled {
@@ -246,23 +246,25 @@ impl Keeper {
     }
 
     /// What became of a command.
-    pub(super) fn settle(&mut self, errand: Errand, outcome: MetaOutcome) {
-        match (errand, outcome) {
-            (Errand::Enroll(reply, _room), MetaOutcome::Enrolled { node, replica }) => {
+    pub(super) fn settle(&mut self, change: PendingMembershipChange, outcome: MetaOutcome) {
+        match (change, outcome) {
+            (PendingMembershipChange::Enroll(reply, _room), MetaOutcome::Enrolled { node, replica }) => {
                 let _ = reply.send(Ok(Ok(Enrolled { node, replica })));
             }
-            (Errand::Enroll(reply, _room), MetaOutcome::Barred(words)) => {
+            (PendingMembershipChange::Enroll(reply, _room), MetaOutcome::Barred(words)) => {
                 let _ = reply.send(Ok(Err(words)));
             }
-            (Errand::Operate { words, reply, room: _room }, MetaOutcome::Told(_)) => {
+            (PendingMembershipChange::Operate { words, reply, room: _room }, MetaOutcome::Told(_)) => {
                 let _ = reply.send(Ok(Ok(words)));
             }
-            (Errand::Operate { reply, room: _room, .. }, MetaOutcome::Barred(words)) => {
+            (PendingMembershipChange::Operate { reply, room: _room, .. }, MetaOutcome::Barred(words)) => {
                 let _ = reply.send(Ok(Err(words)));
             }
-            (Errand::Own, MetaOutcome::Barred(words)) => tracing::debug!(words, "a change of the roster was refused"),
-            (Errand::Own, MetaOutcome::Told(_) | MetaOutcome::Enrolled { .. }) => {}
-            (errand, _) => errand.fail(&Error::Unknown),
+            (PendingMembershipChange::Own, MetaOutcome::Barred(words)) => {
+                tracing::debug!(words, "a change of the roster was refused")
+            }
+            (PendingMembershipChange::Own, MetaOutcome::Told(_) | MetaOutcome::Enrolled { .. }) => {}
+            (change, _) => change.fail(&Error::Unknown),
         }
     }
 
@@ -276,24 +278,24 @@ impl Keeper {
     pub(super) fn hand_back(&mut self, error: &Error) {
         for asked in self.asked.drain(..) {
             match asked {
-                Asked::Enroll(_, reply, room) => Errand::Enroll(reply, room).fail(error),
-                Asked::Recover(_, reply, room) | Asked::Operate(_, reply, room) => {
-                    Errand::Operate { words: String::new(), reply, room }.fail(error)
+                QueuedChange::Enroll(_, reply, room) => PendingMembershipChange::Enroll(reply, room).fail(error),
+                QueuedChange::Recover(_, reply, room) | QueuedChange::Operate(_, reply, room) => {
+                    PendingMembershipChange::Operate { words: String::new(), reply, room }.fail(error)
                 }
                 // Whoever leads the group says it again.
-                Asked::Report(..) | Asked::Own(..) => {}
+                QueuedChange::Report(..) | QueuedChange::Own(..) => {}
             }
         }
     }
 }
 
-impl Errand {
+impl PendingMembershipChange {
     /// It is not done, or not known to be.
     pub(super) fn fail(self, error: &Error) {
         match self {
-            Errand::Enroll(reply, _room) => drop(reply.send(Err(error.clone()))),
-            Errand::Operate { reply, .. } => drop(reply.send(Err(error.clone()))),
-            Errand::Own => {}
+            PendingMembershipChange::Enroll(reply, _room) => drop(reply.send(Err(error.clone()))),
+            PendingMembershipChange::Operate { reply, .. } => drop(reply.send(Err(error.clone()))),
+            PendingMembershipChange::Own => {}
         }
     }
 }

@@ -7,31 +7,31 @@ use tokio::time::Instant;
 
 use crate::learning::Learning;
 use crate::membership::joining::Admission;
-use crate::membership::stale_disk_check::Witness;
-use crate::meta::failure_detector::Hearing;
+use crate::membership::stale_disk_check::StaleDiskCheck;
+use crate::meta::failure_detector::Heartbeats;
 use crate::ports::propose::Pending;
 use crate::raft::groups::RaftGroups;
 use crate::routing::learning::room_on;
 use crate::routing::message::encode_answer;
-use crate::routing::{Answer, Errand, Message, Post, ToMeta};
+use crate::routing::{Answer, LeaderClient, Message, NodeRequest, ToMeta};
 use crate::transport::{Class, Hello, Request, Service};
 use crate::types::error::Error;
 use crate::types::group::Group;
 
 /// This node, as others see it.
 pub(crate) struct PeerService {
-    pub(crate) post: Post,
+    pub(crate) leader_client: LeaderClient,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) admission: Arc<Admission>,
-    pub(crate) hearing: Arc<Hearing>,
-    pub(crate) witness: Arc<Witness>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
     pub(crate) learning: Arc<Learning>,
 }
 
 impl PeerService {
     /// A node that was started again may be reached elsewhere than before: who it is has been judged when it came.
     fn meet_again(&self, node: u64, address: &str) {
-        if let Some(peers) = self.post.ways.load_full()
+        if let Some(peers) = self.leader_client.ways.load_full()
             && !address.is_empty()
         {
             peers.set_route(node, address);
@@ -42,9 +42,9 @@ impl PeerService {
 impl Service for PeerService {
     fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>> {
         let deadline = Instant::now() + request.within;
-        let (node, post) = (from.node, self.post.clone());
-        self.hearing.hear(node);
-        if node != 0 && self.post.directory.hear_start(node, from.boots) {
+        let (node, leader_client) = (from.node, self.leader_client.clone());
+        self.heartbeats.hear(node);
+        if node != 0 && self.leader_client.directory.hear_start(node, from.boots) {
             self.meet_again(node, &from.address);
         }
         let Request { class, lane, within, body } = request;
@@ -64,24 +64,24 @@ impl Service for PeerService {
                     codec::encode(&answer)
                 })
             }
-            Class::Call => Box::pin(async move { post.answerer().await.answer(body, within).await }),
+            Class::Call => Box::pin(async move { leader_client.answerer().await.answer(body, within).await }),
             Class::Own => {
-                let (hearing, witness) = (Arc::clone(&self.hearing), Arc::clone(&self.witness));
+                let (heartbeats, stale_disk_check) = (Arc::clone(&self.heartbeats), Arc::clone(&self.stale_disk_check));
                 let learning = Arc::clone(&self.learning);
                 Box::pin(async move {
                     let answer = match codec::decode("another node's request", &body) {
                         Ok(Message::Leading(claims)) => {
                             for claim in claims {
                                 let of = claim.node;
-                                if post.directory.hear(node, claim) {
+                                if leader_client.directory.hear(node, claim) {
                                     // It lives, though it may be heard by others only.
-                                    hearing.hear(of);
+                                    heartbeats.hear(of);
                                 }
                             }
                             Ok(Answer::Heard)
                         }
                         Ok(Message::Reached(reaches)) => {
-                            witness.note(&reaches);
+                            stale_disk_check.note(&reaches);
                             Ok(Answer::Heard)
                         }
                         Ok(Message::Learn(marks)) => {
@@ -89,14 +89,16 @@ impl Service for PeerService {
                             Ok(Answer::Learned(told, has_more))
                         }
                         Ok(Message::Pass { to, message }) => {
-                            post.pass_on(to, lane, message, deadline).await.map(Answer::Passed)
+                            leader_client.pass_on(to, lane, message, deadline).await.map(Answer::Passed)
                         }
-                        Ok(Message::Remains(group)) => Ok(Answer::Remains(post.local.groups.remains(group))),
-                        Ok(Message::Recover(ask)) => post.recover_here(ask, deadline).await,
-                        Ok(Message::Backup(ask)) => ask.run(&post.local, deadline).await,
-                        Ok(Message::Doctor(ask)) => ask.run(&post.local, deadline).await,
-                        Ok(Message::Shard(shard, ask)) => post.local.shard(shard, ask, deadline).await,
-                        Ok(Message::Meta(ask)) => hear(&post, ask, deadline).await,
+                        Ok(Message::ReplicaSurvey(group)) => {
+                            Ok(Answer::ReplicaSurvey(leader_client.local.groups.remains(group)))
+                        }
+                        Ok(Message::Recover(request)) => leader_client.recover_here(request, deadline).await,
+                        Ok(Message::Backup(request)) => request.run(&leader_client.local, deadline).await,
+                        Ok(Message::Doctor(request)) => request.run(&leader_client.local, deadline).await,
+                        Ok(Message::Shard(shard, request)) => leader_client.local.shard(shard, request, deadline).await,
+                        Ok(Message::Meta(request)) => hear(&leader_client, request, deadline).await,
                         Err(error) => Err(Error::Invalid(error.to_string())),
                     };
                     encode_answer(answer)
@@ -108,15 +110,15 @@ impl Service for PeerService {
 
 /// It is answered if the meta group is led here, and not passed on: who asked looks for the leader itself. Only a wish for a lease is,
 /// once: who has none may not know who leads.
-async fn hear(post: &Post, ask: ToMeta, deadline: Instant) -> Result<Answer, Error> {
-    if let ToMeta::Renew { renew, relayed: false } = ask
-        && !post.local.meta.is_up()
+async fn hear(leader_client: &LeaderClient, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
+    if let ToMeta::Renew { renew, relayed: false } = request
+        && !leader_client.local.meta.is_up()
     {
         let message = Message::Meta(ToMeta::Renew { renew, relayed: true });
-        return match post.leader_elsewhere(Group::Meta) {
-            Some(leader) => post.ask_directly(leader, &message, deadline).await,
+        return match leader_client.leader_elsewhere(Group::Meta) {
+            Some(leader) => leader_client.ask_directly(leader, &message, deadline).await,
             None => Err(crate::routing::not_led("the catalogue")),
         };
     }
-    post.local.meta(ask, deadline).await
+    leader_client.local.meta(request, deadline).await
 }

@@ -17,37 +17,37 @@ use crate::catalogue::view::Views;
 use crate::client::erasure;
 use crate::client::handle::{Handle, Inner};
 use crate::inbox::background::Background;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::shard::ShardDoor;
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::shard::ShardInbox;
 use crate::learning::Learning;
-use crate::lease::Tenure;
+use crate::lease::LeaseHolder;
 use crate::membership::hosting::Hosting;
 use crate::membership::joining::{Admission, Newcomer};
-use crate::membership::peer_admission::Porter;
+use crate::membership::peer_admission::RosterAdmission;
 use crate::membership::reconcile::{OwnStart, Reconcile};
 use crate::membership::replica_repair;
-use crate::membership::stale_disk_check::{Witness, testify};
-use crate::membership::step_down::Surrender;
-use crate::meta::failure_detector::Hearing;
-use crate::meta::leader::Surroundings as MetaSurroundings;
+use crate::membership::stale_disk_check::{StaleDiskCheck, testify};
+use crate::membership::step_down::StepDown;
+use crate::meta::failure_detector::Heartbeats;
+use crate::meta::leader::Context as MetaContext;
 use crate::meta::membership_coordinator::Whereabouts;
 use crate::node::peer_service::PeerService;
 use crate::ports::Ports;
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::raft::groups::{Groups, RaftGroups};
 use crate::raft::{self, ReplicaPorts};
-use crate::routing::consistent_snapshot::Cuts;
+use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::routing::directory::Directory;
-use crate::routing::{self, Local, NearestGrantor, PeerCarrier, Post, Ways};
-use crate::shard::leader::Surroundings as ShardSurroundings;
+use crate::routing::{self, LeaderClient, Local, NearestGrantor, PeerCarrier, PeerLinks};
+use crate::shard::leader::Context as ShardContext;
 use crate::storage::identity::{self, Belonging, FOUNDER, Reach};
-use crate::storage::identity_store::Home;
+use crate::storage::identity_store::NodeIdentityStore;
 use crate::storage::log::{LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
 use crate::transport::{Peers, PeersConfig};
 use crate::types::config::{Begin, Config, Durability};
 use crate::types::error::StartError;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{START_IN_TROUBLE_MS, START_UNLED_MS_MAX};
@@ -75,7 +75,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     config.check()?;
     let failed = |what: &str, reason: String| StartError::Recovery { what: what.to_owned(), reason };
     let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
-    let identity = offload::call(&*ports.offload, Lane::Bulk, move || identity::start(&*disk, &*entropy))
+    let identity = offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy))
         .await
         .map_err(|error| failed("the disk's identity", error.to_string()))?
         .map_err(|error| failed("the disk's identity", error.to_string()))?;
@@ -96,11 +96,12 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         fatal: Arc::clone(&ports.fatal),
         entropy: Arc::clone(&ports.entropy),
     };
-    let home = Arc::new(Home::new(identity.clone(), Arc::clone(&ports.disk), Arc::clone(&ports.offload)));
+    let identity_store =
+        Arc::new(NodeIdentityStore::new(identity.clone(), Arc::clone(&ports.disk), Arc::clone(&ports.offload)));
     let options = LogOptions { durability: config.durability, sizes: config.log, ..LogOptions::default() };
-    let (log, recovery, mut given_up) = replica_repair::open_log(&home, options, log_ports).await?;
+    let (log, recovery, mut given_up) = replica_repair::open_log(&identity_store, options, log_ports).await?;
     let noted = seen.clone();
-    let settled = home.change(|identity| {
+    let settled = identity_store.change(|identity| {
         identity.log = Some(log.id());
         if identity.cluster.is_none() {
             let is_founder = belonging.node == FOUNDER;
@@ -114,11 +115,11 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         tracing::warn!(?dropped, "the log ended in the middle of a write that was never acknowledged");
     }
     let (disk, fatal) = (Arc::clone(&ports.disk), Arc::clone(&ports.fatal));
-    let snapshots = offload::call(&*ports.offload, Lane::Bulk, move || Snapshots::open(disk, fatal))
+    let snapshots = offload::call(&*ports.offload, Pool::Bulk, move || Snapshots::open(disk, fatal))
         .await
         .map_err(|error| failed("the snapshots", error.to_string()))?
         .map_err(|error| failed("the snapshots", error.to_string()))?;
-    let ways = Ways::default();
+    let ways = PeerLinks::default();
     let replica_ports = ReplicaPorts {
         log,
         snapshots,
@@ -130,23 +131,23 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         building: Arc::default(),
         pace: Arc::default(),
     };
-    given_up.extend(replica_repair::give_up_unsynced(&home, &replica_ports).await?);
+    given_up.extend(replica_repair::give_up_unsynced(&identity_store, &replica_ports).await?);
     // Whoever starts next has to know before anything is acknowledged.
     let is_unsynced = config.durability == Durability::Memory;
-    let noted = home.change(|identity| identity.notes.unsynced = is_unsynced);
+    let noted = identity_store.change(|identity| identity.notes.unsynced = is_unsynced);
     noted.await.map_err(|error| failed("the disk's identity", error.to_string()))?;
-    let belonging = home.identity().await.cluster.expect("settled above");
-    let witness = Arc::new(Witness::new(seen));
+    let belonging = identity_store.identity().await.cluster.expect("settled above");
+    let stale_disk_check = Arc::new(StaleDiskCheck::new(seen));
     let mut reaches = BTreeMap::new();
     for replica in belonging.seats.values() {
         // What cannot be read shows when it is recovered.
         reaches.extend(raft::reach(*replica, &replica_ports).await.ok().map(|reach| (*replica, reach)));
     }
     let groups = RaftGroups::new(belonging.node, belonging.seats.clone(), replica_ports);
-    let groups = Arc::new(groups.renewed_by(Arc::clone(&home), given_up).begun_at(reaches));
+    let groups = Arc::new(groups.renewed_by(Arc::clone(&identity_store), given_up).begun_at(reaches));
     let whereabouts = Whereabouts::of(info.clone());
-    let hearing = Arc::clone(&whereabouts.hearing);
-    let place = Place { founding: belonging.founding, node: belonging.node, whereabouts, ways };
+    let heartbeats = Arc::clone(&whereabouts.heartbeats);
+    let place = NodePosition { founding: belonging.founding, node: belonging.node, whereabouts, ways };
     let mut node = build(&config, &ports, Arc::clone(&groups) as _, place).await?;
     task::spawn_in(
         &mut node.inner.tasks.lock().expect("no holder panics"),
@@ -155,7 +156,16 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     meet(
         &mut node,
         &ports,
-        Standing { groups, home, belonging, info, hearing, witness, can: config.level, timing: config.timing },
+        Standing {
+            groups,
+            identity_store,
+            belonging,
+            info,
+            heartbeats,
+            stale_disk_check,
+            can: config.level,
+            timing: config.timing,
+        },
     );
     Ok(Handle::new(node.inner))
 }
@@ -190,18 +200,18 @@ async fn begin(
 }
 
 /// Where a node stands in its cluster.
-pub(crate) struct Place {
+pub(crate) struct NodePosition {
     pub(crate) founding: Founding,
     pub(crate) node: u64,
     pub(crate) whereabouts: Whereabouts,
-    pub(crate) ways: Ways,
+    pub(crate) ways: PeerLinks,
 }
 
-impl Place {
+impl NodePosition {
     /// Of the node that founds a cluster, and knows no others.
     #[cfg(test)]
     pub(crate) fn alone(founding: Founding, whereabouts: Whereabouts) -> Self {
-        Place { founding, node: crate::storage::identity::FOUNDER, whereabouts, ways: Ways::default() }
+        NodePosition { founding, node: crate::storage::identity::FOUNDER, whereabouts, ways: PeerLinks::default() }
     }
 }
 
@@ -220,47 +230,56 @@ pub(crate) async fn assemble(
     founding: Founding,
     whereabouts: Whereabouts,
 ) -> Result<Handle, StartError> {
-    let handle = Handle::new(build(&config, &ports, groups, Place::alone(founding, whereabouts)).await?.inner);
+    let handle = Handle::new(build(&config, &ports, groups, NodePosition::alone(founding, whereabouts)).await?.inner);
     handle.settled().await;
     Ok(handle)
 }
 
-async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: Place) -> Result<Built, StartError> {
-    let Place { founding, node, whereabouts, ways } = place;
+async fn build(
+    config: &Config,
+    ports: &Ports,
+    groups: Arc<dyn Groups>,
+    place: NodePosition,
+) -> Result<Built, StartError> {
+    let NodePosition { founding, node, whereabouts, ways } = place;
     if let Begin::Bootstrap { shards } = config.begin
         && founding.shards != shards
     {
         tracing::warn!(asked = shards, shards = founding.shards, "the number of shards is fixed for ever");
     }
     let router = Router::new(founding.secret, founding.shards);
-    let (views, meta) = (Arc::new(Views::new()), Arc::new(MetaDoor::default()));
-    let tenure = Arc::new(Tenure::new(Arc::clone(&ports.clock), Arc::clone(&views)));
+    let (views, meta) = (Arc::new(Views::new()), Arc::new(MetaInbox::default()));
+    let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));
     let learning = Arc::new(Learning::new(founding.shards));
     let memory = Arc::<Memory>::default();
     let background = Arc::new(Background::new(Arc::clone(&ports.offload)));
-    let doors: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardDoor::new())).collect();
-    let around = doors.iter().zip((0..).map(ShardId)).map(|(door, shard)| ShardSurroundings {
+    let inboxes: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardInbox::new())).collect();
+    let context = inboxes.iter().zip((0..).map(ShardId)).map(|(inbox, shard)| ShardContext {
         shard,
         shards: founding.shards,
         memory: Arc::clone(&memory),
         background: Arc::clone(&background),
-        door: Arc::clone(door),
+        inbox: Arc::clone(inbox),
         views: Arc::clone(&views),
         learning: Arc::clone(&learning),
         meta: Arc::clone(&meta),
-        clock: if is(Bug::TimeFromLocalClock) { Arc::clone(&ports.clock) } else { Arc::clone(tenure.clock()) as _ },
+        clock: if is(InjectedFault::TimeFromLocalClock) {
+            Arc::clone(&ports.clock)
+        } else {
+            Arc::clone(lease_holder.clock()) as _
+        },
         entropy: Arc::clone(&ports.entropy),
         reads: config.reads,
         timing: config.timing,
         can: config.level,
     });
-    let around: Vec<_> = around.collect();
+    let context: Vec<_> = context.collect();
     let mut recovered = Vec::new();
     for group in std::iter::once(Group::Meta).chain(router.all().map(Group::Shard)) {
         if !groups.holds(group) {
             continue;
         }
-        match root::recover(group, &*groups, &around).await {
+        match root::recover(group, &*groups, &context).await {
             Ok(state) => recovered.push(state),
             Err(error) if groups.give_up(group, error.to_string()).await => {}
             Err(error) => return Err(error),
@@ -274,17 +293,17 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
         groups: Arc::clone(&groups),
         offload: Arc::clone(&ports.offload),
         fatal: Arc::clone(&ports.fatal),
-        meta: MetaSurroundings {
-            door: Arc::clone(&meta),
-            shards: doors.clone(),
+        meta: MetaContext {
+            inbox: Arc::clone(&meta),
+            shards: inboxes.clone(),
             views: Arc::clone(&views),
             clock: Arc::clone(&ports.clock),
-            tenure: Arc::clone(&tenure),
+            lease_holder: Arc::clone(&lease_holder),
             founding,
             whereabouts,
             can: config.level,
         },
-        shards: around,
+        shards: context,
         drained: drained_sender,
     };
     let supervisor = root::spawn(start, recovered).await?;
@@ -296,18 +315,18 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
         drained_by.drain();
     });
     let local = Local {
-        shards: doors.clone(),
+        shards: inboxes.clone(),
         meta: Arc::clone(&meta),
         offload: Arc::clone(&ports.offload),
         groups: Arc::clone(&groups),
         roster: roster.clone(),
-        cuts: Cuts::default(),
+        snapshots: ConsistentSnapshots::default(),
         disk: Arc::clone(&ports.disk),
-        tenure: Arc::clone(&tenure),
+        lease_holder: Arc::clone(&lease_holder),
         memory: Arc::clone(&memory),
     };
-    let post = Post::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
-    let (kept, grantor) = (Arc::clone(&tenure), Arc::new(NearestGrantor::new(post.clone())));
+    let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
+    let (kept, grantor) = (Arc::clone(&lease_holder), Arc::new(NearestGrantor::new(leader_client.clone())));
     let mut over = drained.clone();
     task::spawn(async move {
         tokio::select! {
@@ -333,15 +352,15 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
         router,
         views,
         learning,
-        shards: doors,
+        shards: inboxes,
         meta,
         groups: Arc::clone(&groups),
-        tenure,
-        post,
+        lease_holder,
+        leader_client,
         entropy: Arc::clone(&ports.entropy),
         founding,
         roster,
-        surrender: None,
+        step_down: None,
         tasks,
         closing,
         drain,
@@ -353,89 +372,95 @@ async fn build(config: &Config, ports: &Ports, groups: Arc<dyn Groups>, place: P
 /// What a node meets the others with.
 struct Standing {
     groups: Arc<RaftGroups>,
-    home: Arc<Home>,
+    identity_store: Arc<NodeIdentityStore>,
     belonging: Belonging,
     info: NodeInfo,
-    hearing: Arc<Hearing>,
-    witness: Arc<Witness>,
+    heartbeats: Arc<Heartbeats>,
+    stale_disk_check: Arc<StaleDiskCheck>,
     can: Level,
     timing: Timing,
 }
 
 /// Takes the node's place among the others.
 fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
-    let Standing { groups, home, belonging, info, hearing, witness, can, timing } = standing;
+    let Standing { groups, identity_store, belonging, info, heartbeats, stale_disk_check, can, timing } = standing;
     let own = belonging.node;
-    let post = &node.inner.post;
+    let leader_client = &node.inner.leader_client;
     let cluster = belonging.founding.cluster_id();
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
     let roster = node.inner.roster.clone();
-    let gatekeeper = Arc::new(Porter {
+    let peer_admission = Arc::new(RosterAdmission {
         roster: roster.clone(),
         groups: Arc::clone(&groups),
-        witness: Arc::clone(&witness),
+        stale_disk_check: Arc::clone(&stale_disk_check),
         can,
         timing,
     });
     let admission = Arc::new(Admission {
-        post: post.clone(),
+        leader_client: leader_client.clone(),
         views: Arc::clone(&node.inner.views),
         founding: belonging.founding,
         roster: roster.clone(),
         timing,
         groups: Arc::clone(&groups),
-        witness: Arc::clone(&witness),
+        stale_disk_check: Arc::clone(&stale_disk_check),
     });
     let service = Arc::new(PeerService {
-        post: post.clone(),
+        leader_client: leader_client.clone(),
         groups: Arc::clone(&groups),
         admission,
-        hearing,
-        witness: Arc::clone(&witness),
+        heartbeats,
+        stale_disk_check: Arc::clone(&stale_disk_check),
         learning: Arc::clone(&node.inner.learning),
     });
-    let peers = Peers::start(config, Arc::clone(&ports.network), Arc::clone(&ports.entropy), gatekeeper, service);
+    let peers = Peers::start(config, Arc::clone(&ports.network), Arc::clone(&ports.entropy), peer_admission, service);
     for (node, address) in &belonging.peers {
         peers.set_route(*node, address);
     }
     let peers = Arc::new(peers);
-    post.ways.store(Some(Arc::clone(&peers)));
+    leader_client.ways.store(Some(Arc::clone(&peers)));
     let hosting = Hosting {
         node: own,
-        home: Arc::clone(&home),
+        identity_store: Arc::clone(&identity_store),
         groups: Arc::clone(&groups),
         supervisor: node.supervisor.clone(),
         peers,
-        post: post.clone(),
-        directory: Arc::clone(&post.directory),
+        leader_client: leader_client.clone(),
+        directory: Arc::clone(&leader_client.directory),
         unbegun: BTreeSet::new(),
         can,
     };
-    let surrender = Surrender {
-        tenure: Arc::clone(&node.inner.tenure),
-        directory: Arc::clone(&post.directory),
+    let step_down = StepDown {
+        lease_holder: Arc::clone(&node.inner.lease_holder),
+        directory: Arc::clone(&leader_client.directory),
         groups: Arc::clone(&groups),
         supervisor: node.supervisor.clone(),
     };
-    let post = post.clone();
-    node.inner.surrender = Some(surrender.clone());
+    let leader_client = leader_client.clone();
+    node.inner.step_down = Some(step_down.clone());
     let mut tasks = node.inner.tasks.lock().expect("no holder panics");
     let reconcile = Reconcile {
         own: OwnStart { disk: info.disk, boots: info.boots },
         groups: Arc::clone(&groups),
         roster: roster.clone(),
-        post: post.clone(),
+        leader_client: leader_client.clone(),
         supervisor: node.supervisor.clone(),
     };
     task::spawn_in(&mut tasks, reconcile.run());
-    task::spawn_in(&mut tasks, surrender.run());
-    task::spawn_in(&mut tasks, testify(post.clone(), Arc::clone(&groups), witness, home, roster.clone()));
+    task::spawn_in(&mut tasks, step_down.run());
+    task::spawn_in(
+        &mut tasks,
+        testify(leader_client.clone(), Arc::clone(&groups), stale_disk_check, identity_store, roster.clone()),
+    );
     task::spawn_in(&mut tasks, hosting.run(roster));
-    task::spawn_in(&mut tasks, routing::run_courier(post.clone()));
-    task::spawn_in(&mut tasks, routing::learn_from_others(post.clone(), Arc::clone(&node.inner.learning)));
-    task::spawn_in(&mut tasks, routing::tell_claims(post.clone(), groups, Arc::clone(&node.inner.views), info.boots));
+    task::spawn_in(&mut tasks, routing::forward_undelivered(leader_client.clone()));
+    task::spawn_in(&mut tasks, routing::learn_from_others(leader_client.clone(), Arc::clone(&node.inner.learning)));
+    task::spawn_in(
+        &mut tasks,
+        routing::gossip_leadership(leader_client.clone(), groups, Arc::clone(&node.inner.views), info.boots),
+    );
     task::spawn_in(&mut tasks, node.inner.merging().run());
-    task::spawn_in(&mut tasks, crate::membership::joining::enroll(post.clone(), info));
+    task::spawn_in(&mut tasks, crate::membership::joining::enroll(leader_client.clone(), info));
 }
 
 impl Handle {
@@ -465,6 +490,6 @@ impl Handle {
             () = all_led => {}
             () = in_trouble => tracing::error!("the node starts, and cannot write: not everything is led"),
         }
-        inner.post.directory.take_leads(true);
+        inner.leader_client.directory.take_leads(true);
     }
 }

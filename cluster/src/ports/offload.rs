@@ -8,13 +8,13 @@ use std::time::Duration;
 
 /// Where a job runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Lane {
+pub enum Pool {
     /// The log's writes and syncs: one dedicated thread, jobs strictly in the order in which they were submitted. Nothing
     /// else runs there, so that no snapshot and no compile ever delays an acknowledgement.
     Log,
     /// Everything else (snapshots, log reads, compiles): several at a time, in no order.
     Bulk,
-    /// Long computations that a tenant asks for. As [`Lane::Bulk`], at a low priority.
+    /// Long computations that a tenant asks for. As [`Pool::Bulk`], at a low priority.
     Background,
 }
 
@@ -33,21 +33,21 @@ pub type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// * a step that panics ends its job: the future resolves, the later steps are dropped unrun;
 /// * steps may block; they never wait for another job.
 ///
-/// Adapters: the real one (`node`) has a thread for [`Lane::Log`] and a pool for [`Lane::Bulk`], and runs the steps back to
+/// Adapters: the real one (`node`) has a thread for [`Pool::Log`] and a pool for [`Pool::Bulk`], and runs the steps back to
 /// back, so that a batch costs one hop between threads. A simulated one sleeps a drawn time (`tokio::time`, paused) **before
 /// each step**, then runs it inline on the host's own thread: a crash that falls into such a sleep drops the future, and
 /// with it the steps that had not run. This is why append and sync are two steps: between them the bytes are written but
 /// not synced, and a power cut there loses them.
 pub trait Offload: Send + Sync + 'static {
     /// Submits a job.
-    fn run(&self, lane: Lane, steps: Vec<Step>) -> Running;
+    fn run(&self, lane: Pool, steps: Vec<Step>) -> Running;
 
     /// Returns the number of processors.
     fn processors(&self) -> usize {
         1
     }
 
-    /// Blocks the calling step, to leave its processor to others. Only steps on [`Lane::Background`] may call it.
+    /// Blocks the calling step, to leave its processor to others. Only steps on [`Pool::Background`] may call it.
     /// An adapter that runs steps inline returns at once.
     fn pause(&self, _time: Duration) {}
 }
@@ -63,7 +63,7 @@ pub struct Lost;
 /// [`Lost`] if it panicked or its thread is gone.
 pub async fn call<T: Send + 'static>(
     offload: &dyn Offload,
-    lane: Lane,
+    lane: Pool,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Lost> {
     let slot = Arc::new(Mutex::new(None));
@@ -83,7 +83,7 @@ pub async fn call<T: Send + 'static>(
 pub struct InlineOffload;
 
 impl Offload for InlineOffload {
-    fn run(&self, _lane: Lane, steps: Vec<Step>) -> Running {
+    fn run(&self, _lane: Pool, steps: Vec<Step>) -> Running {
         Box::pin(async move {
             for step in steps {
                 if step().is_break() {
@@ -100,7 +100,7 @@ impl Offload for InlineOffload {
 /// On the first breach of the contract.
 pub async fn offload_conformance(make: impl Fn() -> Arc<dyn Offload>) {
     let offload = make();
-    assert_eq!(call(&*offload, Lane::Bulk, || 6 * 7).await, Ok(42), "a job's result comes back");
+    assert_eq!(call(&*offload, Pool::Bulk, || 6 * 7).await, Ok(42), "a job's result comes back");
 
     let seen = Arc::new(Mutex::new(Vec::new()));
     let note = |what: u32, flow: ControlFlow<()>| -> Step {
@@ -111,11 +111,11 @@ pub async fn offload_conformance(make: impl Fn() -> Arc<dyn Offload>) {
         })
     };
     let (go, stop) = (ControlFlow::Continue(()), ControlFlow::Break(()));
-    offload.run(Lane::Log, vec![note(1, go), note(2, stop), note(3, go)]).await;
+    offload.run(Pool::Log, vec![note(1, go), note(2, stop), note(3, go)]).await;
     assert_eq!(*seen.lock().expect("no holder panics"), [1, 2], "steps run in order up to the one that breaks");
 
     seen.lock().expect("no holder panics").clear();
-    let jobs: Vec<Running> = (0..100).map(|n| offload.run(Lane::Log, vec![note(n, go)])).collect();
+    let jobs: Vec<Running> = (0..100).map(|n| offload.run(Pool::Log, vec![note(n, go)])).collect();
     for job in jobs {
         job.await;
     }

@@ -8,18 +8,18 @@ use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
 use proffer_engine::profile::command::Position;
 
-use super::replica::{Found, Replica, ReplicaPorts, shelf};
+use super::replica::{Found, Replica, ReplicaPorts, snapshot_store};
 use super::stored::{Head, decode_entry};
 use super::types::{
-    Commands, Entry, Kind, LogId, Membership, Payload, Seat, SnapshotMeta, StoredMembership, Vote, position_of,
+    Commands, Entry, Kind, LogId, Membership, Payload, ReplicaNode, SnapshotMeta, StoredMembership, Vote, position_of,
 };
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
 use crate::storage::log::GroupId;
 
 /// What there is of a group on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Remains {
+pub(crate) struct ReplicaSurvey {
     /// The replica that runs there.
     pub(crate) replica: u64,
     /// Where its log ends.
@@ -33,7 +33,7 @@ pub(crate) struct Remains {
 }
 
 /// All that a replica left, which runs no more.
-pub(crate) struct Legacy {
+pub(crate) struct RecoverySource {
     pieces: Option<Vec<Vec<u8>>>,
     ports: ReplicaPorts,
     group: GroupId,
@@ -47,12 +47,12 @@ pub(crate) struct Legacy {
     end: u64,
 }
 
-impl Legacy {
+impl RecoverySource {
     /// Reads what a replica left.
     ///
     /// # Errors
     /// If it cannot be read, or a part of it is missing.
-    pub(crate) async fn of(replica: u64, kind: Kind, ports: &ReplicaPorts) -> Result<Legacy, String> {
+    pub(crate) async fn of(replica: u64, kind: Kind, ports: &ReplicaPorts) -> Result<RecoverySource, String> {
         let (group, log) = (GroupId(replica), &ports.log);
         let Found { snapshot, pieces, .. } = Replica::find(replica, ports).await.map_err(|error| error.to_string())?;
         let head = log.state(group).map_or(Ok(Head::default()), |bytes| Head::decode(&bytes));
@@ -64,17 +64,17 @@ impl Legacy {
         let (first, end) = log.bounds(group).and_then(|bounds| Some((bounds.first, bounds.next?))).unwrap_or((0, 0));
         let next = last.map_or(first, |last| last.index + 1);
         let term = head.vote.map_or(0, |vote| vote.leader_id.term);
-        let mut legacy =
-            Legacy { pieces, ports: ports.clone(), group, kind, term, last, ready: VecDeque::new(), next, end };
+        let mut source =
+            RecoverySource { pieces, ports: ports.clone(), group, kind, term, last, ready: VecDeque::new(), next, end };
         if let Some(last) = last.filter(|last| (first..end).contains(&last.index)) {
             // A snapshot that was sent overrules entries before and after it, if these are of another log.
             let own = log.read(group, last.index, last.index + 1).await.map_err(|error| error.to_string())?;
             let own = own.first().map(|own| decode_entry(own.index, &own.payload)).transpose();
             if own.map_err(|error| error.to_string())?.is_some_and(|own| own.log_id() != last) {
-                legacy.end = legacy.next;
+                source.end = source.next;
             }
         }
-        Ok(legacy)
+        Ok(source)
     }
 
     /// The pieces of the state that the entries come after; `None`: of one that nothing has happened to.
@@ -122,7 +122,7 @@ impl Legacy {
     pub(crate) async fn hand_on(
         self,
         heir: u64,
-        seat: Seat,
+        seat: ReplicaNode,
         term_floor: u64,
         state: Pieces,
         ports: &ReplicaPorts,
@@ -140,7 +140,7 @@ impl Legacy {
         let group = GroupId(heir);
         let Some(next) = ports.log.bounds(group).and_then(|bounds| bounds.next) else { return Ok(false) };
         let snapshots = ports.snapshots.clone();
-        let kept = offload::call(&*ports.offload, Lane::Bulk, move || snapshots.kept(group)).await;
+        let kept = offload::call(&*ports.offload, Pool::Bulk, move || snapshots.kept(group)).await;
         let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
         Ok(kept.iter().any(|index| index + 1 == next))
     }
@@ -152,7 +152,7 @@ impl Legacy {
 /// # Errors
 /// The disk failed: it can be tried again.
 async fn begin_with(
-    (replica, seat): (u64, Seat),
+    (replica, seat): (u64, ReplicaNode),
     last: LogId,
     term: u64,
     state: Pieces,
@@ -163,10 +163,10 @@ async fn begin_with(
     let members = members.map_err(|error| error.to_string())?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
     let snapshots = ports.snapshots.clone();
-    let removed = offload::call(&*ports.offload, Lane::Bulk, move || snapshots.remove_all(group)).await;
+    let removed = offload::call(&*ports.offload, Pool::Bulk, move || snapshots.remove_all(group)).await;
     removed.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
-    shelf(replica, ports).write(&meta, state).await.map_err(|error| error.to_string())?;
-    // From here on the log says that all is there: see `Legacy::is_handed_on`.
+    snapshot_store(replica, ports).write(&meta, state).await.map_err(|error| error.to_string())?;
+    // From here on the log says that all is there: see `RecoverySource::is_handed_on`.
     let vote = Vote { leader_id: LeaderId { term, node_id: replica }, committed: false };
     let head = Head { vote: Some(vote), purged: Some(last) };
     ports.log.save_state(group, head.encode()).await.map_err(|error| error.to_string())?;
@@ -178,7 +178,7 @@ async fn begin_with(
 /// # Errors
 /// The disk failed.
 pub(crate) async fn transplant(
-    (replica, seat): (u64, Seat),
+    (replica, seat): (u64, ReplicaNode),
     index: u64,
     state: Pieces,
     ports: &ReplicaPorts,

@@ -7,11 +7,11 @@ use crate::types::group::Group;
 
 impl Replica {
     /// `None` before it has begun.
-    pub(crate) fn figures(&self, group: Group) -> Option<ReplicaFigures> {
+    pub(crate) fn gauges(&self, group: Group) -> Option<ReplicaGauges> {
         let metrics = self.raft()?.metrics();
         let metrics = metrics.borrow_watched();
         let index = |entry: Option<u64>| entry.unwrap_or(0);
-        Some(ReplicaFigures {
+        Some(ReplicaGauges {
             group,
             leads: self.leads().borrow().is_some(),
             term: metrics.current_term,
@@ -24,7 +24,7 @@ impl Replica {
 
 /// A replica that runs here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaFigures {
+pub struct ReplicaGauges {
     /// Of which group.
     pub group: Group,
     /// Whether it leads.

@@ -13,16 +13,17 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
 use crate::catalogue::state::MetaState;
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::ports::propose::{Pending, Pieces, Propose, Replicated};
-use crate::raft::gauges::ReplicaFigures;
+use crate::raft::gauges::ReplicaGauges;
 use crate::raft::{
-    Commands, Erased, Found, Kind, Legacy, Port, RaftAnswer, RaftMessage, Remains, Replica, ReplicaPorts, Results, Seat,
+    AnyStateMachine, Commands, Found, Kind, Port, RaftAnswer, RaftMessage, RecoverySource, Replica, ReplicaNode,
+    ReplicaPorts, ReplicaSurvey, Results,
 };
 use crate::requests::Examined;
 use crate::storage::identity::{FIRST_REPLICAS, Reach};
-use crate::storage::identity_store::Home;
-use crate::storage::log::gauges::LogFigures;
+use crate::storage::identity_store::NodeIdentityStore;
+use crate::storage::log::gauges::LogGauges;
 use crate::storage::log::{GroupId, LogError};
 use crate::types::config::Durability;
 use crate::types::error::StartError;
@@ -56,13 +57,13 @@ pub(crate) trait Groups: Send + Sync + 'static {
     /// Whether a replica of the group belongs here.
     fn holds(&self, group: Group) -> bool;
     /// What there is of the group here; `None` if its replica does not run here, or not yet.
-    fn remains(&self, group: Group) -> Option<Remains>;
+    fn remains(&self, group: Group) -> Option<ReplicaSurvey>;
     /// The state of the replica that is here; `None` if none runs.
     fn examine(&self, _group: Group) -> Pending<'_, Option<Examined>> {
         Box::pin(async { None })
     }
     /// The state of a group that is led here, with everything that was acknowledged before this was called; `None` if it is not led here.
-    fn cut(&self, _group: Group) -> Pending<'_, Option<Cut>> {
+    fn cut(&self, _group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
         Box::pin(async { None })
     }
     /// Writes a mark into the log of a group that is led here, after which its replicas can be compared; `None` if it is not led here, or was not written.
@@ -82,11 +83,11 @@ pub(crate) trait Groups: Send + Sync + 'static {
         Vec::new()
     }
     /// How the replicas that run here stand.
-    fn replicas(&self) -> Vec<ReplicaFigures> {
+    fn replicas(&self) -> Vec<ReplicaGauges> {
         Vec::new()
     }
     /// How the log stands that they share; `None` if there is none.
-    fn log(&self) -> Option<LogFigures> {
+    fn log(&self) -> Option<LogGauges> {
         None
     }
     /// What stands in the way of writing, if something does.
@@ -98,7 +99,7 @@ pub(crate) trait Groups: Send + Sync + 'static {
 }
 
 /// A group's state as it stood between two entries.
-pub(crate) struct Cut {
+pub(crate) struct ConsistentSnapshot {
     /// The last entry that is in it.
     pub(crate) position: Position,
     /// The term in which it was led.
@@ -115,7 +116,7 @@ pub(crate) struct RaftGroups {
     seats: Mutex<BTreeMap<Group, u64>>,
     hosted: Mutex<BTreeMap<Group, Hosted>>,
     /// Where it is written down that a replica was given up.
-    home: Option<Arc<Home>>,
+    identity_store: Option<Arc<NodeIdentityStore>>,
     given_up: Mutex<GivenUp>,
     /// How far each replica had come at this start.
     begun_at: BTreeMap<u64, Reach>,
@@ -132,12 +133,12 @@ impl RaftGroups {
     /// Of a node that holds these replicas.
     pub(crate) fn new(node: u64, seats: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
         let (seats, hosted, given_up) = (Mutex::new(seats), Mutex::default(), Mutex::default());
-        RaftGroups { node, ports, seats, hosted, home: None, given_up, begun_at: BTreeMap::new() }
+        RaftGroups { node, ports, seats, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
     }
 
     /// Replicas that cannot be recovered are given up from now on. These were already.
-    pub(crate) fn renewed_by(self, home: Arc<Home>, given_up: GivenUp) -> Self {
-        RaftGroups { home: Some(home), given_up: Mutex::new(given_up), ..self }
+    pub(crate) fn renewed_by(self, identity_store: Arc<NodeIdentityStore>, given_up: GivenUp) -> Self {
+        RaftGroups { identity_store: Some(identity_store), given_up: Mutex::new(given_up), ..self }
     }
 
     /// As far had the replicas come at this start.
@@ -187,7 +188,7 @@ impl RaftGroups {
         let group = GroupId(replica);
         self.ports.log.destroy(group).await.map_err(|error| error.to_string())?;
         let snapshots = self.ports.snapshots.clone();
-        let removed = offload::call(&*self.ports.offload, Lane::Bulk, move || snapshots.remove_all(group)).await;
+        let removed = offload::call(&*self.ports.offload, Pool::Bulk, move || snapshots.remove_all(group)).await;
         removed.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -196,29 +197,29 @@ impl RaftGroups {
     ///
     /// # Errors
     /// If what there is cannot be read, or the disk failed: the survivor's part is as it was.
-    pub(crate) async fn bequeath(
+    pub(crate) async fn force_recover_shard(
         &self,
         (survivor, heir): (u64, u64),
         term_floor: u64,
         settle: impl FnOnce(&mut ShardState),
     ) -> Result<(), String> {
-        if Legacy::is_handed_on(heir, &self.ports).await? {
+        if RecoverySource::is_handed_on(heir, &self.ports).await? {
             return Ok(());
         }
-        let (legacy, mut state) = self.shard_of(survivor).await?;
+        let (source, mut state) = self.shard_of(survivor).await?;
         settle(&mut state);
         let pieces = Box::new(move || state.encode_chunks().collect());
-        legacy.hand_on(heir, Seat { node: self.node }, term_floor, pieces, &self.ports).await
+        source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
     }
 
     /// A shard's state as a replica left it, with all of its log applied.
-    async fn shard_of(&self, survivor: u64) -> Result<(Legacy, ShardState), String> {
-        let mut legacy = Legacy::of(survivor, Kind::Shard, &self.ports).await?;
-        let mut state = match legacy.pieces() {
+    async fn shard_of(&self, survivor: u64) -> Result<(RecoverySource, ShardState), String> {
+        let mut source = RecoverySource::of(survivor, Kind::Shard, &self.ports).await?;
+        let mut state = match source.pieces() {
             Some(pieces) => ShardState::decode_chunks(pieces).map_err(|error| error.to_string())?,
             None => ShardState::new(),
         };
-        while let Some((position, commands)) = legacy.next_commands().await? {
+        while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Shard(commands) = commands else {
                 return Err("an entry of another kind of group".to_owned());
             };
@@ -226,26 +227,26 @@ impl RaftGroups {
                 apply(&mut state, position, command);
             }
         }
-        Ok((legacy, state))
+        Ok((source, state))
     }
 
     /// The catalogue's state as a replica left it, with all of its log applied.
     ///
     /// # Errors
     /// If it cannot be read.
-    pub(crate) async fn catalogue_of(&self, survivor: u64) -> Result<(Legacy, MetaState), String> {
-        let mut legacy = Legacy::of(survivor, Kind::Meta, &self.ports).await?;
-        let mut state = match legacy.pieces() {
+    pub(crate) async fn catalogue_of(&self, survivor: u64) -> Result<(RecoverySource, MetaState), String> {
+        let mut source = RecoverySource::of(survivor, Kind::Meta, &self.ports).await?;
+        let mut state = match source.pieces() {
             Some(pieces) => MetaState::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())?,
             None => MetaState::new(),
         };
-        while let Some((position, commands)) = legacy.next_commands().await? {
+        while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Meta(commands) = commands else { return Err("an entry of another kind of group".to_owned()) };
             for command in &commands {
                 state.apply(position, command);
             }
         }
-        Ok((legacy, state))
+        Ok((source, state))
     }
 
     /// Where the log of a replica ends that does not run.
@@ -254,24 +255,24 @@ impl RaftGroups {
     /// If it cannot be read.
     pub(crate) async fn last_of(&self, replica: u64, group: Group) -> Result<Option<Position>, String> {
         match group {
-            Group::Meta => self.catalogue_of(replica).await.map(|(legacy, _)| legacy.last()),
-            Group::Shard(_) => self.shard_of(replica).await.map(|(legacy, _)| legacy.last()),
+            Group::Meta => self.catalogue_of(replica).await.map(|(source, _)| source.last()),
+            Group::Shard(_) => self.shard_of(replica).await.map(|(source, _)| source.last()),
         }
     }
 
-    /// Makes what the replica `heir` of the catalogue begins with, as [`RaftGroups::bequeath`] does of a shard.
+    /// Makes what the replica `heir` of the catalogue begins with, as [`RaftGroups::force_recover_shard`] does of a shard.
     ///
     /// # Errors
     /// As there.
-    pub(crate) async fn bequeath_catalogue(
+    pub(crate) async fn force_recover_catalogue(
         &self,
-        legacy: Legacy,
+        source: RecoverySource,
         heir: u64,
         term_floor: u64,
         state: MetaState,
     ) -> Result<(), String> {
         let pieces = Box::new(move || state.encode_chunks().collect());
-        legacy.hand_on(heir, Seat { node: self.node }, term_floor, pieces, &self.ports).await
+        source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
     }
 
     /// See [`Log::roll`](crate::storage::log::Log::roll).
@@ -336,13 +337,13 @@ impl RaftGroups {
         Ok((pieces, position))
     }
 
-    fn start(&self, group: Group, machine: Erased) -> Arc<Replica> {
+    fn start(&self, group: Group, machine: AnyStateMachine) -> Arc<Replica> {
         let found = match self.hosted().remove(&group) {
             Some(Hosted::Found(found)) => found,
             Some(Hosted::Running(_)) | None => unreachable!("a group is recovered before its port is made"),
         };
         let id = found.replica;
-        let first = (id <= FIRST_REPLICAS).then(|| [(id, Seat { node: self.node })].into());
+        let first = (id <= FIRST_REPLICAS).then(|| [(id, ReplicaNode { node: self.node })].into());
         let replica = Replica::start(id, machine, found, first, self.ports.clone());
         self.hosted().insert(group, Hosted::Running(Arc::clone(&replica)));
         replica
@@ -382,7 +383,7 @@ impl Groups for RaftGroups {
     }
 
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta {
-        let replica = self.start(Group::Meta, Erased::Meta(machine));
+        let replica = self.start(Group::Meta, AnyStateMachine::Meta(machine));
         Arc::new(Port::new(replica, Commands::Meta, |results| match results {
             Results::Meta(results) => results,
             Results::None | Results::Shard(_) => Vec::new(),
@@ -390,7 +391,7 @@ impl Groups for RaftGroups {
     }
 
     fn shard(&self, shard: ShardId, machine: Arc<dyn Replicated<ShardEntry, Outcome>>) -> ProposeShard {
-        let replica = self.start(Group::Shard(shard), Erased::Shard(machine));
+        let replica = self.start(Group::Shard(shard), AnyStateMachine::Shard(machine));
         Arc::new(Port::new(replica, Commands::Shard, |results| match results {
             Results::Shard(results) => results,
             Results::None | Results::Meta(_) => Vec::new(),
@@ -413,11 +414,11 @@ impl Groups for RaftGroups {
 
     fn give_up(&self, group: Group, reason: String) -> Pending<'_, bool> {
         Box::pin(async move {
-            let Some(home) = &self.home else { return false };
-            if home.identity().await.notes.alone.contains(&group) {
+            let Some(identity_store) = &self.identity_store else { return false };
+            if identity_store.identity().await.notes.alone.contains(&group) {
                 return false;
             }
-            if let Err(error) = home.settle(|cluster| cluster.give_up(group)).await {
+            if let Err(error) = identity_store.settle(|cluster| cluster.give_up(group)).await {
                 tracing::error!(%group, %error, "a replica that cannot be recovered could not be given up");
                 return false;
             }
@@ -434,19 +435,19 @@ impl Groups for RaftGroups {
             let (position, pieces, installs) = replica.examine().await?;
             let term = replica.leads().borrow().map(|leader| leader.term);
             let (id, began, log_end) = (replica.id(), replica.began(), replica.log_end()?);
-            let pieces = offload::call(&*self.ports.offload, Lane::Bulk, pieces).await.ok()?;
+            let pieces = offload::call(&*self.ports.offload, Pool::Bulk, pieces).await.ok()?;
             Some(Examined { replica: id, began, position, log_end, installs, leads_in_term: term, pieces })
         })
     }
 
-    fn cut(&self, group: Group) -> Pending<'_, Option<Cut>> {
+    fn cut(&self, group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
         Box::pin(async move {
             let replica = self.replica(group)?;
             if !replica.confirm().await {
                 return None;
             }
             let (position, pieces, _) = replica.examine().await?;
-            Some(Cut { position, term: self.term(group)?, pieces })
+            Some(ConsistentSnapshot { position, term: self.term(group)?, pieces })
         })
     }
 
@@ -468,7 +469,7 @@ impl Groups for RaftGroups {
                 pieces().iter().for_each(|piece| hash.update(piece));
                 hash.digest128()
             };
-            offload::call(&*self.ports.offload, Lane::Bulk, hash).await.ok()
+            offload::call(&*self.ports.offload, Pool::Bulk, hash).await.ok()
         })
     }
 
@@ -488,23 +489,23 @@ impl Groups for RaftGroups {
         hosted.iter().filter_map(reads).collect()
     }
 
-    fn replicas(&self) -> Vec<ReplicaFigures> {
-        let figures = |(group, hosted): (&Group, &Hosted)| match hosted {
-            Hosted::Running(replica) => replica.figures(*group),
+    fn replicas(&self) -> Vec<ReplicaGauges> {
+        let gauges = |(group, hosted): (&Group, &Hosted)| match hosted {
+            Hosted::Running(replica) => replica.gauges(*group),
             Hosted::Found(_) => None,
         };
-        self.hosted().iter().filter_map(figures).collect()
+        self.hosted().iter().filter_map(gauges).collect()
     }
 
-    fn log(&self) -> Option<LogFigures> {
-        Some(self.ports.log.figures())
+    fn log(&self) -> Option<LogGauges> {
+        Some(self.ports.log.gauges())
     }
 
     fn holds(&self, group: Group) -> bool {
         self.lock_seats().contains_key(&group)
     }
 
-    fn remains(&self, group: Group) -> Option<Remains> {
+    fn remains(&self, group: Group) -> Option<ReplicaSurvey> {
         self.replica(group)?.remains()
     }
 

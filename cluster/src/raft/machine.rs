@@ -15,7 +15,7 @@ use super::store::Applied;
 use super::stored::{decode_meta, encode_meta};
 use super::types::{Commands, Kind, LogId, Payload, Results, SnapshotMeta, StoredMembership, Types, position_of};
 use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
-use crate::ports::offload::{self, Lane, Offload};
+use crate::ports::offload::{self, Offload, Pool};
 use crate::ports::propose::{Gone, InstallError, Pieces, Replicated};
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
@@ -23,16 +23,16 @@ use crate::types::shard_command::Command as ShardEntry;
 
 /// A state machine whichever kind it is.
 #[derive(Clone)]
-pub(crate) enum Erased {
+pub(crate) enum AnyStateMachine {
     Meta(Arc<dyn Replicated<MetaEntry, MetaOutcome>>),
     Shard(Arc<dyn Replicated<ShardEntry, Outcome>>),
 }
 
-impl Erased {
+impl AnyStateMachine {
     fn kind(&self) -> Kind {
         match self {
-            Erased::Meta(_) => Kind::Meta,
-            Erased::Shard(_) => Kind::Shard,
+            AnyStateMachine::Meta(_) => Kind::Meta,
+            AnyStateMachine::Shard(_) => Kind::Shard,
         }
     }
 
@@ -43,13 +43,13 @@ impl Erased {
 
     async fn apply(&self, position: Position, commands: Commands) -> io::Result<Results> {
         match (self, commands) {
-            (Erased::Meta(machine), Commands::Meta(commands)) => {
+            (AnyStateMachine::Meta(machine), Commands::Meta(commands)) => {
                 machine.apply(position, commands).await.map(Results::Meta).map_err(io::Error::other)
             }
-            (Erased::Shard(machine), Commands::Shard(commands)) => {
+            (AnyStateMachine::Shard(machine), Commands::Shard(commands)) => {
                 machine.apply(position, commands).await.map(Results::Shard).map_err(io::Error::other)
             }
-            (Erased::Meta(_), Commands::Shard(_)) | (Erased::Shard(_), Commands::Meta(_)) => {
+            (AnyStateMachine::Meta(_), Commands::Shard(_)) | (AnyStateMachine::Shard(_), Commands::Meta(_)) => {
                 Err(io::Error::other("an entry of another kind of group"))
             }
         }
@@ -57,29 +57,29 @@ impl Erased {
 
     async fn share(&self) -> Result<Pieces, Gone> {
         match self {
-            Erased::Meta(machine) => machine.share().await,
-            Erased::Shard(machine) => machine.share().await,
+            AnyStateMachine::Meta(machine) => machine.share().await,
+            AnyStateMachine::Shard(machine) => machine.share().await,
         }
     }
 
     pub(super) fn abandon(&self, reason: &str) {
         match self {
-            Erased::Meta(machine) => machine.abandon(reason),
-            Erased::Shard(machine) => machine.abandon(reason),
+            AnyStateMachine::Meta(machine) => machine.abandon(reason),
+            AnyStateMachine::Shard(machine) => machine.abandon(reason),
         }
     }
 
     async fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Result<(), InstallError> {
         match self {
-            Erased::Meta(machine) => machine.install(position, pieces).await,
-            Erased::Shard(machine) => machine.install(position, pieces).await,
+            AnyStateMachine::Meta(machine) => machine.install(position, pieces).await,
+            AnyStateMachine::Shard(machine) => machine.install(position, pieces).await,
         }
     }
 }
 
 /// A snapshot file of this node.
 #[derive(Clone, Debug)]
-pub(super) struct Kept {
+pub(super) struct SnapshotFile {
     pub(super) group: GroupId,
     pub(super) index: u64,
     pub(super) snapshots: Snapshots,
@@ -87,7 +87,7 @@ pub(super) struct Kept {
 
 /// Where a replica's snapshots lie.
 #[derive(Clone)]
-pub(super) struct Shelf {
+pub(super) struct SnapshotStore {
     pub(super) group: GroupId,
     pub(super) snapshots: Snapshots,
     pub(super) offload: Arc<dyn Offload>,
@@ -97,10 +97,10 @@ pub(super) struct Shelf {
     pub(super) failed: Arc<Mutex<Option<String>>>,
 }
 
-impl Shelf {
-    fn kept(&self, meta: &SnapshotMeta) -> openraft::type_config::alias::SnapshotOf<Types, Kept> {
+impl SnapshotStore {
+    fn kept(&self, meta: &SnapshotMeta) -> openraft::type_config::alias::SnapshotOf<Types, SnapshotFile> {
         let index = meta.last_log_id.map_or(0, |last| last.index);
-        let kept = Kept { group: self.group, index, snapshots: self.snapshots.clone() };
+        let kept = SnapshotFile { group: self.group, index, snapshots: self.snapshots.clone() };
         openraft::Snapshot { meta: meta.clone(), snapshot: kept }
     }
 
@@ -125,11 +125,15 @@ impl Shelf {
             let pieces: Result<Vec<_>, _> = snapshot.chunks.collect();
             Ok(Some((meta, pieces.map_err(io::Error::other)?)))
         };
-        offload::call(&*self.offload, Lane::Bulk, load).await.map_err(io::Error::other)?
+        offload::call(&*self.offload, Pool::Bulk, load).await.map_err(io::Error::other)?
     }
 
     /// The pieces of a snapshot, which lies on this shelf afterwards.
-    async fn take_in(&self, meta: &SnapshotMeta, Kept { group, index, snapshots }: Kept) -> io::Result<Vec<Vec<u8>>> {
+    async fn take_in(
+        &self,
+        meta: &SnapshotMeta,
+        SnapshotFile { group, index, snapshots }: SnapshotFile,
+    ) -> io::Result<Vec<Vec<u8>>> {
         let (own, own_group, bytes) = (self.snapshots.clone(), self.group, encode_meta(meta));
         let read = move || -> io::Result<Vec<Vec<u8>>> {
             let chunks = snapshots.chunks(group, index).map_err(io::Error::other)?;
@@ -139,14 +143,14 @@ impl Shelf {
             }
             Ok(pieces)
         };
-        offload::call(&*self.offload, Lane::Bulk, read).await.map_err(io::Error::other)?
+        offload::call(&*self.offload, Pool::Bulk, read).await.map_err(io::Error::other)?
     }
 
     async fn keep_only(&self, meta: &SnapshotMeta) -> io::Result<()> {
         let (snapshots, group) = (self.snapshots.clone(), self.group);
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let remove = move || snapshots.remove_before(group, index).map_err(io::Error::other);
-        offload::call(&*self.offload, Lane::Bulk, remove).await.map_err(io::Error::other)?
+        offload::call(&*self.offload, Pool::Bulk, remove).await.map_err(io::Error::other)?
     }
 
     pub(super) async fn write(&self, meta: &SnapshotMeta, pieces: Pieces) -> io::Result<()> {
@@ -154,15 +158,15 @@ impl Shelf {
         let (snapshots, group, bytes) = (self.snapshots.clone(), self.group, encode_meta(meta));
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let write = move || snapshots.write(group, index, &bytes, pieces()).map_err(io::Error::other);
-        offload::call(&*self.offload, Lane::Bulk, write).await.map_err(io::Error::other)??;
+        offload::call(&*self.offload, Pool::Bulk, write).await.map_err(io::Error::other)??;
         Ok(())
     }
 }
 
 /// The state machine as openraft sees it.
 pub(super) struct RaftMachine {
-    machine: Erased,
-    shelf: Shelf,
+    machine: AnyStateMachine,
+    snapshot_store: SnapshotStore,
     applied: Option<LogId>,
     /// The same, for the store.
     told: Arc<Applied>,
@@ -176,8 +180,8 @@ pub(super) struct RaftMachine {
 impl RaftMachine {
     /// Over a machine that stands where `snapshot` (the newest on the shelf) says.
     pub(super) fn new(
-        machine: Erased,
-        shelf: Shelf,
+        machine: AnyStateMachine,
+        snapshot_store: SnapshotStore,
         snapshot: Option<SnapshotMeta>,
         told: Arc<Applied>,
         marks: Arc<Marks>,
@@ -186,13 +190,13 @@ impl RaftMachine {
             snapshot.as_ref().map_or_else(Default::default, |meta| (meta.last_log_id, meta.last_membership.clone()));
         told.note(applied);
         let current = Arc::new(Mutex::new(snapshot));
-        RaftMachine { machine, shelf, applied, told, members, current, installs: 0, marks }
+        RaftMachine { machine, snapshot_store, applied, told, members, current, installs: 0, marks }
     }
 }
 
 /// A snapshot to be written.
 pub(super) struct Build {
-    shelf: Shelf,
+    snapshot_store: SnapshotStore,
     meta: SnapshotMeta,
     /// In a lock because openraft shares builders between threads, and a state being encoded is nobody's but its encoder's.
     pieces: Mutex<Option<Result<Pieces, Gone>>>,
@@ -200,23 +204,23 @@ pub(super) struct Build {
 }
 
 impl RaftSnapshotBuilder<Types> for Build {
-    type SnapshotData = Kept;
+    type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(&mut self) -> io::Result<openraft::type_config::alias::SnapshotOf<Types, Kept>> {
+    async fn build_snapshot(&mut self) -> io::Result<openraft::type_config::alias::SnapshotOf<Types, SnapshotFile>> {
         let current = self.current.lock().expect("no holder panics").clone();
         if let Some(current) = current.filter(|current| current.last_log_id == self.meta.last_log_id) {
-            return Ok(self.shelf.kept(&current));
+            return Ok(self.snapshot_store.kept(&current));
         }
         let pieces = self.pieces.lock().expect("no holder panics").take();
         let pieces = pieces.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
-        if let Err(error) = self.shelf.write(&self.meta, pieces.map_err(io::Error::other)?).await {
+        if let Err(error) = self.snapshot_store.write(&self.meta, pieces.map_err(io::Error::other)?).await {
             // An error would end the replica, and all that is wrong is that the log keeps growing: the one there was stays the newest.
-            *self.shelf.failed.lock().expect("no holder panics") = Some(error.to_string());
+            *self.snapshot_store.failed.lock().expect("no holder panics") = Some(error.to_string());
             let current = self.current.lock().expect("no holder panics").clone();
-            return Ok(self.shelf.kept(&current.unwrap_or_default()));
+            return Ok(self.snapshot_store.kept(&current.unwrap_or_default()));
         }
         *self.current.lock().expect("no holder panics") = Some(self.meta.clone());
-        Ok(self.shelf.kept(&self.meta))
+        Ok(self.snapshot_store.kept(&self.meta))
     }
 }
 
@@ -229,7 +233,7 @@ impl RaftMachine {
 }
 
 impl RaftStateMachine<Types> for RaftMachine {
-    type SnapshotData = Kept;
+    type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Build;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -280,11 +284,11 @@ impl RaftStateMachine<Types> for RaftMachine {
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() };
         // No entry is applied before this returns, so state and description belong together.
         let pieces = Mutex::new(Some(self.machine.share().await));
-        Build { shelf: self.shelf.clone(), meta, pieces, current: Arc::clone(&self.current) }
+        Build { snapshot_store: self.snapshot_store.clone(), meta, pieces, current: Arc::clone(&self.current) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Kept) -> io::Result<()> {
-        let pieces = self.shelf.take_in(meta, snapshot).await?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        let pieces = self.snapshot_store.take_in(meta, snapshot).await?;
         if let Some(last) = &meta.last_log_id {
             self.machine.install(position_of(last), pieces).await.map_err(io::Error::other)?;
         }
@@ -293,15 +297,15 @@ impl RaftStateMachine<Types> for RaftMachine {
         self.told.note(self.applied);
         self.members = meta.last_membership.clone();
         // The log ends here and goes on from here: an older snapshot could not be fallen back to.
-        self.shelf.keep_only(meta).await?;
+        self.snapshot_store.keep_only(meta).await?;
         *self.current.lock().expect("no holder panics") = Some(meta.clone());
         Ok(())
     }
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<openraft::type_config::alias::SnapshotOf<Types, Kept>>> {
-        Ok(self.current.lock().expect("no holder panics").as_ref().map(|meta| self.shelf.kept(meta)))
+    ) -> io::Result<Option<openraft::type_config::alias::SnapshotOf<Types, SnapshotFile>>> {
+        Ok(self.current.lock().expect("no holder panics").as_ref().map(|meta| self.snapshot_store.kept(meta)))
     }
 }
 
@@ -323,7 +327,7 @@ mod tests {
     }
 
     impl Offload for Counted {
-        fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {
+        fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
             let (now, most) = (Arc::clone(&self.now), Arc::clone(&self.most));
             Box::pin(async move {
                 most.fetch_max(now.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
@@ -339,22 +343,23 @@ mod tests {
         let (disk, fatal) = (Arc::new(MemoryDisk::new()), Arc::new(RecordedFatal::default()));
         let (snapshots, counted) = (Snapshots::open(disk, fatal).unwrap(), Arc::new(Counted::default()));
         let building = Arc::default();
-        let shelf = |id| Shelf {
+        let snapshot_store = |id| SnapshotStore {
             group: GroupId(id),
             snapshots: snapshots.clone(),
             offload: Arc::<Counted>::clone(&counted),
             building: Arc::clone(&building),
             failed: Arc::default(),
         };
-        let shelves: Vec<Shelf> = (1..=3).map(shelf).collect();
+        let shelves: Vec<SnapshotStore> = (1..=3).map(snapshot_store).collect();
         let meta = SnapshotMeta::default();
-        let writes = shelves.iter().map(|shelf| shelf.write(&meta, Box::new(|| vec![b"piece".to_vec()])));
+        let writes =
+            shelves.iter().map(|snapshot_store| snapshot_store.write(&meta, Box::new(|| vec![b"piece".to_vec()])));
         for written in futures_util::future::join_all(writes).await {
             written.unwrap();
         }
         assert_eq!(counted.most.load(Ordering::Relaxed), 1);
-        for shelf in &shelves {
-            assert_eq!(shelf.load().await.unwrap().unwrap().1, [b"piece".to_vec()], "each is whole");
+        for snapshot_store in &shelves {
+            assert_eq!(snapshot_store.load().await.unwrap().unwrap().1, [b"piece".to_vec()], "each is whole");
         }
     }
 }

@@ -9,7 +9,7 @@ use proffer_engine::profile::command::{Leader, Position};
 
 use super::replica::Replica;
 use super::stored::log_id_of;
-use super::types::{LogId, Seat, leader_id, position_of};
+use super::types::{LogId, ReplicaNode, leader_id, position_of};
 
 /// A group's configuration as its leader has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Members {
     /// Those that vote once it has changed.
     pub next_voters: BTreeSet<u64>,
     /// All members, with their nodes.
-    pub seats: BTreeMap<u64, Seat>,
+    pub seats: BTreeMap<u64, ReplicaNode>,
     /// How many entries each member lacks that has answered within the longest election timeout, as far as this leader knows.
     pub behind: BTreeMap<u64, u64>,
 }
@@ -34,7 +34,7 @@ pub struct Members {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Members that receive everything and do not vote.
-    AddLearners(BTreeMap<u64, Seat>),
+    AddLearners(BTreeMap<u64, ReplicaNode>),
     /// These are the voters, all of them members already; who voted before becomes a learner. Both configurations are gone through.
     SetVoters(BTreeSet<u64>),
     /// Learners are members no more.

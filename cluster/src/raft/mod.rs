@@ -4,7 +4,7 @@
 //! and vote in the node's write-ahead log, `machine` stands between openraft and the actor that is the state machine, `replica`
 //! runs one member of a group, and `port` is its propose port. `network` turns openraft's messages into `wire` messages for the
 //! other members, `receiving` answers theirs; `members` changes who they are, `hand_over` who leads; `survey` tells what a replica left,
-//! `legacy` hands it on to the one that begins its group anew; `marks` keeps states that are to be compared; `figures` tells how one
+//! `source` hands it on to the one that begins its group anew; `marks` keeps states that are to be compared; `gauges` tells how one
 //! stands; `pace` is how fast snapshots leave a node.
 
 mod appender;
@@ -31,16 +31,16 @@ mod tests;
 mod types;
 mod wire;
 
-pub(crate) use force_recover::{Legacy, Remains, transplant};
+pub(crate) use force_recover::{RecoverySource, ReplicaSurvey, transplant};
 pub(crate) use hand_over::HandOver;
-pub(crate) use machine::Erased;
+pub(crate) use machine::AnyStateMachine;
 pub(crate) use members::StepError;
 pub use members::{Members, Step};
 pub(crate) use network::{Carrier, Unreached};
 pub(crate) use port::Port;
 pub(crate) use replica::{Found, Replica, ReplicaPorts};
 pub(crate) use survey::{is_indispensable, reach};
-pub use types::Seat;
+pub use types::ReplicaNode;
 pub(crate) use types::{Commands, Kind, Results};
 pub(crate) use wire::{RaftAnswer, RaftMessage};
 

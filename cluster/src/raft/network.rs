@@ -16,12 +16,12 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use tokio::time::{Instant, timeout_at};
 
-use super::machine::Kept;
+use super::machine::SnapshotFile;
 use super::pace::Pace;
 use super::stored::{encode_meta, log_id_of};
-use super::types::{Seat, Types, Vote, position_of};
+use super::types::{ReplicaNode, Types, Vote, position_of};
 use super::wire::{Append, Ballot, Part, RaftAnswer, RaftMessage};
-use crate::ports::offload::{self, Lane, Offload};
+use crate::ports::offload::{self, Offload, Pool};
 use crate::ports::propose::Pending;
 use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 
@@ -34,7 +34,7 @@ pub(crate) trait Carrier: Send + Sync + 'static {
     fn ask(
         &self,
         to: u64,
-        seat: Seat,
+        seat: ReplicaNode,
         message: RaftMessage,
         within: Duration,
     ) -> Pending<'_, Result<RaftAnswer, Unreached>>;
@@ -70,7 +70,7 @@ pub(super) struct Network {
 pub(super) struct Way {
     own: u64,
     to: u64,
-    seat: Seat,
+    seat: ReplicaNode,
     carrier: Arc<dyn Carrier>,
     offload: Arc<dyn Offload>,
     pace: Arc<Pace>,
@@ -81,7 +81,7 @@ pub(super) struct Way {
 impl RaftNetworkFactory<Types> for Network {
     type Network = Way;
 
-    async fn new_client(&mut self, target: u64, node: &Seat) -> Way {
+    async fn new_client(&mut self, target: u64, node: &ReplicaNode) -> Way {
         Way {
             own: self.own,
             to: target,
@@ -148,7 +148,7 @@ where
 }
 
 impl RaftNetworkV2<Types> for Way {
-    type SnapshotData = Kept;
+    type SnapshotData = SnapshotFile;
 
     fn stream_append<'s, S>(
         &'s mut self,
@@ -194,7 +194,7 @@ impl RaftNetworkV2<Types> for Way {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: SnapshotOf<Types, Kept>,
+        snapshot: SnapshotOf<Types, SnapshotFile>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
@@ -232,19 +232,19 @@ impl Way {
     async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: SnapshotOf<Types, Kept>,
+        snapshot: SnapshotOf<Types, SnapshotFile>,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         let meta = encode_meta(&snapshot.meta);
-        let Kept { group, index, snapshots } = snapshot.snapshot;
+        let SnapshotFile { group, index, snapshots } = snapshot.snapshot;
         let open = move || snapshots.chunks(group, index);
         let unread = |error: &dyn std::fmt::Display| broken(format!("the snapshot cannot be read: {error}"));
-        let opened = offload::call(&*self.offload, Lane::Bulk, open).await.map_err(|lost| unread(&lost))?;
+        let opened = offload::call(&*self.offload, Pool::Bulk, open).await.map_err(|lost| unread(&lost))?;
         let mut chunks = opened.map_err(|error| unread(&error))?;
         let mut number = 0;
         let mut ahead = None;
         loop {
-            let (read, rest) = offload::call(&*self.offload, Lane::Bulk, move || (chunks.next(), chunks))
+            let (read, rest) = offload::call(&*self.offload, Pool::Bulk, move || (chunks.next(), chunks))
                 .await
                 .map_err(|lost| unread(&lost))?;
             chunks = rest;

@@ -4,12 +4,12 @@ use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
 use tokio::time::Instant;
 
-use super::machine::Kept;
+use super::machine::SnapshotFile;
 use super::replica::{Replica, Running};
 use super::stored::{VoteBytes, decode_meta, log_id_of};
 use super::types::{SnapshotMeta, Types, Vote};
 use super::wire::{Appended, Part, RaftAnswer, RaftMessage};
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::storage::snapshots::Draft;
 use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
@@ -70,10 +70,11 @@ impl Replica {
         }
         if part.number == 0 {
             let meta = decode_meta(&part.meta).map_err(|error| error.to_string())?;
-            let (snapshots, group, bytes) = (self.shelf.snapshots.clone(), self.shelf.group, part.meta.clone());
+            let (snapshots, group, bytes) =
+                (self.snapshot_store.snapshots.clone(), self.snapshot_store.group, part.meta.clone());
             let index = meta.last_log_id.map_or(0, |last| last.index);
             let begin = move || snapshots.begin(group, index, &bytes);
-            let draft = offload::call(&*self.ports.offload, Lane::Bulk, begin).await;
+            let draft = offload::call(&*self.ports.offload, Pool::Bulk, begin).await;
             let draft = draft.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
             let from = (part.vote, part.meta.clone());
             *receiving = Some(Receiving { meta, from, next: 0, piece: Vec::new(), draft });
@@ -103,7 +104,7 @@ impl Replica {
             Ok(Ok(current))
         };
         let written =
-            offload::call(&*self.ports.offload, Lane::Bulk, write).await.map_err(|lost| lost.to_string())??;
+            offload::call(&*self.ports.offload, Pool::Bulk, write).await.map_err(|lost| lost.to_string())??;
         match written {
             Ok(current) => {
                 *receiving = Some(current);
@@ -111,7 +112,11 @@ impl Replica {
             }
             Err(meta) => {
                 let index = meta.last_log_id.map_or(0, |last| last.index);
-                let snapshot = Kept { group: self.shelf.group, index, snapshots: self.shelf.snapshots.clone() };
+                let snapshot = SnapshotFile {
+                    group: self.snapshot_store.group,
+                    index,
+                    snapshots: self.snapshot_store.snapshots.clone(),
+                };
                 let installed = raft.install_full_snapshot(vote, openraft::Snapshot { meta, snapshot }).await;
                 installed
                     .map(|response| RaftAnswer::Installed((&response.vote).into()))

@@ -18,15 +18,16 @@ use tokio::sync::{Mutex as AsyncMutex, OnceCell, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::force_recover::Remains;
-use super::machine::{Erased, RaftMachine, Shelf};
+use super::force_recover::ReplicaSurvey;
+use super::machine::{AnyStateMachine, RaftMachine, SnapshotStore};
 use super::marks::Marks;
 use super::network::{Carrier, Network};
 use super::pace::Pace;
 use super::receiving::Receiving;
 use super::store::{Applied, Store};
 use super::types::{
-    Commands, Kind, Proposal, Results, Seat, SnapshotMeta, StoredMembership, Types, leader_id, leader_of, position_of,
+    Commands, Kind, Proposal, ReplicaNode, Results, SnapshotMeta, StoredMembership, Types, leader_id, leader_of,
+    position_of,
 };
 use crate::ports::entropy::Entropy;
 use crate::ports::offload::Offload;
@@ -35,7 +36,7 @@ use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
 use crate::storage::snapshots::Snapshots;
 use crate::types::config::Durability;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
 
 mod compaction;
@@ -77,7 +78,7 @@ pub(crate) struct Found {
 pub(crate) struct Replica {
     pub(super) id: u64,
     pub(super) ports: ReplicaPorts,
-    pub(super) shelf: Shelf,
+    pub(super) snapshot_store: SnapshotStore,
     raft: OnceCell<Running>,
     store: OnceCell<Store>,
     applied: Arc<Applied>,
@@ -100,7 +101,7 @@ impl Replica {
     /// If it cannot be read, or snapshot and log do not meet: then the replica lacks what it acknowledged.
     pub(crate) async fn find(id: u64, ports: &ReplicaPorts) -> io::Result<Found> {
         let (log, group) = (&ports.log, GroupId(id));
-        let loaded = shelf(id, ports).load().await?;
+        let loaded = snapshot_store(id, ports).load().await?;
         let (snapshot, pieces) = loaded.map_or((None, None), |(meta, pieces)| (Some(meta), Some(pieces)));
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         let bounds = log.bounds(group).filter(|bounds| bounds.next.is_some());
@@ -141,18 +142,18 @@ impl Replica {
     /// Starts a replica over a machine that stands where `found` says. `first_members`: the group is new, and begins with these.
     pub(crate) fn start(
         id: u64,
-        machine: Erased,
+        machine: AnyStateMachine,
         found: Found,
-        first_members: Option<BTreeMap<u64, Seat>>,
+        first_members: Option<BTreeMap<u64, ReplicaNode>>,
         ports: ReplicaPorts,
     ) -> Arc<Replica> {
-        let shelf = shelf(id, &ports);
+        let snapshot_store = snapshot_store(id, &ports);
         let replica = Arc::new(Replica {
             id,
             began: Instant::now(),
             silent_until: Instant::now() + silence(ports.timing),
             ports,
-            shelf,
+            snapshot_store,
             raft: OnceCell::new(),
             store: OnceCell::new(),
             applied: Arc::default(),
@@ -167,7 +168,12 @@ impl Replica {
         replica
     }
 
-    async fn run(self: Arc<Self>, machine: Erased, snapshot: Option<SnapshotMeta>, first: Option<BTreeMap<u64, Seat>>) {
+    async fn run(
+        self: Arc<Self>,
+        machine: AnyStateMachine,
+        snapshot: Option<SnapshotMeta>,
+        first: Option<BTreeMap<u64, ReplicaNode>>,
+    ) {
         let raft = match self.build(machine.clone(), snapshot).await {
             Ok(raft) => raft,
             Err(error) => {
@@ -206,7 +212,7 @@ impl Replica {
         is_only_member(self.id, &metrics.membership_config, &metrics.committed_membership_config)
     }
 
-    async fn build(&self, machine: Erased, snapshot: Option<SnapshotMeta>) -> Result<Running, String> {
+    async fn build(&self, machine: AnyStateMachine, snapshot: Option<SnapshotMeta>) -> Result<Running, String> {
         let (mut store, writer) =
             Store::open(self.ports.log.clone(), GroupId(self.id), Arc::clone(&self.applied), machine.is_meta())
                 .await
@@ -219,13 +225,13 @@ impl Replica {
         store.agree_with(found).await.map_err(|error| error.to_string())?;
         let news_within = match machine {
             // Writers wait until every node decides by what they wrote.
-            Erased::Meta(_) => Duration::ZERO,
-            Erased::Shard(_) => Duration::from_millis(COMMIT_NEWS_MS),
+            AnyStateMachine::Meta(_) => Duration::ZERO,
+            AnyStateMachine::Shard(_) => Duration::from_millis(COMMIT_NEWS_MS),
         };
         // It is built once.
         let _ = self.store.set(store.clone());
         let (applied, marks) = (Arc::clone(&self.applied), Arc::clone(&self.marks));
-        let machine = RaftMachine::new(machine, self.shelf.clone(), snapshot, applied, marks);
+        let machine = RaftMachine::new(machine, self.snapshot_store.clone(), snapshot, applied, marks);
         let ReplicaPorts { carrier, offload, pace, .. } = self.ports.clone();
         let append_within = self.ports.timing.longest_election();
         let network = Network { own: self.id, carrier, offload, pace, append_within, news_within };
@@ -293,7 +299,7 @@ impl Replica {
         acknowledged: Option<Duration>,
         lease: Duration,
     ) -> Option<Option<Duration>> {
-        if is(Bug::ReadsWithoutLease) || members.voter_ids().all(|voter| voter == self.id) {
+        if is(InjectedFault::ReadsWithoutLease) || members.voter_ids().all(|voter| voter == self.id) {
             return Some(None);
         }
         // Where the only voter is another, openraft lets it elect itself at once, whatever it has promised.
@@ -394,11 +400,11 @@ impl Replica {
     }
 
     /// How far its log goes, what it has voted and whom it knows: what is left of the group here, if it is lost elsewhere.
-    pub(crate) fn remains(&self) -> Option<Remains> {
+    pub(crate) fn remains(&self) -> Option<ReplicaSurvey> {
         let (raft, store) = (self.raft.get()?, self.store.get()?);
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        Some(Remains {
+        Some(ReplicaSurvey {
             replica: self.id,
             last: store.last(),
             term: metrics.vote.leader_id.term,
@@ -466,7 +472,7 @@ impl Replica {
 
 /// For how long a replica neither votes nor campaigns after its start.
 fn silence(timing: Timing) -> Duration {
-    if is(Bug::VotesAfterRestart) { Duration::ZERO } else { timing.silence() }
+    if is(InjectedFault::VotesAfterRestart) { Duration::ZERO } else { timing.silence() }
 }
 
 /// Returns whether `replica` votes, and neither configuration has another member.
@@ -475,8 +481,8 @@ fn is_only_member(replica: u64, effective: &StoredMembership, committed: &Stored
         && effective.voter_ids().next().is_some()
 }
 
-pub(super) fn shelf(id: u64, ports: &ReplicaPorts) -> Shelf {
-    Shelf {
+pub(super) fn snapshot_store(id: u64, ports: &ReplicaPorts) -> SnapshotStore {
+    SnapshotStore {
         group: GroupId(id),
         snapshots: ports.snapshots.clone(),
         offload: Arc::clone(&ports.offload),

@@ -21,7 +21,7 @@ use super::stored::{Head, decode_entry, encode_entry};
 use super::types::{Entry, LogId, Payload, Types, Vote, position_of};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
 
 /// What was applied is never taken back: a leader that wants that has forgotten what it committed, and this replica is not of its
@@ -280,7 +280,7 @@ impl RaftLogStorage<Types> for Store {
         let head = Head { vote: Some(*vote), ..self.known().head.clone() };
         let bytes = head.encode();
         let kept = self.appender.finish(|done| Op::Head { head: bytes, done });
-        if !is(Bug::VoteNotKept) {
+        if !is(InjectedFault::VoteNotKept) {
             kept.await?
         } else {
             drop(kept)

@@ -9,7 +9,8 @@ use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::profile::command::{Leader, Position};
 
 use super::types::{
-    Entry, LogId, Membership, Payload, Proposal, Seat, SnapshotMeta, StoredMembership, Vote, leader_id, position_of,
+    Entry, LogId, Membership, Payload, Proposal, ReplicaNode, SnapshotMeta, StoredMembership, Vote, leader_id,
+    position_of,
 };
 
 /// One entry, by format version.
@@ -33,7 +34,7 @@ enum PayloadBytes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Members {
     voters: Vec<BTreeSet<u64>>,
-    seats: BTreeMap<u64, Seat>,
+    seats: BTreeMap<u64, ReplicaNode>,
 }
 
 /// A vote.
@@ -173,7 +174,11 @@ mod tests {
     }
 
     fn members() -> Membership {
-        Membership::new(vec![[1, 2].into()], BTreeMap::from([(1, Seat { node: 4 }), (2, Seat { node: 5 })])).unwrap()
+        Membership::new(
+            vec![[1, 2].into()],
+            BTreeMap::from([(1, ReplicaNode { node: 4 }), (2, ReplicaNode { node: 5 })]),
+        )
+        .unwrap()
     }
 
     #[test]

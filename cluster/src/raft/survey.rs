@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::replica::{ReplicaPorts, shelf};
+use super::replica::{ReplicaPorts, snapshot_store};
 use super::stored::{Head, decode_entry};
 use super::types::{Membership, Payload, position_of};
 use crate::storage::identity::{FIRST_REPLICAS, Reach};
@@ -41,7 +41,7 @@ pub(crate) async fn is_indispensable(id: u64, ports: &ReplicaPorts) -> io::Resul
     if let Some(members) = newest_members(id, ports, first, next).await? {
         return Ok(is_only_voter(id, &members));
     }
-    match shelf(id, ports).load().await? {
+    match snapshot_store(id, ports).load().await? {
         Some((snapshot, _)) => Ok(is_only_voter(id, snapshot.last_membership.membership())),
         // Of a group that has not begun only the founder's replica can begin it.
         None => Ok(next == 0 && id <= FIRST_REPLICAS),

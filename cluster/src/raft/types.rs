@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Results,
         NodeId = u64,
-        Node = Seat,
+        Node = ReplicaNode,
         AsyncRuntime = DeterministicRng<TokioRuntime>,
 );
 
@@ -29,24 +29,24 @@ pub(super) type LogId = openraft::LogId<LeaderId<u64, u64>>;
 /// A vote, as openraft has it.
 pub(super) type Vote = openraft::Vote<LeaderId<u64, u64>>;
 /// A configuration and where it stands.
-pub(super) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, u64, Seat>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderId<u64, u64>, u64, ReplicaNode>;
 /// A configuration.
-pub(super) type Membership = openraft::Membership<u64, Seat>;
+pub(super) type Membership = openraft::Membership<u64, ReplicaNode>;
 /// An entry of a log.
 pub(super) type Entry = openraft::type_config::alias::EntryOf<Types>;
 /// The payload of one.
-pub(super) type Payload = openraft::EntryPayload<Proposal, u64, Seat>;
+pub(super) type Payload = openraft::EntryPayload<Proposal, u64, ReplicaNode>;
 /// A snapshot's description.
 pub(super) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
 /// Where a replica lives. Only the node: addresses change, and openraft keeps what a configuration says of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Seat {
+pub struct ReplicaNode {
     /// The node.
     pub node: u64,
 }
 
-impl fmt::Display for Seat {
+impl fmt::Display for ReplicaNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "n{}", self.node)
     }

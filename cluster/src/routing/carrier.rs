@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use proffer_engine::codec;
 
-use super::Ways;
+use super::PeerLinks;
 use crate::ports::propose::Pending;
-use crate::raft::{Carrier, RaftAnswer, RaftMessage, Seat, Unreached};
+use crate::raft::{Carrier, RaftAnswer, RaftMessage, ReplicaNode, Unreached};
 use crate::transport::{self, Class};
 
 /// Carries them over the links of this node.
-pub(crate) struct PeerCarrier(pub(crate) Ways);
+pub(crate) struct PeerCarrier(pub(crate) PeerLinks);
 
 impl Carrier for PeerCarrier {
     fn ask(
         &self,
         to: u64,
-        seat: Seat,
+        seat: ReplicaNode,
         message: RaftMessage,
         within: Duration,
     ) -> Pending<'_, Result<RaftAnswer, Unreached>> {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use tokio::time::{Instant, sleep};
 
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
-use crate::routing::{Answer, Errand, Local, Message};
+use crate::routing::{Answer, Local, Message, NodeRequest};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS, RETRY_AFTER_START_MS};
@@ -28,18 +28,18 @@ pub(crate) enum ToBackup {
 
 /// States that were cut, by backup and group.
 #[derive(Clone, Default)]
-pub(crate) struct Cuts(Arc<Mutex<BTreeMap<(u64, Group), Kept>>>);
+pub(crate) struct ConsistentSnapshots(Arc<Mutex<BTreeMap<(u64, Group), HeldState>>>);
 
-enum Kept {
+enum HeldState {
     /// As the group goes on, it copies what it changes.
     Shared(Pieces),
     Encoded(Arc<Vec<Vec<u8>>>),
 }
 
-impl Cuts {
+impl ConsistentSnapshots {
     /// Keeps a state until it is fetched, for a while.
     fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
-        self.lock().insert((backup, group), Kept::Shared(pieces));
+        self.lock().insert((backup, group), HeldState::Shared(pieces));
         let kept = Arc::downgrade(&self.0);
         task::spawn(async move {
             sleep(Duration::from_millis(BACKUP_KEPT_MS)).await;
@@ -59,9 +59,9 @@ impl Cuts {
         let gone = || Error::NotFound(format!("what was cut of {group}"));
         let kept = self.lock().remove(&(backup, group)).ok_or_else(gone)?;
         let pieces = match kept {
-            Kept::Encoded(pieces) => pieces,
-            Kept::Shared(pieces) => {
-                Arc::new(offload::call(offload, Lane::Bulk, pieces).await.map_err(|_lost| Error::Poisonous)?)
+            HeldState::Encoded(pieces) => pieces,
+            HeldState::Shared(pieces) => {
+                Arc::new(offload::call(offload, Pool::Bulk, pieces).await.map_err(|_lost| Error::Poisonous)?)
             }
         };
         let mut bytes = 0;
@@ -74,17 +74,17 @@ impl Cuts {
         let batch: Vec<Vec<u8>> = pieces.iter().skip(from).take_while(is_next).cloned().collect();
         let left = pieces.len().saturating_sub(from + batch.len());
         if left > 0 {
-            self.lock().insert((backup, group), Kept::Encoded(pieces));
+            self.lock().insert((backup, group), HeldState::Encoded(pieces));
         }
         Ok((batch, left as u64))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, Group), Kept>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, Group), HeldState>> {
         self.0.lock().expect("no holder panics")
     }
 }
 
-impl Errand for ToBackup {
+impl NodeRequest for ToBackup {
     fn message(self) -> Message {
         Message::Backup(self)
     }
@@ -99,7 +99,7 @@ impl Errand for ToBackup {
             }
             ToBackup::Cut { backup, group } => {
                 if let Group::Shard(shard) = group
-                    && !local.door(shard)?.is_up()
+                    && !local.inbox(shard)?.is_up()
                 {
                     return Err(not_led(group));
                 }
@@ -109,11 +109,11 @@ impl Errand for ToBackup {
                     let reason = "the backup took too long, or the catalogue's leader changed".to_owned();
                     return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
                 }
-                local.cuts.keep(backup, group, cut.pieces);
+                local.snapshots.keep(backup, group, cut.pieces);
                 Ok(Answer::Cut(cut.position))
             }
             ToBackup::Fetch { backup, group, from } => {
-                let (pieces, left) = local.cuts.fetch(&*local.offload, (backup, group), from).await?;
+                let (pieces, left) = local.snapshots.fetch(&*local.offload, (backup, group), from).await?;
                 Ok(Answer::Pieces(pieces, left))
             }
         }
@@ -127,16 +127,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_state_is_kept_until_all_of_it_is_fetched_and_not_for_ever() {
-        let cuts = Cuts::default();
+        let snapshots = ConsistentSnapshots::default();
         let (half, group) = (vec![7; BACKUP_BATCH_BYTES / 2], Group::Meta);
         let pieces = vec![half.clone(), half.clone(), vec![8]];
         let state = pieces.clone();
-        cuts.keep(1, group, Box::new(move || state));
-        let fetch = async |from| cuts.fetch(&InlineOffload, (1, group), from).await;
+        snapshots.keep(1, group, Box::new(move || state));
+        let fetch = async |from| snapshots.fetch(&InlineOffload, (1, group), from).await;
         assert_eq!(fetch(0).await.unwrap(), (pieces[..2].to_vec(), 1));
         assert_eq!(fetch(2).await.unwrap(), (pieces[2..].to_vec(), 0));
         assert!(fetch(0).await.is_err());
-        cuts.keep(1, group, Box::new(|| vec![vec![1]]));
+        snapshots.keep(1, group, Box::new(|| vec![vec![1]]));
         sleep(Duration::from_millis(BACKUP_KEPT_MS + 1)).await;
         assert!(fetch(0).await.is_err());
     }

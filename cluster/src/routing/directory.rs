@@ -12,14 +12,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::types::group::Group;
-use crate::types::limits::{CLAIMS_SILENT_MS, CLAIMS_UNLINKED_MS, RUMOURS_UNLINKED_MS};
+use crate::types::limits::{GOSSIP_SILENT_MS, GOSSIP_UNLINKED_MS, RUMOURS_UNLINKED_MS};
 
 /// What a node says it leads: groups, each with the term.
-pub(crate) type Claims = BTreeMap<Group, u64>;
+pub(crate) type LedGroups = BTreeMap<Group, u64>;
 
 /// What a node says of itself, as it goes from node to node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Claim {
+pub(crate) struct LeadershipGossip {
     /// Who says it.
     pub(crate) node: u64,
     /// Which start of that node, and the how-manieth of its words: of two the later one holds, whatever came last.
@@ -36,7 +36,7 @@ pub(crate) struct Claim {
 
 struct Heard {
     word: (u64, u64),
-    claims: Claims,
+    claims: LedGroups,
     takes_leads: bool,
     in_force: Revision,
     /// When it said so.
@@ -80,11 +80,11 @@ impl Directory {
     }
 
     /// The node `from` tells what a node says it leads: all of it. `true`: that is later than what was known. O(groups).
-    pub(crate) fn hear(&self, from: u64, claim: Claim) -> bool {
-        let Claim { node, word, leads, takes_leads, in_force, age_ms } = claim;
+    pub(crate) fn hear(&self, from: u64, claim: LeadershipGossip) -> bool {
+        let LeadershipGossip { node, word, leads, takes_leads, in_force, age_ms } = claim;
         let now = Instant::now();
         let is_itself = from == node;
-        if (node == self.own && !is_itself) || age_ms >= CLAIMS_SILENT_MS {
+        if (node == self.own && !is_itself) || age_ms >= GOSSIP_SILENT_MS {
             return false;
         }
         let mut known = self.claims();
@@ -95,7 +95,7 @@ impl Directory {
             }
             return false;
         }
-        let claims: Claims = leads.into_iter().collect();
+        let claims: LedGroups = leads.into_iter().collect();
         let before = known.get(&node);
         let is_news = before.is_none_or(|heard| heard.claims != claims);
         let itself_at = if is_itself { Some(now) } else { before.and_then(|heard| heard.itself_at) };
@@ -110,11 +110,11 @@ impl Directory {
     }
 
     /// What is told to other nodes of those that are heard here themselves.
-    pub(crate) fn rumours(&self) -> Vec<Claim> {
+    pub(crate) fn rumours(&self) -> Vec<LeadershipGossip> {
         let claims = self.claims();
         let heard = claims.iter().filter(|(node, heard)| **node != self.own && heard.via.is_none());
         heard
-            .map(|(node, heard)| Claim {
+            .map(|(node, heard)| LeadershipGossip {
                 node: *node,
                 word: heard.word,
                 leads: heard.claims.iter().map(|(group, term)| (*group, *term)).collect(),
@@ -140,7 +140,7 @@ impl Directory {
     pub(crate) fn lose_silent(&self) {
         let mut known = self.claims();
         let before = known.len();
-        known.retain(|_, heard| heard.at.elapsed() < Duration::from_millis(CLAIMS_SILENT_MS));
+        known.retain(|_, heard| heard.at.elapsed() < Duration::from_millis(GOSSIP_SILENT_MS));
         let is_news = known.len() != before;
         drop(known);
         if is_news {
@@ -165,7 +165,7 @@ impl Directory {
 
     /// Whether another node can be handed something: it was heard lately, itself, and takes leaderships.
     pub(crate) fn can_lead(&self, node: u64) -> bool {
-        let lately = Duration::from_millis(CLAIMS_SILENT_MS);
+        let lately = Duration::from_millis(GOSSIP_SILENT_MS);
         let is_heard = |heard: &Heard| heard.itself_at.is_some_and(|at| at.elapsed() < lately);
         self.claims().get(&node).is_some_and(|heard| heard.takes_leads && is_heard(heard))
     }
@@ -177,7 +177,7 @@ impl Directory {
 
     /// Whether a node's word counts though there is no link to it: it is quite new, for the way that it took.
     pub(crate) fn is_fresh(&self, node: u64) -> bool {
-        let within = |heard: &Heard| if heard.via.is_some() { RUMOURS_UNLINKED_MS } else { CLAIMS_UNLINKED_MS };
+        let within = |heard: &Heard| if heard.via.is_some() { RUMOURS_UNLINKED_MS } else { GOSSIP_UNLINKED_MS };
         let is_new = |heard: &Heard| heard.at.elapsed() < Duration::from_millis(within(heard));
         self.claims().get(&node).is_some_and(is_new)
     }
@@ -228,9 +228,9 @@ mod tests {
 
     const SHARD: Group = Group::Shard(ShardId(3));
 
-    fn says(node: u64, count: u64, leads: &[(Group, u64)]) -> Claim {
+    fn says(node: u64, count: u64, leads: &[(Group, u64)]) -> LeadershipGossip {
         let leads = leads.to_vec();
-        Claim { node, word: (1, count), leads, takes_leads: true, in_force: Revision(0), age_ms: 0 }
+        LeadershipGossip { node, word: (1, count), leads, takes_leads: true, in_force: Revision(0), age_ms: 0 }
     }
 
     #[tokio::test(start_paused = true)]
@@ -245,9 +245,9 @@ mod tests {
         changes.mark_unchanged();
         directory.hear(3, says(3, 2, &[(SHARD, 9), (Group::Meta, 1)]));
         assert!(!changes.has_changed().unwrap(), "the same again is no news");
-        tokio::time::advance(Duration::from_millis(CLAIMS_SILENT_MS / 2)).await;
+        tokio::time::advance(Duration::from_millis(GOSSIP_SILENT_MS / 2)).await;
         directory.hear(2, says(2, 2, &[(SHARD, 7)]));
-        tokio::time::advance(Duration::from_millis(CLAIMS_SILENT_MS / 2)).await;
+        tokio::time::advance(Duration::from_millis(GOSSIP_SILENT_MS / 2)).await;
         directory.lose_silent();
         assert_eq!(directory.leader(SHARD), Some((2, 7)), "the third has been silent for too long");
         assert_eq!(directory.leader(Group::Meta), None);
@@ -263,7 +263,7 @@ mod tests {
         assert!(directory.hear(2, says(2, 5, &[])));
         assert!(!directory.hear(2, says(2, 4, &[(SHARD, 7)])), "it gave that up since");
         assert_eq!(directory.leader(SHARD), None);
-        let restarted = Claim { word: (2, 1), ..says(2, 0, &[(SHARD, 8)]) };
+        let restarted = LeadershipGossip { word: (2, 1), ..says(2, 0, &[(SHARD, 8)]) };
         assert!(directory.hear(2, restarted), "a later start begins to count anew");
         assert!(!directory.hear(2, says(2, 6, &[])));
         assert_eq!(directory.leader(SHARD), Some((2, 8)));
@@ -280,16 +280,19 @@ mod tests {
         assert_eq!((directory.leader(SHARD), directory.way_to(3)), (Some((3, 7)), Some(2)));
         assert!(!directory.can_lead(3), "there is no telling whether it would hear of it");
         assert!(directory.rumours().is_empty(), "what was heard of others is not passed on");
-        assert!(!directory.hear(2, Claim { node: 1, word: (9, 9), ..told[0].clone() }), "it knows better");
+        assert!(!directory.hear(2, LeadershipGossip { node: 1, word: (9, 9), ..told[0].clone() }), "it knows better");
         tokio::time::advance(Duration::from_millis(RUMOURS_UNLINKED_MS - 201)).await;
         assert!(directory.is_fresh(3));
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(!directory.is_fresh(3));
         assert!(!directory.hear(2, told[0].clone()), "the same again makes it no newer");
-        tokio::time::advance(Duration::from_millis(CLAIMS_SILENT_MS)).await;
+        tokio::time::advance(Duration::from_millis(GOSSIP_SILENT_MS)).await;
         directory.lose_silent();
         assert_eq!(directory.leader(SHARD), None);
-        assert!(!directory.hear(2, Claim { age_ms: CLAIMS_SILENT_MS, ..says(3, 2, &[(SHARD, 7)]) }), "too old");
+        assert!(
+            !directory.hear(2, LeadershipGossip { age_ms: GOSSIP_SILENT_MS, ..says(3, 2, &[(SHARD, 7)]) }),
+            "too old"
+        );
         // It comes itself, and by another way.
         directory.hear(2, says(3, 3, &[(SHARD, 7)]));
         assert_eq!(directory.way_to(3), Some(2));

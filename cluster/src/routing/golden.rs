@@ -20,7 +20,7 @@ use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
 use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::receptions::{Groups, Reception};
-use proffer_engine::profile::strata::{Cohort, Cohorts, Place};
+use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::time::{Span, Timestamp};
 
@@ -31,10 +31,10 @@ use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
 use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
-use crate::raft::Remains;
+use crate::raft::ReplicaSurvey;
 use crate::requests::{Changed, Operation};
 use crate::routing::consistent_snapshot::ToBackup;
-use crate::routing::directory::Claim;
+use crate::routing::directory::LeadershipGossip;
 use crate::routing::message::{Condition, ToDoctor};
 use crate::storage::identity::Reach;
 use crate::types::group::Group;
@@ -48,7 +48,7 @@ const MARK: Mark = Mark { generation: 1, count: 9 };
 
 fn counted() -> Counted {
     let tally = |shown, positive| Tally { shown, positive };
-    let place = Place { model: Some(ModelKey(4)), offer: OfferKey(6), stratum: 3 };
+    let place = StratumKey { model: Some(ModelKey(4)), offer: OfferKey(6), stratum: 3 };
     let cohort = |customers, converted| Cohort { customers, converted };
     let reception = Reception { model: ModelKey(9), offer: OfferKey(6), groups: Groups::of([0, 2]) };
     let tallies = Tallies {
@@ -94,15 +94,15 @@ fn info() -> NodeInfo {
     NodeInfo { disk: 1, boots: 2, peer_address: text("p"), http_address: text("h"), zone: text("z") }
 }
 
-fn shard(ask: ToShard) -> Message {
-    Message::Shard(ShardId(5), ask)
+fn shard(request: ToShard) -> Message {
+    Message::Shard(ShardId(5), request)
 }
 
 /// One of each: the name makes whoever adds a kind add its bytes.
 fn name(message: &Message) -> &'static str {
     match message {
         Message::Leading(_) => "leading",
-        Message::Shard(_, ask) => match ask {
+        Message::Shard(_, request) => match request {
             ToShard::Notice { .. } => "notice",
             ToShard::Order(_) => "order",
             ToShard::Write { .. } => "write",
@@ -117,7 +117,7 @@ fn name(message: &Message) -> &'static str {
             ToShard::Seal { .. } => "seal",
             ToShard::Arrival { .. } => "arrival",
         },
-        Message::Meta(ask) => match ask {
+        Message::Meta(request) => match request {
             ToMeta::Report { .. } => "report",
             ToMeta::Change(_) => "change",
             ToMeta::Budget { .. } => "budget",
@@ -138,16 +138,16 @@ fn name(message: &Message) -> &'static str {
             ToMeta::Grants => "granted",
         },
         Message::Pass { .. } => "pass",
-        Message::Remains(_) => "remains",
+        Message::ReplicaSurvey(_) => "remains",
         Message::Recover(_) => "recover",
         Message::Reached(_) => "reached",
         Message::Learn(_) => "learn",
-        Message::Backup(ask) => match ask {
+        Message::Backup(request) => match request {
             ToBackup::Hold { .. } => "hold",
             ToBackup::Cut { .. } => "cut",
             ToBackup::Fetch { .. } => "fetch",
         },
-        Message::Doctor(ask) => match ask {
+        Message::Doctor(request) => match request {
             ToDoctor::Condition => "how",
             ToDoctor::Mark { .. } => "mark",
             ToDoctor::Hash { .. } => "compare",
@@ -156,7 +156,7 @@ fn name(message: &Message) -> &'static str {
 }
 
 fn messages() -> Vec<Message> {
-    let claim = Claim {
+    let claim = LeadershipGossip {
         node: 1,
         word: (2, 3),
         leads: vec![(Group::Meta, 4), (GROUP, 5)],
@@ -217,7 +217,7 @@ fn messages() -> Vec<Message> {
         Message::Meta(ToMeta::InForce(in_force)),
         Message::Meta(ToMeta::Everywhere(Revision(7))),
         Message::Pass { to: 3, message: vec![1, 2] },
-        Message::Remains(GROUP),
+        Message::ReplicaSurvey(GROUP),
         Message::Recover(ToRecover { shard: ShardId(5), accept_loss: true, by: "me".to_owned() }),
         Message::Reached(vec![(11, Reach { term: 2, last: Some(AT) })]),
         Message::Learn(vec![(ShardId(5), MARK)]),
@@ -246,7 +246,7 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Operated(_) => "operated",
             Answer::Granted(_) => "granted",
             Answer::Passed(_) => "passed",
-            Answer::Remains(_) => "remains",
+            Answer::ReplicaSurvey(_) => "remains",
             Answer::Customers(..) => "customers",
             Answer::Learned(..) => "learned",
             Answer::Experiment(_) => "experiment",
@@ -254,7 +254,7 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Names(_) => "names",
             Answer::Usage(_) => "usage",
             Answer::Erasures(..) => "erasures",
-            Answer::Luggage(_) => "luggage",
+            Answer::ProfileTransfer(_) => "luggage",
             Answer::Arriving(_) => "arriving",
             Answer::Cut(_) => "cut",
             Answer::Pieces(..) => "pieces",
@@ -306,7 +306,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5 })].into(),
         reports: [(ShardId(5), report())].into(),
     };
-    let remains = Remains { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
+    let remains = ReplicaSurvey { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
     let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };
     let why = || "no".to_owned();
     let plain = |plain| Err(Failure::Plain(plain));
@@ -322,7 +322,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Operated(why())),
         Ok(Answer::Granted(grant)),
         Ok(Answer::Passed(vec![1, 2])),
-        Ok(Answer::Remains(Some(remains))),
+        Ok(Answer::ReplicaSurvey(Some(remains))),
         Ok(Answer::Customers(vec![CustomerId::new("c")], Some(8))),
         Ok(Answer::Learned(vec![counted()], true)),
         Ok(Answer::Experiment(ExperimentTally { treatment: arm(9), control: arm(1) })),
@@ -330,7 +330,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Names(vec!["age".to_owned()])),
         Ok(Answer::Usage(Default::default())),
         Ok(Answer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
-        Ok(Answer::Luggage(Box::default())),
+        Ok(Answer::ProfileTransfer(Box::default())),
         Ok(Answer::Arriving(Some(Arriving::Received))),
         Ok(Answer::Cut(AT)),
         Ok(Answer::Pieces(vec![vec![1, 2]], 3)),

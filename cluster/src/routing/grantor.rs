@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Answer, Message, Post, ToMeta};
+use super::{Answer, LeaderClient, Message, ToMeta};
 use crate::lease::{Grant, Grantor, Renew, Report};
 use crate::ports::propose::Pending;
 use crate::types::group::Group;
@@ -14,15 +14,15 @@ use crate::types::task;
 
 /// See the module.
 pub(crate) struct NearestGrantor {
-    post: Post,
+    leader_client: LeaderClient,
     /// Counts relays: one that has no way to the leader either is not asked twice in a row.
     relays: AtomicUsize,
 }
 
 impl NearestGrantor {
-    /// Of the node that `post` is of.
-    pub(crate) fn new(post: Post) -> Self {
-        NearestGrantor { post, relays: AtomicUsize::new(0) }
+    /// Of the node that `leader_client` is of.
+    pub(crate) fn new(leader_client: LeaderClient) -> Self {
+        NearestGrantor { leader_client, relays: AtomicUsize::new(0) }
     }
 
     fn soon() -> Instant {
@@ -33,13 +33,13 @@ impl NearestGrantor {
 impl Grantor for NearestGrantor {
     fn renew(&self, renew: Renew) -> Pending<'_, Option<Grant>> {
         Box::pin(async move {
-            let (post, deadline) = (&self.post, Self::soon());
-            let answer = if post.local.meta.is_up() {
-                post.local.meta(ToMeta::Renew { renew, relayed: true }, deadline).await
+            let (leader_client, deadline) = (&self.leader_client, Self::soon());
+            let answer = if leader_client.local.meta.is_up() {
+                leader_client.local.meta(ToMeta::Renew { renew, relayed: true }, deadline).await
             } else {
                 let message = Message::Meta(ToMeta::Renew { renew, relayed: false });
-                let leader = post.leader_elsewhere(Group::Meta);
-                let peers = post.ways.load_full()?;
+                let leader = leader_client.leader_elsewhere(Group::Meta);
+                let peers = leader_client.ways.load_full()?;
                 let direct = leader.filter(|node| peers.is_up(*node));
                 let relay = || {
                     let up: Vec<u64> = peers.nodes().into_iter().filter(|node| peers.is_up(*node)).collect();
@@ -47,7 +47,7 @@ impl Grantor for NearestGrantor {
                     Some(up[turn])
                 };
                 // Who cannot reach the leader, or does not know it, asks somebody who may.
-                post.ask_directly(direct.or_else(relay)?, &message, deadline).await
+                leader_client.ask_directly(direct.or_else(relay)?, &message, deadline).await
             };
             let Ok(Answer::Granted(grant)) = answer else { return None };
             Some(grant)
@@ -55,10 +55,10 @@ impl Grantor for NearestGrantor {
     }
 
     fn report(&self, report: Report) {
-        let post = self.post.clone();
+        let leader_client = self.leader_client.clone();
         task::spawn(async move {
             // The next renewal says it again.
-            let _ = post.meta_once(ToMeta::InForce(report), Self::soon()).await;
+            let _ = leader_client.meta_once(ToMeta::InForce(report), Self::soon()).await;
         });
     }
 }

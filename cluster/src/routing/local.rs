@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::keys::{OfferKey, ShardId, TenantId};
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Counted, ShardOp};
 use proffer_engine::profile::merging::{Merge, MergeStep, Merges, OpenMerge};
 use proffer_engine::profile::shard::ShardState;
@@ -14,16 +14,16 @@ use tokio::time::{Instant, timeout_at};
 use super::message::{Answer, ToMeta, ToShard};
 use crate::catalogue::roster::Roster;
 use crate::inbox::local_grantor::LocalGrantor;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::meta_request::{Enrolled, MetaAsk, Verdict};
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::meta_request::{Enrolled, MetaRequest, Verdict};
 use crate::inbox::reply::{answered, of_generation};
-use crate::inbox::shard::ShardDoor;
-use crate::inbox::shard_request::{Ask, Lane, Notice, ReadAsk, Reply, WriteAsk};
-use crate::lease::{Grantor, Tenure};
+use crate::inbox::shard::ShardInbox;
+use crate::inbox::shard_request::{Notice, ReadRequest, Reply, ShardRequest, TrafficClass, WriteRequest};
+use crate::lease::{Grantor, LeaseHolder};
 use crate::ports::disk::Disk;
 use crate::ports::offload::{self, Offload};
 use crate::raft::groups::Groups;
-use crate::routing::consistent_snapshot::Cuts;
+use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::types::error::Error;
 use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
 use crate::types::memory::Memory;
@@ -32,109 +32,113 @@ use super::failure::Failure;
 
 /// The doors of this node.
 pub(crate) struct Local {
-    pub(crate) shards: Vec<Arc<ShardDoor>>,
-    pub(crate) meta: Arc<MetaDoor>,
+    pub(crate) shards: Vec<Arc<ShardInbox>>,
+    pub(crate) meta: Arc<MetaInbox>,
     pub(crate) offload: Arc<dyn Offload>,
     pub(crate) groups: Arc<dyn Groups>,
     /// The roster as it is applied here.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// What was cut here for backups and is not fetched yet.
-    pub(crate) cuts: Cuts,
+    pub(crate) snapshots: ConsistentSnapshots,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) tenure: Arc<Tenure>,
+    pub(crate) lease_holder: Arc<LeaseHolder>,
     pub(crate) memory: Arc<Memory>,
 }
 
 impl Local {
-    pub(crate) fn door(&self, shard: ShardId) -> Result<&Arc<ShardDoor>, Error> {
-        let door = self.shards.get(usize::from(shard.0));
-        door.ok_or_else(|| Error::NotFound(format!("shard {}", shard.0)))
+    pub(crate) fn inbox(&self, shard: ShardId) -> Result<&Arc<ShardInbox>, Error> {
+        let inbox = self.shards.get(usize::from(shard.0));
+        inbox.ok_or_else(|| Error::NotFound(format!("shard {}", shard.0)))
     }
 
     /// Asks a shard that is led here.
-    pub(crate) async fn shard(&self, shard: ShardId, ask: ToShard, deadline: Instant) -> Result<Answer, Error> {
-        let door = self.door(shard)?;
-        match ask {
+    pub(crate) async fn shard(&self, shard: ShardId, request: ToShard, deadline: Instant) -> Result<Answer, Error> {
+        let inbox = self.inbox(shard)?;
+        match request {
             ToShard::Notice { generation, messages, booked } => {
-                if !door.is_up() {
+                if !inbox.is_up() {
                     return Err(super::not_led("the shard"));
                 }
-                let sent = door.send(Lane::Own, Ask::Notice(Notice { generation, messages, booked }));
+                let sent = inbox.send(TrafficClass::Own, ShardRequest::Notice(Notice { generation, messages, booked }));
                 sent.map(|()| Answer::Heard)
             }
             ToShard::Order(ops) => {
-                if !door.is_up() {
+                if !inbox.is_up() {
                     return Err(super::not_led("the shard"));
                 }
-                let make = |reply| Ask::Write(WriteAsk { ops, deadline: None, reply });
-                self.put(door, Lane::Own, make, deadline).await.map(|count: usize| Answer::Applied(count as u64))
+                let make = |reply| ShardRequest::Write(WriteRequest { ops, deadline: None, reply });
+                self.put(inbox, TrafficClass::Own, make, deadline)
+                    .await
+                    .map(|count: usize| Answer::Applied(count as u64))
             }
             ToShard::Write { tenant, ops } => {
-                let make = |reply| Ask::Write(WriteAsk { ops, deadline: Some(deadline), reply });
-                let applied: usize = self.put(door, Lane::Bulk(tenant), make, deadline).await?;
+                let make = |reply| ShardRequest::Write(WriteRequest { ops, deadline: Some(deadline), reply });
+                let applied: usize = self.put(inbox, TrafficClass::Bulk(tenant), make, deadline).await?;
                 Ok(Answer::Applied(applied as u64))
             }
             ToShard::Held { tenant, accounts } => {
-                let make = |reply| Ask::Read(ReadAsk::Escrow { accounts, reply });
-                self.put(door, Lane::Request(tenant), make, deadline).await.map(Answer::Held)
+                let make = |reply| ShardRequest::Read(ReadRequest::Escrow { accounts, reply });
+                self.put(inbox, TrafficClass::Request(tenant), make, deadline).await.map(Answer::Held)
             }
             ToShard::History { tenant, offer } => {
-                let lane = Lane::Bulk(tenant.clone());
-                let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
+                let lane = TrafficClass::Bulk(tenant.clone());
+                let (state, _) =
+                    self.put(inbox, lane, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline).await?;
                 let search = move || state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer));
-                let found = offload::call(&*self.offload, offload::Lane::Background, search).await;
+                let found = offload::call(&*self.offload, offload::Pool::Background, search).await;
                 found.map(Answer::Seen).map_err(|_lost| Error::Poisonous)
             }
             ToShard::Customers { tenant, segment, part } => {
-                let lane = Lane::Bulk(tenant.clone());
-                let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
+                let lane = TrafficClass::Bulk(tenant.clone());
+                let (state, _) =
+                    self.put(inbox, lane, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline).await?;
                 let list = move || state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
-                let found = offload::call(&*self.offload, offload::Lane::Background, list).await;
+                let found = offload::call(&*self.offload, offload::Pool::Background, list).await;
                 found.map(|(some, next)| Answer::Customers(some, next)).map_err(|_lost| Error::Poisonous)
             }
             ToShard::Seal { tenant, customer, into, merge } => {
-                if !door.is_up() {
+                if !inbox.is_up() {
                     return Err(super::not_led("the shard"));
                 }
                 let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
                 let step = Merge { tenant: tenant.clone(), customer, merge, step: MergeStep::Seal { into } };
                 let ops = vec![ShardOp::Merge(Box::new(step))];
-                let make = |reply| Ask::Write(WriteAsk { ops, deadline: None, reply });
-                let _: usize = self.put(door, Lane::Own, make, deadline).await?;
-                let read = |reply| Ask::Read(ReadAsk::State { reply });
-                let (state, _) = self.put(door, Lane::Request(tenant), read, deadline).await?;
+                let make = |reply| ShardRequest::Write(WriteRequest { ops, deadline: None, reply });
+                let _: usize = self.put(inbox, TrafficClass::Own, make, deadline).await?;
+                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
+                let (state, _) = self.put(inbox, TrafficClass::Request(tenant), read, deadline).await?;
                 // It may have been opened again, or have left, since.
-                state.luggage(&id, merge).map(|held| Answer::Luggage(Box::new(held))).ok_or(Error::Unknown)
+                state.transfer(&id, merge).map(|held| Answer::ProfileTransfer(Box::new(held))).ok_or(Error::Unknown)
             }
             ToShard::Arrival { tenant, customer, merge } => {
-                let read = |reply| Ask::Read(ReadAsk::State { reply });
-                let (state, _) = self.put(door, Lane::Request(tenant.clone()), read, deadline).await?;
+                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
+                let (state, _) = self.put(inbox, TrafficClass::Request(tenant.clone()), read, deadline).await?;
                 let merges = state.profile(&ProfileId { tenant, customer }).and_then(Profile::merges);
                 let arrivals = merges.map_or(&[][..], Merges::arrivals);
                 let found = arrivals.iter().find(|arrival| arrival.merge == merge);
                 Ok(Answer::Arriving(found.map(|arrival| arrival.arriving)))
             }
             ToShard::Experiment { tenant, experiment, slice, versus } => {
-                self.scan(door, tenant, deadline, move |state, tenant| {
+                self.scan(inbox, tenant, deadline, move |state, tenant| {
                     Answer::Experiment(state.experiment(tenant, experiment, slice, versus.as_ref()))
                 })
                 .await
             }
             ToShard::Attributes { tenant, after } => {
-                self.scan(door, tenant, deadline, move |state, tenant| {
+                self.scan(inbox, tenant, deadline, move |state, tenant| {
                     Answer::Attributes(state.count_attributes(tenant, &after, ATTRIBUTES_PAGE))
                 })
                 .await
             }
             ToShard::KnownNames { tenant, mut names } => {
-                let read = |reply| Ask::Read(ReadAsk::State { reply });
-                let (state, _) = self.put(door, Lane::Request(tenant.clone()), read, deadline).await?;
+                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
+                let (state, _) = self.put(inbox, TrafficClass::Request(tenant.clone()), read, deadline).await?;
                 names.retain(|name| state.symbols(&tenant).is_some_and(|symbols| symbols.find(name).is_some()));
                 Ok(Answer::Names(names))
             }
             ToShard::Usage { tenant } => {
-                let read = |reply| Ask::Read(ReadAsk::State { reply });
-                let (state, _) = self.put(door, Lane::Request(tenant.clone()), read, deadline).await?;
+                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
+                let (state, _) = self.put(inbox, TrafficClass::Request(tenant.clone()), read, deadline).await?;
                 Ok(Answer::Usage(state.usage(&tenant)))
             }
             ToShard::Erasures { part } => {
@@ -147,22 +151,23 @@ impl Local {
     /// Counts over all profiles of a shard, on a copy and outside its turn.
     async fn scan(
         &self,
-        door: &ShardDoor,
+        inbox: &ShardInbox,
         tenant: TenantId,
         deadline: Instant,
         count: impl FnOnce(&ShardState, &TenantId) -> Answer + Send + 'static,
     ) -> Result<Answer, Error> {
         // One at a time: whoever asks again while one goes on, or has given up waiting for it, does not add another.
-        let counting = timeout_at(deadline, door.begin_to_count()).await.map_err(|_late| Error::Expired)?;
-        let lane = Lane::Bulk(tenant.clone());
-        let (state, _) = self.put(door, lane, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
+        let counting = timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?;
+        let lane = TrafficClass::Bulk(tenant.clone());
+        let (state, _) =
+            self.put(inbox, lane, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline).await?;
         let count = move || {
             let answer = count(&state, &tenant);
             drop(counting);
             answer
         };
         // A count that nobody waits for goes to its end, and holds its place until then.
-        let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Lane::Background, count)).await;
+        let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, count)).await;
         counted.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }
 
@@ -173,72 +178,74 @@ impl Local {
 
     /// Returns the committed state of a shard that is led here, shared.
     pub(crate) async fn state(&self, shard: ShardId, deadline: Instant) -> Result<ShardState, Error> {
-        let door = self.door(shard)?;
-        if !door.is_up() {
+        let inbox = self.inbox(shard)?;
+        if !inbox.is_up() {
             return Err(super::not_led("the shard"));
         }
-        let (state, _) = self.put(door, Lane::Own, |reply| Ask::Read(ReadAsk::State { reply }), deadline).await?;
+        let (state, _) = self
+            .put(inbox, TrafficClass::Own, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline)
+            .await?;
         Ok(state)
     }
 
     async fn put<T>(
         &self,
-        door: &ShardDoor,
-        lane: Lane,
-        make: impl FnOnce(Reply<T>) -> Ask,
+        inbox: &ShardInbox,
+        lane: TrafficClass,
+        make: impl FnOnce(Reply<T>) -> ShardRequest,
         deadline: Instant,
     ) -> Result<T, Error> {
-        let founder = door.founder();
+        let founder = inbox.founder();
         let (reply, answer) = oneshot::channel();
-        door.send(lane, make(Reply::new(reply)))?;
+        inbox.send(lane, make(Reply::new(reply)))?;
         let answer = answered(deadline, answer).await?;
-        of_generation(door, founder).map(|()| answer)
+        of_generation(inbox, founder).map(|()| answer)
     }
 
     /// Asks the meta group, if it is led here.
-    pub(crate) async fn meta(&self, ask: ToMeta, deadline: Instant) -> Result<Answer, Error> {
-        match ask {
+    pub(crate) async fn meta(&self, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
+        match request {
             ToMeta::Report { shard, generation, reports } => {
                 if !self.meta.is_up() {
                     return Err(super::not_led("the catalogue"));
                 }
-                self.door(shard)?;
+                self.inbox(shard)?;
                 self.meta.report(shard, generation, reports);
                 Ok(Answer::Heard)
             }
             ToMeta::Change(commands) => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Change { commands, deadline, reply })?;
+                self.meta.send(MetaRequest::Change { commands, deadline, reply })?;
                 let changed = answered(deadline, answer).await?;
                 let told = changed.into_iter().map(|changed| changed.map_err(|error| Failure::from(&error)));
                 Ok(Answer::Changed(told.collect()))
             }
             ToMeta::Budget { tenant, offer } => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Budget { tenant, offer, reply })?;
+                self.meta.send(MetaRequest::Budget { tenant, offer, reply })?;
                 answered(deadline, answer).await.map(Answer::Rows)
             }
             ToMeta::Enroll(info) => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Enroll { info, reply })?;
+                self.meta.send(MetaRequest::Enroll { info, reply })?;
                 answered(deadline, answer).await.map(enrolled)
             }
             ToMeta::Replace { disk, given_up } => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Replace { disk, given_up, reply })?;
+                self.meta.send(MetaRequest::Replace { disk, given_up, reply })?;
                 answered(deadline, answer).await.map(enrolled)
             }
             ToMeta::Able { disk, level } => {
-                self.meta.send(MetaAsk::Able { disk, level })?;
+                self.meta.send(MetaRequest::Able { disk, level })?;
                 Ok(Answer::Heard)
             }
             ToMeta::Configured(report) => {
-                self.meta.send(MetaAsk::Configured(report))?;
+                self.meta.send(MetaRequest::Configured(report))?;
                 Ok(Answer::Heard)
             }
             ToMeta::Operate(operation) => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Operate { operation, reply })?;
+                self.meta.send(MetaRequest::Operate { operation, reply })?;
                 Ok(match answered(deadline, answer).await? {
                     Ok(words) => Answer::Operated(words),
                     Err(reason) => Answer::Barred(reason),
@@ -257,12 +264,12 @@ impl Local {
             }
             ToMeta::Everywhere(revision) => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Everywhere { revision, reply })?;
+                self.meta.send(MetaRequest::Everywhere { revision, reply })?;
                 answered(deadline, answer).await.map(|()| Answer::Heard)
             }
             ToMeta::Grants => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaAsk::Grants(reply))?;
+                self.meta.send(MetaRequest::Grants(reply))?;
                 answered(deadline, answer).await.map(Answer::Grants)
             }
         }
@@ -278,7 +285,7 @@ fn enrolled(verdict: Verdict<Enrolled>) -> Answer {
 
 /// Whether a profile has an impression or outcome of the offer, also one of which only the count is left.
 fn has_seen(profile: &Profile, offer: OfferKey) -> bool {
-    let older = profile.dealings.iter().flat_map(|dealings| &dealings.older);
+    let older = profile.interactions.iter().flat_map(|interactions| &interactions.older);
     profile.exposures.iter().any(|seen| seen.offer == offer)
         || profile.outcomes().iter().any(|outcome| outcome.offer == offer)
         || older.into_iter().any(|(counted, _)| *counted == Counted::Offer(offer))

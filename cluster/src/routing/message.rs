@@ -15,7 +15,7 @@ use proffer_engine::profile::attributes::AttributeCounts;
 use proffer_engine::profile::command::{Position, ShardOp};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::experiment_tally::ExperimentTally;
-use proffer_engine::profile::merging::{Arriving, Luggage, MergeId};
+use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::profile::usage::Usage;
 use tokio::time::Instant;
@@ -26,11 +26,11 @@ use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
 use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
-use crate::raft::Remains;
+use crate::raft::ReplicaSurvey;
 use crate::requests::{Changed, Operation};
 use crate::routing::consistent_snapshot::ToBackup;
-use crate::routing::directory::Claim;
-use crate::routing::{Errand, Local};
+use crate::routing::directory::LeadershipGossip;
+use crate::routing::{Local, NodeRequest};
 use crate::storage::identity::Reach;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -39,7 +39,7 @@ use crate::types::group::Group;
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Message {
     /// What the sender leads, and what it hears that others do.
-    Leading(Vec<Claim>),
+    Leading(Vec<LeadershipGossip>),
     /// To whoever leads the shard.
     Shard(ShardId, ToShard),
     /// To whoever leads the meta group.
@@ -48,7 +48,7 @@ pub(crate) enum Message {
     /// either says so; it goes through one node and not through another.
     Pass { to: u64, message: Vec<u8> },
     /// What is left of a group on the node that is asked.
-    Remains(Group),
+    ReplicaSurvey(Group),
     /// To whoever leads the meta group: begin a shard anew.
     Recover(ToRecover),
     /// How far the sender's replicas have come, for good. Safe to lose.
@@ -157,7 +157,7 @@ pub(crate) enum Answer {
     /// What the other node answered: the bytes.
     Passed(Vec<u8>),
     /// What is left there, if anything.
-    Remains(Option<Remains>),
+    ReplicaSurvey(Option<ReplicaSurvey>),
     /// Some customers, and the part of the shard to go on with.
     Customers(Vec<CustomerId>, Option<u16>),
     /// What shards have counted, and whether there is more than fits.
@@ -165,7 +165,7 @@ pub(crate) enum Answer {
     /// What came of an experiment.
     Experiment(ExperimentTally),
     /// What a sealed profile holds.
-    Luggage(Box<Luggage>),
+    ProfileTransfer(Box<ProfileTransfer>),
     /// How far the merge is; `None`: nobody knows of it.
     Arriving(Option<Arriving>),
     /// The group's state is kept as it stood at this entry.
@@ -229,7 +229,7 @@ pub(crate) enum ToDoctor {
     Hash { group: Group, mark: Position },
 }
 
-impl Errand for ToDoctor {
+impl NodeRequest for ToDoctor {
     fn message(self) -> Message {
         Message::Doctor(self)
     }
@@ -237,9 +237,9 @@ impl Errand for ToDoctor {
     async fn run(self, local: &Local, deadline: Instant) -> Result<Answer, Error> {
         match self {
             ToDoctor::Condition => {
-                let lease = (!local.tenure.is_held()).then(|| local.tenure.refusal().to_string());
+                let lease = (!local.lease_holder.is_held()).then(|| local.lease_holder.refusal().to_string());
                 Ok(Answer::Condition(Condition {
-                    clock_ahead_ms: local.tenure.clock().own_ahead(),
+                    clock_ahead_ms: local.lease_holder.clock().own_ahead(),
                     free_bytes: local.disk.free_bytes(),
                     trouble: local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble()).collect(),
                 }))

@@ -42,15 +42,15 @@ use crate::types::task;
 
 pub(crate) use carrier::PeerCarrier;
 pub(crate) use grantor::NearestGrantor;
-pub(crate) use leadership_gossip::tell_claims;
+pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
 pub(crate) use message::{Answer, Message, ToMeta, ToRecover, ToShard};
-pub(crate) use node_request::Errand;
-pub(crate) use undelivered::run_courier;
+pub(crate) use node_request::NodeRequest;
+pub(crate) use undelivered::forward_undelivered;
 
 /// The ways to the other nodes, once there are any.
-pub(crate) type Ways = Arc<ArcSwapOption<Peers>>;
+pub(crate) type PeerLinks = Arc<ArcSwapOption<Peers>>;
 
 /// Who answers the calls that others forward.
 #[derive(Default)]
@@ -65,18 +65,18 @@ enum Answerer {
 
 /// See the module.
 #[derive(Clone)]
-pub(crate) struct Post {
+pub(crate) struct LeaderClient {
     pub(crate) local: Arc<Local>,
     pub(crate) directory: Arc<Directory>,
-    pub(crate) ways: Ways,
+    pub(crate) ways: PeerLinks,
     /// What answers forwarded calls. It asks this node, and so owns its post: a node that ends lets go of it.
     answerer: Arc<Mutex<Answerer>>,
 }
 
-impl Post {
+impl LeaderClient {
     /// Between the doors of this node and those of others.
-    pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, ways: Ways) -> Self {
-        Post { local, directory, ways, answerer: Arc::default() }
+    pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, ways: PeerLinks) -> Self {
+        LeaderClient { local, directory, ways, answerer: Arc::default() }
     }
 
     /// Calls that other nodes forward are answered by this from now on; only the first one is taken.
@@ -145,11 +145,11 @@ impl Post {
     ///
     /// # Errors
     /// See [`Error`].
-    pub(crate) async fn shard(&self, shard: ShardId, ask: ToShard, deadline: Instant) -> Result<Answer, Error> {
-        self.local.door(shard)?;
+    pub(crate) async fn shard(&self, shard: ShardId, request: ToShard, deadline: Instant) -> Result<Answer, Error> {
+        self.local.inbox(shard)?;
         loop {
             let mut changes = self.directory.watch();
-            let answer = self.shard_once(shard, ask.clone(), deadline).await;
+            let answer = self.shard_once(shard, request.clone(), deadline).await;
             if !self.is_worth_another(&answer, &mut changes, deadline).await {
                 return answer;
             }
@@ -157,12 +157,17 @@ impl Post {
     }
 
     /// Asks a shard once, where it seems to be led.
-    pub(crate) async fn shard_once(&self, shard: ShardId, ask: ToShard, deadline: Instant) -> Result<Answer, Error> {
-        if self.local.door(shard)?.is_up() {
-            return self.local.shard(shard, ask, deadline).await;
+    pub(crate) async fn shard_once(
+        &self,
+        shard: ShardId,
+        request: ToShard,
+        deadline: Instant,
+    ) -> Result<Answer, Error> {
+        if self.local.inbox(shard)?.is_up() {
+            return self.local.shard(shard, request, deadline).await;
         }
         match self.leader_elsewhere(Group::Shard(shard)) {
-            Some(node) => self.ask(node, &Message::Shard(shard, ask), deadline).await,
+            Some(node) => self.ask(node, &Message::Shard(shard, request), deadline).await,
             None => Err(not_led("the shard")),
         }
     }
@@ -171,10 +176,10 @@ impl Post {
     ///
     /// # Errors
     /// See [`Error`].
-    pub(crate) async fn meta(&self, ask: ToMeta, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn meta(&self, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
         loop {
             let mut changes = self.directory.watch();
-            let answer = self.meta_once(ask.clone(), deadline).await;
+            let answer = self.meta_once(request.clone(), deadline).await;
             if !self.is_worth_another(&answer, &mut changes, deadline).await {
                 return answer;
             }
@@ -182,12 +187,12 @@ impl Post {
     }
 
     /// Asks the meta group once, where it seems to be led.
-    pub(crate) async fn meta_once(&self, ask: ToMeta, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn meta_once(&self, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
         if self.local.meta.is_up() {
-            return self.local.meta(ask, deadline).await;
+            return self.local.meta(request, deadline).await;
         }
         match self.leader_elsewhere(Group::Meta) {
-            Some(node) => self.ask(node, &Message::Meta(ask), deadline).await,
+            Some(node) => self.ask(node, &Message::Meta(request), deadline).await,
             None => Err(not_led("the catalogue")),
         }
     }
@@ -272,7 +277,7 @@ fn lane_of(message: &Message, bytes: usize) -> Lane {
         | Message::Meta(_)
         | Message::Leading(_)
         | Message::Pass { .. }
-        | Message::Remains(_)
+        | Message::ReplicaSurvey(_)
         | Message::Recover(_)
         | Message::Reached(_)
         | Message::Backup(ToBackup::Hold { .. } | ToBackup::Cut { .. })

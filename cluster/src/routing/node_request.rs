@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Answer, Local, Message, Post};
+use super::{Answer, LeaderClient, Local, Message};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::PLACE_LOOK_MS;
 
 /// Something that a node does for whoever asks.
-pub(crate) trait Errand: Copy + Send + Sync {
+pub(crate) trait NodeRequest: Copy + Send + Sync {
     /// How another node is asked.
     fn message(self) -> Message;
 
@@ -18,25 +18,30 @@ pub(crate) trait Errand: Copy + Send + Sync {
     fn run(self, local: &Local, deadline: Instant) -> impl Future<Output = Result<Answer, Error>> + Send;
 }
 
-impl Post {
+impl LeaderClient {
     /// Has a node do it.
-    pub(crate) async fn send_on(&self, node: u64, errand: impl Errand, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn send_on(
+        &self,
+        node: u64,
+        request: impl NodeRequest,
+        deadline: Instant,
+    ) -> Result<Answer, Error> {
         if node == self.directory.own() {
-            return errand.run(&self.local, deadline).await;
+            return request.run(&self.local, deadline).await;
         }
-        self.ask(node, &errand.message(), deadline).await
+        self.ask(node, &request.message(), deadline).await
     }
 
     /// Has whoever leads a group do it, as soon as somebody does; says who that is.
     pub(crate) async fn send_to_leader(
         &self,
         group: Group,
-        errand: impl Errand,
+        request: impl NodeRequest,
         deadline: Instant,
     ) -> Result<(u64, Answer), Error> {
         loop {
             let answer = match self.leader(group) {
-                Some((node, _)) => self.send_on(node, errand, deadline).await.map(|answer| (node, answer)),
+                Some((node, _)) => self.send_on(node, request, deadline).await.map(|answer| (node, answer)),
                 None => Err(Error::NotLed { reason: group.to_string() }),
             };
             let look = Instant::now() + Duration::from_millis(PLACE_LOOK_MS);

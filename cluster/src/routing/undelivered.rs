@@ -7,62 +7,62 @@ use proffer_engine::keys::ShardId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Answer, Post, ToMeta, ToShard};
-use crate::inbox::shard_request::{Ask, Notice, WriteAsk};
+use super::{Answer, LeaderClient, ToMeta, ToShard};
+use crate::inbox::shard_request::{Notice, ShardRequest, WriteRequest};
 use crate::types::error::Error;
-use crate::types::limits::COURIER_MS;
+use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
 /// Runs for ever: stop it by dropping its task.
-pub(crate) async fn run_courier(post: Post) {
-    let bell = Arc::new(Notify::new());
+pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
+    let wake_signal = Arc::new(Notify::new());
     let ring = || {
-        let bell = Arc::clone(&bell);
-        Arc::new(move || bell.notify_one())
+        let wake_signal = Arc::clone(&wake_signal);
+        Arc::new(move || wake_signal.notify_one())
     };
-    for door in &post.local.shards {
-        door.when_not_led(ring());
+    for inbox in &leader_client.local.shards {
+        inbox.when_not_led(ring());
     }
-    post.local.meta.when_not_led(ring());
+    leader_client.local.meta.when_not_led(ring());
     loop {
-        bell.notified().await;
-        for (door, shard) in post.local.shards.iter().zip((0..).map(ShardId)) {
-            for ask in door.take_own_unless_led() {
-                task::spawn(bring(post.clone(), shard, ask));
+        wake_signal.notified().await;
+        for (inbox, shard) in leader_client.local.shards.iter().zip((0..).map(ShardId)) {
+            for request in inbox.take_own_unless_led() {
+                task::spawn(bring(leader_client.clone(), shard, request));
             }
         }
-        while let Some((shard, generation, reports)) = post.local.meta.take_reports_unless_led() {
-            let post = post.clone();
+        while let Some((shard, generation, reports)) = leader_client.local.meta.take_reports_unless_led() {
+            let leader_client = leader_client.clone();
             task::spawn(async move {
                 // A shard reports again what it is not told to be booked.
-                let _ = post.meta_once(ToMeta::Report { shard, generation, reports }, soon()).await;
+                let _ = leader_client.meta_once(ToMeta::Report { shard, generation, reports }, soon()).await;
             });
         }
     }
 }
 
-async fn bring(post: Post, shard: ShardId, ask: Ask) {
-    match ask {
-        Ask::Notice(notice) => {
+async fn bring(leader_client: LeaderClient, shard: ShardId, request: ShardRequest) {
+    match request {
+        ShardRequest::Notice(notice) => {
             let Notice { generation, messages, booked } = notice;
             let told = ToShard::Notice { generation, messages, booked };
             // The ledger tells again what a shard does not confirm.
-            let _ = post.shard_once(shard, told, soon()).await;
+            let _ = leader_client.shard_once(shard, told, soon()).await;
         }
-        Ask::Write(WriteAsk { ops, reply, .. }) => {
-            let done = post.shard_once(shard, ToShard::Order(ops), soon()).await;
+        ShardRequest::Write(WriteRequest { ops, reply, .. }) => {
+            let done = leader_client.shard_once(shard, ToShard::Order(ops), soon()).await;
             reply.send(match done {
                 Ok(Answer::Applied(count)) => Ok(usize::try_from(count).unwrap_or(usize::MAX)),
                 Ok(_) => Err(Error::Unknown),
                 Err(error) => Err(error),
             });
         }
-        ask @ (Ask::Decide(_) | Ask::Respond(_) | Ask::Read(_)) => {
-            ask.fail(Error::NotLed { reason: "the shard".to_owned() });
+        request @ (ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_)) => {
+            request.fail(Error::NotLed { reason: "the shard".to_owned() });
         }
     }
 }
 
 fn soon() -> Instant {
-    Instant::now() + Duration::from_millis(COURIER_MS)
+    Instant::now() + Duration::from_millis(DELIVERY_MS)
 }

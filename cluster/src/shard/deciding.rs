@@ -8,7 +8,7 @@ use std::time::Duration;
 use proffer_engine::decide::Scratch;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::model::channel::ImpressionMode;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Leader, Release, ShardOp, Take};
 use proffer_engine::profile::decision::{Decision, Proposition};
@@ -23,15 +23,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::catalogue::view::TenantView;
 use crate::inbox::dry_run::{Inputs, Raw};
 use crate::inbox::planned::Plan;
-use crate::inbox::shard_request::{Ask, DecideAsk, Held, ReadAsk, RespondAsk, Told};
+use crate::inbox::shard_request::{CustomerEvent, DecideRequest, Held, ReadRequest, RecordRequest, ShardRequest};
 use crate::requests::{CallKey, ProfileView, Responded};
 use crate::shard::leader::ShardLeader;
 use crate::shard::plan::guarded;
 use crate::shard::retry::first_call;
 use crate::shard::work::{Origin, Work};
 use crate::types::error::Error;
-use crate::types::fault_injection::{Bug, is};
-use crate::types::limits::{ESCROW_WAIT_MS, RETRY_AFTER_START_MS, TURN_STEPS_MAX};
+use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS, RETRY_AFTER_START_MS};
 use crate::types::metrics::Stage;
 
 /// What deciding keeps between decisions to be fast: nothing that changes an answer.
@@ -72,29 +72,29 @@ impl Frames {
 }
 
 impl ShardLeader {
-    pub(super) fn decide(&mut self, mut ask: Box<DecideAsk>, leader: Leader) {
-        ask.call.idempotency = ask.call.idempotency.map(|key| known_under(key, leader));
+    pub(super) fn decide(&mut self, mut request: Box<DecideRequest>, leader: Leader) {
+        request.call.idempotency = request.call.idempotency.map(|key| known_under(key, leader));
         let begun = Instant::now();
-        ask.course.enter(Stage::Decide, begun);
-        if ask.call.deadline <= begun {
-            ask.reply.send(Err(Error::Expired));
+        request.stage_timer.enter(Stage::Decide, begun);
+        if request.call.deadline <= begun {
+            request.reply.send(Err(Error::Expired));
             return;
         }
-        let in_force = self.around.views.load();
-        let Some(view) = in_force.tenants.get(&ask.request.tenant).cloned() else {
-            let error = Error::UnknownTenant(ask.request.tenant.to_string());
-            ask.reply.send(Err(error));
+        let in_force = self.context.views.load();
+        let Some(view) = in_force.tenants.get(&request.request.tenant).cloned() else {
+            let error = Error::UnknownTenant(request.request.tenant.to_string());
+            request.reply.send(Err(error));
             return;
         };
         let now = self.now();
-        let id = ProfileId { tenant: ask.request.tenant.clone(), customer: ask.request.customer.clone() };
+        let id = ProfileId { tenant: request.request.tenant.clone(), customer: request.request.customer.clone() };
         if let Some(Err(refusal)) = self.pending.view(&self.state).profile(&id).map(|profile| profile.is_home(now)) {
             let until = self.pending.touched_profile(&id);
-            self.refuse_when(until, Work::Ask(Ask::Decide(ask)), refused(&refusal));
+            self.refuse_when(until, Work::ShardRequest(ShardRequest::Decide(request)), refused(&refusal));
             return;
         }
-        if let Some(earlier) = ask.call.supersedes
-            && first_call(&self.pending.view(&self.state), &id, &ask.call, now).is_none()
+        if let Some(earlier) = request.call.supersedes
+            && first_call(&self.pending.view(&self.state), &id, &request.call, now).is_none()
         {
             // Given back first, in the same turn: this decision reads the overlay, and so finds the units.
             let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
@@ -102,134 +102,146 @@ impl ShardLeader {
             self.write(op, Origin::Own, leader);
         }
         let budget = view.catalog.quotas().decision_steps;
-        let (plan, revision) = match ask.offloaded.take() {
+        let (plan, revision) = match request.offloaded.take() {
             Some(done) if done.is_fresh(self.pending.view(&self.state).profile(&id), now) => (done.plan, done.revision),
-            Some(_) => return self.offload(ask, id, view, in_force.revision),
-            None => match guarded(|| self.planner(&ask, &id, &view, now, budget.min(TURN_STEPS_MAX)).plan()) {
-                Err(Error::OverBudget { .. }) if budget > TURN_STEPS_MAX => {
-                    return self.offload(ask, id, view, in_force.revision);
+            Some(_) => return self.offload(request, id, view, in_force.revision),
+            None => match guarded(|| self.planner(&request, &id, &view, now, budget.min(BATCH_STEPS_MAX)).plan()) {
+                Err(Error::OverBudget { .. }) if budget > BATCH_STEPS_MAX => {
+                    return self.offload(request, id, view, in_force.revision);
                 }
                 plan => (plan, in_force.revision),
             },
         };
         match plan {
-            Ok(plan) => self.carry_out(ask, id, plan, revision, leader),
+            Ok(plan) => self.carry_out(request, id, plan, revision, leader),
             Err(error) => {
                 if error == Error::Poisonous {
                     self.panicked("deciding");
                 }
-                self.around.background.count(&id.tenant, &error);
-                self.refuse_when(self.pending.touched_profile(&id), Work::Ask(Ask::Decide(ask)), error);
+                self.context.background.count(&id.tenant, &error);
+                self.refuse_when(
+                    self.pending.touched_profile(&id),
+                    Work::ShardRequest(ShardRequest::Decide(request)),
+                    error,
+                );
             }
         }
     }
 
     /// Answers with a plan, proposes what it takes, or waits for units.
-    fn carry_out(&mut self, mut ask: Box<DecideAsk>, id: ProfileId, plan: Plan, revision: Revision, leader: Leader) {
+    fn carry_out(
+        &mut self,
+        mut request: Box<DecideRequest>,
+        id: ProfileId,
+        plan: Plan,
+        revision: Revision,
+        leader: Leader,
+    ) {
         let Plan { raw, take, enrolments, missed } = plan;
         if !missed.is_empty() {
-            let waits = raw.decided.decision.remarks.budget_limited && !ask.waited && self.taker.may_have(&missed);
-            self.taker.want(&missed);
+            let waits =
+                raw.decided.decision.remarks.budget_limited && !request.waited && self.escrow_client.may_have(&missed);
+            self.escrow_client.want(&missed);
             if waits {
-                self.taker.send(&self.state, &self.around.meta);
+                self.escrow_client.send(&self.state, &self.context.meta);
                 let now = Instant::now();
-                ask.course.enter(Stage::Units, now);
+                request.stage_timer.enter(Stage::Units, now);
                 let until = now + Duration::from_millis(ESCROW_WAIT_MS);
-                return self.park(until.min(ask.call.deadline), *ask);
+                return self.park(until.min(request.call.deadline), *request);
             }
         }
         let Some(take) = take else {
             // What takes nothing writes nothing; it waits only for what it has read.
             let until =
                 self.pending.touched_profile(&id).max(self.pending.touched_escrow().filter(|_| !raw.decided.duplicate));
-            self.answer_decision(until, ask, raw);
+            self.answer_decision(until, request, raw);
             return;
         };
-        let supersedes = ask.call.supersedes.is_some();
+        let supersedes = request.call.supersedes.is_some();
         let view = Arc::clone(&raw.decided.view);
         let op = self.measure_take(take, &id, &view, raw.decided.at);
         let op = enrolments.into_iter().fold(op, ShardOp::enrolling);
         let command = self.command(op, revision, leader);
-        match self.foresee(&command, leader) {
-            Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Decide(ask, raw), &command, refusal),
+        match self.apply_speculatively(&command, leader) {
+            Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Decide(request, raw), &command, refusal),
             Ok((sequence, outcome)) => {
                 if supersedes {
                     // The old units do not go without the new ones being taken.
                     self.join_last();
                 }
-                ask.course.enter(Stage::Commit, Instant::now());
-                self.form(sequence, command, outcome, Origin::Decide(ask, raw));
+                request.stage_timer.enter(Stage::Commit, Instant::now());
+                self.enqueue(sequence, command, outcome, Origin::Decide(request, raw));
             }
-            Err(error) => self.fail(Origin::Decide(ask, raw), &error),
+            Err(error) => self.fail(Origin::Decide(request, raw), &error),
         }
         self.trim(id, &view, leader);
     }
 
     /// What deciding keeps between decisions may be half written.
     pub(super) fn panicked(&mut self, what: &str) {
-        tracing::error!(shard = self.around.shard.0, what, "a request makes this panic; it is refused");
+        tracing::error!(shard = self.context.shard.0, what, "a request makes this panic; it is refused");
         self.frames = Frames::default();
     }
 
-    pub(super) fn settle_decision(&mut self, ask: Box<DecideAsk>, mut raw: Box<Raw>, outcome: Outcome) {
+    pub(super) fn answer_applied_decision(&mut self, request: Box<DecideRequest>, mut raw: Box<Raw>, outcome: Outcome) {
         match outcome {
             // Another call with its key came first. From the start, it is a retry.
-            Outcome::Took(Took { first_answer: Some(_), .. }) => self.begin_again(Ask::Decide(ask)),
+            Outcome::Took(Took { first_answer: Some(_), .. }) => self.begin_again(ShardRequest::Decide(request)),
             Outcome::Took(Took { decision, at, first_answer: None }) => {
                 (raw.decided.id, raw.decided.at) = (decision, at);
-                ask.answer(raw);
+                request.answer(raw);
             }
             Outcome::Released { .. } | Outcome::Responded(_) | Outcome::Done => {
-                ask.answer(raw);
+                request.answer(raw);
             }
             Outcome::Refused(refusal) => {
                 let op = ShardOp::Tick;
                 let command = self.command(op, raw.decided.view.revision, Leader::default());
-                self.reconsider(Origin::Decide(ask, raw), &command, refusal);
+                self.reconsider(Origin::Decide(request, raw), &command, refusal);
             }
         }
     }
 
-    pub(super) fn respond(&mut self, mut ask: Box<RespondAsk>, leader: Leader) {
-        ask.call.idempotency = ask.call.idempotency.map(|key| known_under(key, leader));
-        if ask.call.deadline <= Instant::now() {
-            ask.reply.send(Err(Error::Expired));
+    pub(super) fn respond(&mut self, mut request: Box<RecordRequest>, leader: Leader) {
+        request.call.idempotency = request.call.idempotency.map(|key| known_under(key, leader));
+        if request.call.deadline <= Instant::now() {
+            request.reply.send(Err(Error::Expired));
             return;
         }
-        let in_force = self.around.views.load();
-        let Some(view) = in_force.tenants.get(ask.told.tenant()).cloned() else {
-            let error = Error::UnknownTenant(ask.told.tenant().to_string());
-            ask.reply.send(Err(error));
+        let in_force = self.context.views.load();
+        let Some(view) = in_force.tenants.get(request.told.tenant()).cloned() else {
+            let error = Error::UnknownTenant(request.told.tenant().to_string());
+            request.reply.send(Err(error));
             return;
         };
-        let Some(key) = ask.call.idempotency else {
-            ask.reply.send(Err(Error::Invalid("what happened needs an idempotency key".to_owned())));
+        let Some(key) = request.call.idempotency else {
+            request.reply.send(Err(Error::Invalid("what happened needs an idempotency key".to_owned())));
             return;
         };
-        self.trim(ProfileId { tenant: view.tenant.clone(), customer: ask.told.customer().clone() }, &view, leader);
+        self.trim(ProfileId { tenant: view.tenant.clone(), customer: request.told.customer().clone() }, &view, leader);
         // What makes this program panic costs its own answer, and not the shard.
-        let op = match catch_unwind(AssertUnwindSafe(|| self.plan_told(&ask.told, key, &view))) {
+        let op = match catch_unwind(AssertUnwindSafe(|| self.plan_told(&request.told, key, &view))) {
             Ok(Ok(op)) => op,
             Ok(Err(error)) => {
-                ask.reply.send(Err(error));
+                request.reply.send(Err(error));
                 return;
             }
             Err(_) => {
                 self.panicked("planning what happened");
-                ask.reply.send(Err(Error::Poisonous));
+                request.reply.send(Err(Error::Poisonous));
                 return;
             }
         };
         let command = self.command(op, in_force.revision, leader);
-        match self.foresee(&command, leader) {
-            Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Respond(ask), &command, refusal),
-            Ok((sequence, outcome)) => self.form(sequence, command, outcome, Origin::Respond(ask)),
-            Err(error) => self.fail(Origin::Respond(ask), &error),
+        match self.apply_speculatively(&command, leader) {
+            Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Respond(request), &command, refusal),
+            Ok((sequence, outcome)) => self.enqueue(sequence, command, outcome, Origin::Respond(request)),
+            Err(error) => self.fail(Origin::Respond(request), &error),
         }
     }
 
     /// The command that records what happened, and what metrics make of it.
-    fn plan_told(&mut self, told: &Told, key: CallKey, view: &TenantView) -> Result<ShardOp, Error> {
+    fn plan_told(&mut self, told: &CustomerEvent, key: CallKey, view: &TenantView) -> Result<ShardOp, Error> {
         let now = self.now();
         let (_, _, frame) = self.frames.workbench(view, now);
         let at = Moment { now, frame };
@@ -239,10 +251,10 @@ impl ShardLeader {
         let at = view.snapshot.customer_instant(subject, now).unwrap_or(at);
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
         let request = match told {
-            Told::Event(request) => {
+            CustomerEvent::Event(request) => {
                 return Ok(measure_event(&view.catalog, subject.profile, request, idempotency, &at));
             }
-            Told::Outcome(request) => request,
+            CustomerEvent::Outcome(request) => request,
         };
         let word = view.catalog.outcomes().word(request.outcome);
         let Some(outcome) = word.and_then(|word| view.catalog.outcomes().get(word)) else {
@@ -258,7 +270,7 @@ impl ShardLeader {
             customer: request.customer.clone(),
             idempotency,
             proposition,
-            audiences: request.audiences.clone(),
+            feature_bins: request.feature_bins.clone(),
             offer: request.offer,
             creative: request.creative,
             channel: request.channel,
@@ -286,7 +298,7 @@ impl ShardLeader {
         measuring::measure_take(&view.catalog, look.profile(id), take, &at)
     }
 
-    pub(super) fn settle_outcome(&mut self, ask: Box<RespondAsk>, outcome: Outcome) {
+    pub(super) fn answer_applied_outcome(&mut self, request: Box<RecordRequest>, outcome: Outcome) {
         let answer = match outcome {
             Outcome::Responded(responded) => Ok(Responded {
                 recorded: true,
@@ -296,44 +308,44 @@ impl ShardLeader {
                 over_cap: responded.over_cap,
             }),
             Outcome::Refused(refusal) => {
-                let command = self.command(ShardOp::Tick, self.around.views.revision(), Leader::default());
-                self.reconsider(Origin::Respond(ask), &command, refusal);
+                let command = self.command(ShardOp::Tick, self.context.views.revision(), Leader::default());
+                self.reconsider(Origin::Respond(request), &command, refusal);
                 return;
             }
             Outcome::Took(_) | Outcome::Released { .. } | Outcome::Done => Err(Error::Unknown),
         };
-        ask.reply.send(answer);
+        request.reply.send(answer);
     }
 
-    pub(super) fn read(&mut self, read: ReadAsk) {
+    pub(super) fn read(&mut self, read: ReadRequest) {
         match read {
-            ReadAsk::Profile { tenant, customer, reply } => {
+            ReadRequest::Profile { tenant, customer, reply } => {
                 let id = ProfileId { tenant, customer };
                 if let Some(until) = self.pending.touched_profile(&id) {
                     let ProfileId { tenant, customer } = id;
-                    self.answer_read_later(until, ReadAsk::Profile { tenant, customer, reply });
+                    self.answer_read_later(until, ReadRequest::Profile { tenant, customer, reply });
                     return;
                 }
                 let known = self.state.profile(&id).map_or(Ok(()), |profile| profile.is_home(self.now()));
                 reply.send(known.map(|()| self.profile(&id)).map_err(|refusal| refused(&refusal)));
             }
-            ReadAsk::Inputs { request, reply } => {
-                let Some(view) = self.around.views.tenant(&request.tenant) else {
+            ReadRequest::Inputs { request, reply } => {
+                let Some(view) = self.context.views.tenant(&request.tenant) else {
                     reply.send(Err(Error::UnknownTenant(request.tenant.to_string())));
                     return;
                 };
-                let now = self.around.clock.wall().max(self.state.log_time());
+                let now = self.context.clock.wall().max(self.state.log_time());
                 let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
                 if let Some(Err(refusal)) = self.state.profile(&id).map(|profile| profile.is_home(now)) {
                     reply.send(Err(refused(&refusal)));
                     return;
                 }
                 let (_, _, frame) = self.frames.workbench(&view, now);
-                let seed = self.around.entropy.u64();
+                let seed = self.context.entropy.u64();
                 let pending = proffer_engine::profile::pending::Pending::new();
                 let at = Moment { now, frame };
                 let (state, masked) = (self.state.excerpt(&id), Vec::new());
-                let learned = self.around.learning.of(&view.tenant);
+                let learned = self.context.learning.of(&view.tenant);
                 reply.send(Ok(Inputs {
                     state,
                     pending,
@@ -347,10 +359,10 @@ impl ShardLeader {
                     present: None,
                 }));
             }
-            ReadAsk::State { reply } => {
+            ReadRequest::State { reply } => {
                 reply.send(Ok(self.share()));
             }
-            ReadAsk::Escrow { accounts, reply } => {
+            ReadRequest::Escrow { accounts, reply } => {
                 let as_of = self.state.log_time();
                 let held = accounts.into_iter().filter_map(|account| {
                     let held = self.state.account(account)?;
@@ -383,7 +395,7 @@ impl ShardLeader {
             segments,
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.to_vec(),
-            dealings: profile.dealings.clone(),
+            interactions: profile.interactions.clone(),
         })
     }
 }
@@ -447,7 +459,7 @@ pub(super) fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Tim
 
 /// What a key is known by: the same under every leader.
 fn known_under(key: CallKey, leader: Leader) -> CallKey {
-    if is(Bug::KeysForgottenOnFailover) {
+    if is(InjectedFault::KeysForgottenOnFailover) {
         CallKey { key: key.key & !0xFFFF | u128::from(leader.term), ..key }
     } else {
         key

@@ -9,7 +9,7 @@ use std::time::Duration;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::measured::{Measured, MeasuredOp};
 use proffer_engine::profile::merging::MergeStep;
@@ -17,13 +17,13 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::inbox::meta::MetaDoor;
+use crate::inbox::meta::MetaInbox;
 use crate::inbox::shard_request::Notice;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, SOFT_SHARES};
 
 /// One shard's dealings with the ledger.
-pub(crate) struct Taker {
+pub(crate) struct EscrowClient {
     shard: ShardId,
     /// Written since the last report.
     touched: BTreeSet<AccountId>,
@@ -48,9 +48,9 @@ pub(crate) struct Taker {
     last_round: Instant,
 }
 
-impl Taker {
+impl EscrowClient {
     pub(crate) fn new(shard: ShardId) -> Self {
-        Taker {
+        EscrowClient {
             shard,
             touched: BTreeSet::new(),
             used: BTreeSet::new(),
@@ -98,7 +98,7 @@ impl Taker {
             ShardOp::Merge(merge) => {
                 self.note_held(state, &merge.tenant, &merge.customer);
                 let held = match &merge.step {
-                    MergeStep::Receive(luggage) => &luggage.held[..],
+                    MergeStep::Receive(transfer) => &transfer.held[..],
                     MergeStep::Reopen => state.sealed(&merge.tenant, &merge.customer),
                     MergeStep::Expect { .. }
                     | MergeStep::Seal { .. }
@@ -148,7 +148,7 @@ impl Taker {
     }
 
     /// Reports what the ledger has to know now: units that went back, units wished for.
-    pub(crate) fn send(&mut self, state: &ShardState, meta: &MetaDoor) {
+    pub(crate) fn send(&mut self, state: &ShardState, meta: &MetaInbox) {
         let used = std::mem::take(&mut self.used);
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(&used);
@@ -187,12 +187,12 @@ impl Taker {
 
     /// Once a round: what is not known to be booked is reported again, and empty pools are asked again for what is still
     /// wanted. `true`: a round was made.
-    pub(crate) fn round(&mut self, state: &ShardState, meta: &MetaDoor, now: Instant) -> bool {
+    pub(crate) fn round(&mut self, state: &ShardState, meta: &MetaInbox, now: Instant) -> bool {
         if now < self.last_round + Duration::from_millis(LEDGER_ROUND_MS) {
             return false;
         }
         self.last_round = now;
-        if is(Bug::SaidOnce) {
+        if is(InjectedFault::SaidOnce) {
             return false;
         }
         self.asked.clear();
@@ -233,7 +233,7 @@ impl Taker {
     }
 
     /// Takes in what the ledger says; returns what of it the shard has to commit.
-    pub(crate) fn hear(&mut self, look: &impl Look, notice: Notice) -> Vec<EscrowMessage> {
+    pub(crate) fn hear(&mut self, look: &impl StateReader, notice: Notice) -> Vec<EscrowMessage> {
         let mut told = Vec::new();
         for message in notice.messages {
             let id = message.account;
@@ -305,8 +305,8 @@ impl Taker {
     /// Whatever is done to a profile first takes out what has lapsed.
     fn note_held(&mut self, state: &ShardState, tenant: &TenantId, customer: &CustomerId) {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        let Some(dealings) = state.profile(&id).and_then(|profile| profile.dealings.as_ref()) else { return };
-        for account in dealings.reservations.iter().filter_map(|held| global(&held.account)) {
+        let Some(interactions) = state.profile(&id).and_then(|profile| profile.interactions.as_ref()) else { return };
+        for account in interactions.reservations.iter().filter_map(|held| global(&held.account)) {
             self.touched.insert(account);
             self.freed.insert(account);
         }
@@ -345,58 +345,61 @@ mod tests {
         }
     }
 
-    fn commit(taker: &mut Taker, state: &mut ShardState, message: EscrowMessage) {
+    fn commit(escrow_client: &mut EscrowClient, state: &mut ShardState, message: EscrowMessage) {
         let leader = Leader { term: 1, replica: 1 };
         let op = ShardOp::Escrow(vec![message]);
         let command = ShardCommand::V1(ShardCommandV1 { op, now: Timestamp(1), revision: Default::default(), leader });
-        taker.note(state, &command);
+        escrow_client.note(state, &command);
         apply(state, Position { leader, index: 1 }, &command);
     }
 
     #[test]
     fn the_ledger_is_not_asked_again_before_its_answer_is_committed() {
-        let (mut taker, mut state, meta) = (Taker::new(ShardId(0)), ShardState::new(), MetaDoor::default());
-        commit(&mut taker, &mut state, granted(1));
-        taker.want(&[ACCOUNT]);
-        taker.send(&state, &meta);
-        assert!(!taker.is_settled());
-        let told = taker.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
+        let (mut escrow_client, mut state, meta) =
+            (EscrowClient::new(ShardId(0)), ShardState::new(), MetaInbox::default());
+        commit(&mut escrow_client, &mut state, granted(1));
+        escrow_client.want(&[ACCOUNT]);
+        escrow_client.send(&state, &meta);
+        assert!(!escrow_client.is_settled());
+        let told = escrow_client.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
         assert_eq!(told, [granted(2)]);
-        taker.want(&[ACCOUNT]);
-        taker.send(&state, &meta);
+        escrow_client.want(&[ACCOUNT]);
+        escrow_client.send(&state, &meta);
         // An answer to what was said before the grant: it brings nothing, and says nothing of the pool.
-        commit(&mut taker, &mut state, granted(2));
-        assert!(taker.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() }).is_empty());
-        assert!(taker.may_have(&[ACCOUNT]), "the pool is not taken for empty");
+        commit(&mut escrow_client, &mut state, granted(2));
+        assert!(escrow_client.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() }).is_empty());
+        assert!(escrow_client.may_have(&[ACCOUNT]), "the pool is not taken for empty");
     }
 
     #[test]
     fn what_changed_after_a_report_is_not_booked_by_its_answer() {
-        let (mut taker, mut state, meta) = (Taker::new(ShardId(0)), ShardState::new(), MetaDoor::default());
-        commit(&mut taker, &mut state, granted(3));
-        taker.send(&state, &meta);
+        let (mut escrow_client, mut state, meta) =
+            (EscrowClient::new(ShardId(0)), ShardState::new(), MetaInbox::default());
+        commit(&mut escrow_client, &mut state, granted(3));
+        escrow_client.send(&state, &meta);
         let report = |state: &ShardState| state.account(ACCOUNT).unwrap().report(ACCOUNT, state.log_time());
         let before = report(&state);
         // All goes back, and the report that says so is lost; the answer to the one before is not.
-        commit(&mut taker, &mut state, EscrowMessage { recall: Recall::All, ..granted(3) });
-        taker.send(&state, &meta);
+        commit(&mut escrow_client, &mut state, EscrowMessage { recall: Recall::All, ..granted(3) });
+        escrow_client.send(&state, &meta);
         assert_eq!(report(&state).returned, 3);
         let answers = |booked| Notice { messages: vec![granted(3)], booked: vec![booked], ..Notice::default() };
-        taker.hear(&state, answers(before));
-        assert!(taker.unbooked.contains(&ACCOUNT), "it is reported again");
-        taker.hear(&state, answers(report(&state)));
-        assert!(!taker.unbooked.contains(&ACCOUNT), "once is enough");
+        escrow_client.hear(&state, answers(before));
+        assert!(escrow_client.unbooked.contains(&ACCOUNT), "it is reported again");
+        escrow_client.hear(&state, answers(report(&state)));
+        assert!(!escrow_client.unbooked.contains(&ACCOUNT), "once is enough");
     }
 
     #[test]
     fn a_pool_that_answers_with_nothing_is_left_alone() {
-        let (mut taker, mut state, meta) = (Taker::new(ShardId(0)), ShardState::new(), MetaDoor::default());
-        commit(&mut taker, &mut state, granted(1));
-        taker.want(&[ACCOUNT]);
-        taker.send(&state, &meta);
-        taker.hear(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
-        assert!(!taker.may_have(&[ACCOUNT]));
-        taker.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
-        assert!(taker.may_have(&[ACCOUNT]), "until units are announced");
+        let (mut escrow_client, mut state, meta) =
+            (EscrowClient::new(ShardId(0)), ShardState::new(), MetaInbox::default());
+        commit(&mut escrow_client, &mut state, granted(1));
+        escrow_client.want(&[ACCOUNT]);
+        escrow_client.send(&state, &meta);
+        escrow_client.hear(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
+        assert!(!escrow_client.may_have(&[ACCOUNT]));
+        escrow_client.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
+        assert!(escrow_client.may_have(&[ACCOUNT]), "until units are announced");
     }
 }

@@ -9,7 +9,7 @@ use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::Revision;
 use proffer_engine::learn::Learned;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::pending::Pending;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::view::{EscrowView, Instant as Moment};
@@ -19,7 +19,7 @@ use proffer_engine::time::Timestamp;
 use crate::catalogue::view::TenantView;
 use crate::inbox::dry_run::{Inputs, Raw};
 use crate::inbox::planned::{Offloaded, Plan, Searched, offers_on_page};
-use crate::inbox::shard_request::{Ask, DecideAsk};
+use crate::inbox::shard_request::{DecideRequest, ShardRequest};
 use crate::requests::{Decided, Degraded};
 use crate::shard::deciding::{decision_id, expiries, idempotency, seed_of};
 use crate::shard::leader::ShardLeader;
@@ -30,7 +30,7 @@ use crate::types::task;
 
 /// The inputs and buffers of one plan.
 pub(super) struct Planner<'a> {
-    pub(super) ask: &'a DecideAsk,
+    pub(super) incoming: &'a DecideRequest,
     pub(super) id: &'a ProfileId,
     pub(super) state: &'a ShardState,
     pub(super) pending: &'a Pending,
@@ -46,36 +46,36 @@ impl ShardLeader {
     /// Returns a planner over the shard's own state, with a budget of `steps`.
     pub(super) fn planner<'a>(
         &'a mut self,
-        ask: &'a DecideAsk,
+        incoming: &'a DecideRequest,
         id: &'a ProfileId,
         view: &'a Arc<TenantView>,
         now: Timestamp,
         steps: u32,
     ) -> Planner<'a> {
-        let seed = ask.call.idempotency.map_or_else(|| self.around.entropy.u64(), |key| seed_of(id, key));
+        let seed = incoming.call.idempotency.map_or_else(|| self.context.entropy.u64(), |key| seed_of(id, key));
         let (binding, scratch, frame) = self.frames.workbench(view, now);
         scratch.steps = Some(steps);
-        let (learned, at) = (self.around.learning.of(&view.tenant), Moment { now, frame });
-        Planner { ask, id, state: &self.state, pending: &self.pending, view, learned, at, seed, binding, scratch }
+        let (learned, at) = (self.context.learning.of(&view.tenant), Moment { now, frame });
+        Planner { incoming, id, state: &self.state, pending: &self.pending, view, learned, at, seed, binding, scratch }
     }
 
     /// Plans on a background thread with the tenant's whole budget. The call then queues again, with its plan.
     pub(super) fn offload(
         &mut self,
-        mut ask: Box<DecideAsk>,
+        mut incoming: Box<DecideRequest>,
         id: ProfileId,
         view: Arc<TenantView>,
         revision: Revision,
     ) {
-        let Planner { state, pending, learned, at, seed, .. } = self.planner(&ask, &id, &view, self.now(), 0);
+        let Planner { state, pending, learned, at, seed, .. } = self.planner(&incoming, &id, &view, self.now(), 0);
         let (state, pending, tenant) = (state.excerpt(&id), pending.clone(), id.tenant.clone());
         let work = move || {
-            if ask.reply.is_abandoned() {
+            if incoming.reply.is_abandoned() {
                 return None;
             }
             let (binding, scratch) = (&mut Binding::new(), &mut Scratch::new());
             let planner = Planner {
-                ask: &ask,
+                incoming: &incoming,
                 id: &id,
                 state: &state,
                 pending: &pending,
@@ -88,13 +88,13 @@ impl ShardLeader {
             };
             let plan = guarded(|| planner.plan());
             let profile = pending.view(&state).profile(&id).cloned();
-            ask.offloaded = Some(Box::new(Offloaded { plan, revision, profile, at: at.now }));
-            Some(ask)
+            incoming.offloaded = Some(Box::new(Offloaded { plan, revision, profile, at: at.now }));
+            Some(incoming)
         };
-        let (background, door) = (Arc::clone(&self.around.background), Arc::clone(&self.around.door));
+        let (background, inbox) = (Arc::clone(&self.context.background), Arc::clone(&self.context.inbox));
         task::spawn(async move {
-            if let Ok(Some(ask)) = background.run(&tenant, work).await {
-                door.resume(tenant, Ask::Decide(ask));
+            if let Ok(Some(incoming)) = background.run(&tenant, work).await {
+                inbox.resume(tenant, ShardRequest::Decide(incoming));
             }
         });
     }
@@ -118,19 +118,19 @@ impl Planner<'_> {
     }
 
     fn decide(self) -> Result<Plan, Error> {
-        let Planner { ask, id, state, pending, view, learned, at, seed, binding, scratch } = self;
+        let Planner { incoming, id, state, pending, view, learned, at, seed, binding, scratch } = self;
         let now = at.now;
-        let barren = ask.contended >= CONTENTION_TRIES;
-        let mut request = ask.request.clone();
+        let barren = incoming.contended >= CONTENTION_TRIES;
+        let mut request = incoming.request.clone();
         let explain = std::mem::replace(&mut request.explain, Explain::Off);
-        request.exclude_offers.extend(&ask.masked);
+        request.exclude_offers.extend(&incoming.masked);
 
         let look = pending.view(state);
-        request.exclude_offers.extend(offers_on_page(&look, id, &ask.call, now));
+        request.exclude_offers.extend(offers_on_page(&look, id, &incoming.call, now));
 
         let escrow = Searched::new(&look, view.number, barren);
         let noting = Noting::new(&escrow);
-        let seen: &dyn EscrowView = if ask.call.trace { &noting } else { &escrow };
+        let seen: &dyn EscrowView = if incoming.call.trace { &noting } else { &escrow };
         let mut decision =
             decide(&view.snapshot, look.subject(id), binding, seen, &learned, &request, &at, seed, scratch);
         if let Some(spender) = decision.remarks.over_budget {
@@ -140,38 +140,38 @@ impl Planner<'_> {
         let missed = if barren { Vec::new() } else { escrow.missed.into_inner() };
         // Whatever still takes units lost three times: it is left out. What is refused even so waits for a policy or the
         // mandatory limit: then only what takes nothing at all is left, and that no one refuses.
-        let contention = match (barren, ask.contended > CONTENTION_TRIES) {
+        let contention = match (barren, incoming.contended > CONTENTION_TRIES) {
             (false, _) => Contention::None,
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
         };
         contention.withhold(&mut decision);
-        let trace = ask.call.trace.then(|| {
-            let (refused, learned) = (ask.masked.clone(), Arc::clone(&learned));
+        let trace = incoming.call.trace.then(|| {
+            let (refused, learned) = (incoming.masked.clone(), Arc::clone(&learned));
             let (rows, strata) = (scratch.take_rows(), scratch.strata());
             let read = Read { at, seed, escrow: noted, refused, contention, learned, rows, strata };
             Box::new(Trace::new(look.subject(id), &request, read, &decision))
         });
 
-        let decision_id = decision_id(seed, now, ask.proposed);
+        let decision_id = decision_id(seed, now, incoming.proposed);
         let held = look.escrow(view.number);
         let enrolments = enrolments_of(&view.snapshot, look.profile(id), &request, &decision, &at);
         let taking = Taking {
             decision: decision_id,
-            idempotency: ask
+            idempotency: incoming
                 .call
                 .idempotency
                 .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
-            supersedes: ask.call.supersedes,
+            supersedes: incoming.call.supersedes,
             contended: barren,
             enrols: !enrolments.is_empty(),
-            page: ask.call.page,
+            page: incoming.call.page,
         };
         let take = take_of(&view.snapshot, look.subject(id), binding, &held, &request, &decision, &at, taking);
         let inputs = (explain != Explain::Off).then(|| {
             let (state, pending) = (state.excerpt(id), pending.clone());
             let request = Request { explain, ..request };
-            let masked = ask.masked.clone();
+            let masked = incoming.masked.clone();
             let view = Arc::clone(view);
             Box::new(Inputs { state, pending, view, learned, request, at, seed, masked, barren, present: None })
         });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
@@ -17,24 +17,28 @@ use crate::types::error::Error;
 use crate::types::metrics::Times;
 
 /// Returns the earlier call with the same key.
-pub(super) fn first_call(look: &impl Look, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {
+pub(super) fn first_call(look: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {
     let key = call.idempotency?.key;
-    look.profile(id)?.dealings.as_ref()?.keyed.iter().find(|keyed| keyed.key == key && now < keyed.until).cloned()
+    look.profile(id)?.interactions.as_ref()?.keyed.iter().find(|keyed| keyed.key == key && now < keyed.until).cloned()
 }
 
 impl Planner<'_> {
     /// The answer to a call whose key was answered before; `None`: it was not.
     pub(super) fn repeat(&mut self) -> Option<Result<Box<Raw>, Error>> {
-        let first = first_call(&self.pending.view(self.state), self.id, &self.ask.call, self.at.now)?;
-        Some(if first.body == self.ask.call.idempotency?.body { self.replay(first) } else { Err(Error::KeyReused) })
+        let first = first_call(&self.pending.view(self.state), self.id, &self.incoming.call, self.at.now)?;
+        Some(if first.body == self.incoming.call.idempotency?.body {
+            self.replay(first)
+        } else {
+            Err(Error::KeyReused)
+        })
     }
 
     /// Repeats the first answer, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
     fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Raw>, Error> {
-        let Planner { ask, view, seed, .. } = *self;
+        let Planner { incoming, view, seed, .. } = *self;
         let look = self.pending.view(self.state);
-        let (mut request, subject) = (ask.request.clone(), look.subject(self.id));
-        if let Some((profile, page)) = subject.profile.zip(ask.call.page) {
+        let (mut request, subject) = (incoming.request.clone(), look.subject(self.id));
+        if let Some((profile, page)) = subject.profile.zip(incoming.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));
         }
         let situation = Situation {

@@ -7,13 +7,13 @@ use proffer_engine::profile::command::{ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Sequence;
 
 use crate::inbox::dry_run::Raw;
-use crate::inbox::shard_request::{Ask, DecideAsk, ReadAsk, RespondAsk};
+use crate::inbox::shard_request::{DecideRequest, ReadRequest, RecordRequest, ShardRequest};
 use crate::shard::tally::Tally;
 use crate::types::error::Error;
 use crate::types::shard_command::Command;
 
 /// A command on its way into the log.
-pub(super) struct Deed {
+pub(super) struct PendingCommand {
     pub(super) sequence: Sequence,
     pub(super) command: Command,
     pub(super) bytes: usize,
@@ -26,8 +26,8 @@ pub(super) struct Deed {
 
 /// Who waits for a deed.
 pub(super) enum Origin {
-    Decide(Box<DecideAsk>, Box<Raw>),
-    Respond(Box<RespondAsk>),
+    Decide(Box<DecideRequest>, Box<Raw>),
+    Respond(Box<RecordRequest>),
     Write(Arc<Tally>),
     /// Nobody: ticks and escrow.
     Own,
@@ -42,9 +42,9 @@ pub(super) struct Waiter {
 }
 
 pub(super) enum Answer {
-    Decide(Box<DecideAsk>, Box<Raw>),
+    Decide(Box<DecideRequest>, Box<Raw>),
     /// Read again when it is time: cheaper than to keep what it would have said.
-    Read(ReadAsk),
+    Read(ReadRequest),
     /// Refused for what is pending.
     Refused(Work, Error),
 }
@@ -53,7 +53,7 @@ impl Answer {
     /// Nobody waits for it any more.
     pub(super) fn is_abandoned(&self) -> bool {
         match self {
-            Answer::Decide(ask, _) => ask.reply.is_abandoned(),
+            Answer::Decide(request, _) => request.reply.is_abandoned(),
             Answer::Read(read) => read.is_abandoned(),
             Answer::Refused(work, _) => work.is_abandoned(),
         }
@@ -62,7 +62,7 @@ impl Answer {
 
 /// Something to do.
 pub(super) enum Work {
-    Ask(Ask),
+    ShardRequest(ShardRequest),
     Op(ShardOp, Arc<Tally>),
     Own(ShardOp),
 }
@@ -71,7 +71,7 @@ impl Work {
     /// Nobody waits for it any more.
     pub(super) fn is_abandoned(&self) -> bool {
         match self {
-            Work::Ask(ask) => ask.is_abandoned(),
+            Work::ShardRequest(request) => request.is_abandoned(),
             Work::Op(_, tally) => tally.is_abandoned(),
             Work::Own(_) => false,
         }
@@ -82,8 +82,8 @@ impl Origin {
     /// Doing it twice does no harm: it names its result, or carries a key.
     pub(super) fn may_be_repeated(&self) -> bool {
         match self {
-            Origin::Decide(ask, _) => ask.call.idempotency.is_some(),
-            Origin::Respond(ask) => ask.call.idempotency.is_some(),
+            Origin::Decide(request, _) => request.call.idempotency.is_some(),
+            Origin::Respond(request) => request.call.idempotency.is_some(),
             Origin::Write(_) | Origin::Own => true,
             Origin::Doubted => false,
         }
@@ -100,8 +100,8 @@ impl Origin {
     /// Counts one more attempt and says how many there were.
     pub(super) fn count_try(&mut self) -> u8 {
         let tries = match self {
-            Origin::Decide(ask, _) => &mut ask.proposed,
-            Origin::Respond(ask) => &mut ask.proposed,
+            Origin::Decide(request, _) => &mut request.proposed,
+            Origin::Respond(request) => &mut request.proposed,
             Origin::Write(tally) => return tally.count_try(),
             Origin::Own | Origin::Doubted => return 1,
         };
@@ -113,8 +113,8 @@ impl Origin {
     pub(super) fn into_work(self, command: &Command) -> Option<Work> {
         let ShardCommand::V1(ShardCommandV1 { op, .. }) = &**command;
         Some(match self {
-            Origin::Decide(ask, _) => Work::Ask(Ask::Decide(ask)),
-            Origin::Respond(ask) => Work::Ask(Ask::Respond(ask)),
+            Origin::Decide(request, _) => Work::ShardRequest(ShardRequest::Decide(request)),
+            Origin::Respond(request) => Work::ShardRequest(ShardRequest::Respond(request)),
             Origin::Write(tally) => Work::Op(op.clone(), tally),
             Origin::Own => Work::Own(op.clone()),
             Origin::Doubted => return None,
@@ -124,8 +124,8 @@ impl Origin {
     /// It may have been applied, and is tried again.
     pub(super) fn doubt(&mut self) {
         match self {
-            Origin::Decide(ask, _) => ask.reply.doubt(),
-            Origin::Respond(ask) => ask.reply.doubt(),
+            Origin::Decide(request, _) => request.reply.doubt(),
+            Origin::Respond(request) => request.reply.doubt(),
             Origin::Write(tally) => tally.doubt(),
             Origin::Own | Origin::Doubted => {}
         }

@@ -22,7 +22,7 @@ const CRC_BYTES: usize = 4;
 
 /// A disk's identity after a start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Identity {
+pub struct DiskIdentity {
     /// Drawn when the disk was first used; no two disks have the same.
     pub disk_id: u128,
     /// Starts so far, this one included. Synced before the start goes on, so no two starts of a disk have the same.
@@ -130,16 +130,16 @@ pub enum IdentityError {
 ///
 /// # Errors
 /// See [`IdentityError`]; the disk must then not be used.
-pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<Identity, IdentityError> {
+pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<DiskIdentity, IdentityError> {
     let names = disk.list()?;
     let identity = if names.iter().any(|name| name == NAME) {
         let last = read(disk)?;
-        Identity { boots: last.boots + 1, ..last }
+        DiskIdentity { boots: last.boots + 1, ..last }
     } else if let Some(data) = names.iter().find(|name| *name != TEMPORARY) {
         return Err(IdentityError::Missing(data.clone()));
     } else {
         let disk_id = u128::from(entropy.u64()) << 64 | u128::from(entropy.u64());
-        Identity { disk_id, boots: 1, ..Identity::default() }
+        DiskIdentity { disk_id, boots: 1, ..DiskIdentity::default() }
     };
     if names.iter().any(|name| name == TEMPORARY) {
         disk.remove(TEMPORARY)?;
@@ -153,7 +153,7 @@ pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<Identity, Identit
 ///
 /// # Errors
 /// What the disk says.
-pub fn remember(disk: &dyn Disk, identity: &Identity) -> Result<(), IdentityError> {
+pub fn remember(disk: &dyn Disk, identity: &DiskIdentity) -> Result<(), IdentityError> {
     let encoded = codec::encode_stored("the disk's identity", &(FORMAT, identity.clone()));
     let crc = crc32c::crc32c(&encoded).to_le_bytes();
     disk.create(TEMPORARY)?;
@@ -168,7 +168,7 @@ pub fn remember(disk: &dyn Disk, identity: &Identity) -> Result<(), IdentityErro
 ///
 /// # Errors
 /// See [`IdentityError`].
-pub(crate) fn look(disk: &dyn Disk) -> Result<Option<Identity>, IdentityError> {
+pub(crate) fn look(disk: &dyn Disk) -> Result<Option<DiskIdentity>, IdentityError> {
     if !disk.list()?.iter().any(|name| name == NAME) {
         return Ok(None);
     }
@@ -177,11 +177,11 @@ pub(crate) fn look(disk: &dyn Disk) -> Result<Option<Identity>, IdentityError> {
 
 /// What a disk says of itself, without counting a start.
 #[cfg(test)]
-pub(crate) fn peek(disk: &dyn Disk) -> Identity {
+pub(crate) fn peek(disk: &dyn Disk) -> DiskIdentity {
     read(disk).expect("it was started")
 }
 
-fn read(disk: &dyn Disk) -> Result<Identity, IdentityError> {
+fn read(disk: &dyn Disk) -> Result<DiskIdentity, IdentityError> {
     let bytes = read_all(disk, NAME, BYTES_MAX)?;
     let (crc, encoded) = bytes.split_at_checked(CRC_BYTES).ok_or(IdentityError::Corrupt)?;
     if crc != crc32c::crc32c(encoded).to_le_bytes() {
@@ -209,7 +209,7 @@ mod tests {
         let cluster = Some(Belonging { peers: [(2, "b".to_owned())].into(), ..Belonging::founder(founding) });
         let last = Some(Position { leader: Leader { term: 4, replica: 5 }, index: 6 });
         let notes = Notes { unsynced: true, alone: [Group::Meta].into(), seen: [(7, Reach { term: 8, last })].into() };
-        let identity = Identity { disk_id: 0x0102, boots: 7, log: None, cluster, notes };
+        let identity = DiskIdentity { disk_id: 0x0102, boots: 7, log: None, cluster, notes };
         let disk = MemoryDisk::new();
         remember(&disk, &identity).unwrap();
         let belongs = [1, 2, 0, 1, 1, 0, 2, 0, 0, 1, 2, 1, b'b'];
@@ -226,11 +226,11 @@ mod tests {
         let first = start(&disk, &entropy).unwrap();
         assert_eq!(first.log, None);
         let cluster = Some(Belonging::founder(Founding::new([7; 16], 16)));
-        let known = Identity { log: Some(77), cluster, ..first };
+        let known = DiskIdentity { log: Some(77), cluster, ..first };
         remember(&disk, &known).unwrap();
         disk.cut_power(|_, _| 0);
         for boots in 2..4 {
-            assert_eq!(start(&disk, &entropy).unwrap(), Identity { boots, ..known.clone() });
+            assert_eq!(start(&disk, &entropy).unwrap(), DiskIdentity { boots, ..known.clone() });
         }
     }
 
@@ -238,7 +238,7 @@ mod tests {
     fn another_format_is_refused_untouched_with_the_remedy() {
         for (format, remedy) in [(0, "catalog export"), (FORMAT - 1, "proffer import"), (FORMAT + 1, "newer build")] {
             let disk = MemoryDisk::new();
-            let encoded = codec::encode(&(format, Identity::default()));
+            let encoded = codec::encode(&(format, DiskIdentity::default()));
             let bytes = [&crc32c::crc32c(&encoded).to_le_bytes()[..], &encoded].concat();
             disk.create(NAME).unwrap();
             disk.append(NAME, &bytes).unwrap();
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(first.boots, 1);
         for boots in 2..5 {
             disk.cut_power(|_, _| 0);
-            assert_eq!(start(&disk, &entropy).unwrap(), Identity { boots, ..first.clone() });
+            assert_eq!(start(&disk, &entropy).unwrap(), DiskIdentity { boots, ..first.clone() });
         }
         assert_ne!(start(&MemoryDisk::new(), &entropy).unwrap().disk_id, first.disk_id);
     }
@@ -271,7 +271,7 @@ mod tests {
                 disk.fail_after(calls);
                 start(&disk, &entropy).unwrap_err();
                 disk.cut_power(|_, unsynced| unsynced.min(torn));
-                assert_eq!(start(&disk, &entropy).unwrap(), Identity { boots: 2, ..first });
+                assert_eq!(start(&disk, &entropy).unwrap(), DiskIdentity { boots: 2, ..first });
             }
         }
     }

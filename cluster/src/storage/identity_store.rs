@@ -6,25 +6,25 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 use crate::ports::disk::Disk;
-use crate::ports::offload::{self, Lane, Offload};
-use crate::storage::identity::{self, Belonging, Identity, IdentityError};
+use crate::ports::offload::{self, Offload, Pool};
+use crate::storage::identity::{self, Belonging, DiskIdentity, IdentityError};
 
 /// See the module.
-pub(crate) struct Home {
+pub(crate) struct NodeIdentityStore {
     // Held while the disk is written to, so that a later change never lies under an earlier one.
-    identity: Mutex<Identity>,
+    identity: Mutex<DiskIdentity>,
     disk: Arc<dyn Disk>,
     offload: Arc<dyn Offload>,
 }
 
-impl Home {
+impl NodeIdentityStore {
     /// Of a disk that says this of itself.
-    pub(crate) fn new(identity: Identity, disk: Arc<dyn Disk>, offload: Arc<dyn Offload>) -> Self {
-        Home { identity: Mutex::new(identity), disk, offload }
+    pub(crate) fn new(identity: DiskIdentity, disk: Arc<dyn Disk>, offload: Arc<dyn Offload>) -> Self {
+        NodeIdentityStore { identity: Mutex::new(identity), disk, offload }
     }
 
     /// What the disk says.
-    pub(crate) async fn identity(&self) -> Identity {
+    pub(crate) async fn identity(&self) -> DiskIdentity {
         self.identity.lock().await.clone()
     }
 
@@ -32,7 +32,7 @@ impl Home {
     ///
     /// # Errors
     /// The disk failed: it says what it said before.
-    pub(crate) async fn change(&self, change: impl FnOnce(&mut Identity)) -> Result<(), IdentityError> {
+    pub(crate) async fn change(&self, change: impl FnOnce(&mut DiskIdentity)) -> Result<(), IdentityError> {
         let mut held = self.identity.lock().await;
         let mut next = held.clone();
         change(&mut next);
@@ -40,16 +40,16 @@ impl Home {
             return Ok(());
         }
         let (disk, kept) = (Arc::clone(&self.disk), next.clone());
-        let written = offload::call(&*self.offload, Lane::Bulk, move || identity::remember(&*disk, &kept)).await;
+        let written = offload::call(&*self.offload, Pool::Bulk, move || identity::remember(&*disk, &kept)).await;
         written.map_err(|lost| IdentityError::Lost(lost.to_string()))??;
         *held = next;
         Ok(())
     }
 
-    /// As [`Home::change`], of what the disk is in its cluster.
+    /// As [`NodeIdentityStore::change`], of what the disk is in its cluster.
     ///
     /// # Errors
-    /// As [`Home::change`].
+    /// As [`NodeIdentityStore::change`].
     pub(crate) async fn settle(&self, change: impl FnOnce(&mut Belonging)) -> Result<(), IdentityError> {
         self.change(|identity| {
             if let Some(belonging) = &mut identity.cluster {

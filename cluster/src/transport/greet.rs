@@ -161,7 +161,7 @@ fn judge(common: &Common, hello: &Hello) -> Result<(), String> {
     if hello.node == config.node {
         return Err(format!("both are node {}: an id is given once", config.node));
     }
-    common.gatekeeper.judge(hello, common.registry.has_met(hello))?;
+    common.peer_admission.judge(hello, common.registry.has_met(hello))?;
     common.registry.meet(hello)
 }
 

@@ -49,7 +49,7 @@ impl Node {
         let link = |lane| {
             let state = Arc::new(watch::Sender::new(State::Down(NO_ADDRESS.to_owned())));
             let wanted = Arc::new(Notify::new());
-            let keeper = Keeper {
+            let dialler = Dialler {
                 common: Arc::clone(common),
                 node,
                 lane,
@@ -59,7 +59,7 @@ impl Node {
                 there: Arc::clone(&there),
                 standing: standing.clone(),
             };
-            Link { state, wanted, task: task::spawn(keeper.keep()).abort_handle() }
+            Link { state, wanted, task: task::spawn(dialler.keep()).abort_handle() }
         };
         let (control, bulk) = (link(Lane::Control), link(Lane::Bulk));
         Node { route, standing, control, bulk, there }
@@ -121,7 +121,7 @@ impl Drop for Node {
 pub(super) const NO_ADDRESS: &str = "its address is not known";
 
 /// What keeps one link up.
-struct Keeper {
+struct Dialler {
     common: Arc<Common>,
     node: u64,
     lane: Lane,
@@ -132,7 +132,7 @@ struct Keeper {
     standing: watch::Sender<Standing>,
 }
 
-impl Keeper {
+impl Dialler {
     async fn keep(mut self) {
         let common = Arc::clone(&self.common);
         let config = &common.config;

@@ -172,7 +172,7 @@ impl PeersConfig {
 }
 
 /// Says who is let in, on both sides of a connection.
-pub trait Gatekeeper: Send + Sync + 'static {
+pub trait PeerAdmission: Send + Sync + 'static {
     /// What to tell others of this node, asked at each connection: at most 16 KiB, the rest is cut off.
     fn about(&self) -> Vec<u8>;
 
@@ -247,7 +247,7 @@ struct Common {
     nonce: u64,
     network: Arc<dyn Network>,
     entropy: Arc<dyn Entropy>,
-    gatekeeper: Arc<dyn Gatekeeper>,
+    peer_admission: Arc<dyn PeerAdmission>,
     registry: Arc<Registry>,
 }
 
@@ -256,17 +256,17 @@ impl Common {
         config: PeersConfig,
         network: Arc<dyn Network>,
         entropy: Arc<dyn Entropy>,
-        gatekeeper: Arc<dyn Gatekeeper>,
+        peer_admission: Arc<dyn PeerAdmission>,
     ) -> Self {
         let nonce = entropy.u64();
-        Common { config, nonce, network, entropy, gatekeeper, registry: Arc::default() }
+        Common { config, nonce, network, entropy, peer_admission, registry: Arc::default() }
     }
 
     fn hello(&self, lane: Lane) -> Hello {
         let PeersConfig { cluster, node, disk, boots, ref address, .. } = self.config;
         let mut address = address.clone();
         address.truncate(address.floor_char_boundary(PEER_ADDRESS_BYTES_MAX));
-        let mut about = self.gatekeeper.about();
+        let mut about = self.peer_admission.about();
         about.truncate(PEER_ABOUT_BYTES_MAX);
         let (lowest, highest) = wire::PROTOCOLS;
         Hello { lowest, highest, cluster, node, disk, boots, nonce: self.nonce, lane, address, about }
@@ -286,10 +286,10 @@ impl Peers {
         config: PeersConfig,
         network: Arc<dyn Network>,
         entropy: Arc<dyn Entropy>,
-        gatekeeper: Arc<dyn Gatekeeper>,
+        peer_admission: Arc<dyn PeerAdmission>,
         service: Arc<dyn Service>,
     ) -> Peers {
-        let common = Arc::new(Common::new(config, network, entropy, gatekeeper));
+        let common = Arc::new(Common::new(config, network, entropy, peer_admission));
         let nodes: Arc<Nodes> = Arc::new(Mutex::new(BTreeMap::new()));
         let server = task::spawn(server::accept(Arc::clone(&common), service, Arc::clone(&nodes)));
         Peers { common, nodes, server: server.abort_handle() }
@@ -377,7 +377,7 @@ pub async fn ask_address(
     config: PeersConfig,
     network: Arc<dyn Network>,
     entropy: Arc<dyn Entropy>,
-    gatekeeper: Arc<dyn Gatekeeper>,
+    peer_admission: Arc<dyn PeerAdmission>,
     address: &str,
     body: Vec<u8>,
     within: Duration,
@@ -386,6 +386,6 @@ pub async fn ask_address(
     if bytes > max {
         return Err(Unreached::TooLarge { bytes, max });
     }
-    let common = Common::new(config, network, entropy, gatekeeper);
+    let common = Common::new(config, network, entropy, peer_admission);
     link::ask_address(&common, address, Class::Own, body, deadline(within)).await
 }

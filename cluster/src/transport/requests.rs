@@ -54,7 +54,7 @@ impl Requests {
             open.waiting.insert(id, sender);
             id
         };
-        let _asked = Asked { requests: self, id, class, _slot: slot };
+        let _asked = OpenRequest { requests: self, id, class, _slot: slot };
         self.outbox.push(id, class, Outgoing::Request { class, deadline, body });
         match timeout_at(deadline, answer).await {
             Err(_) => Err(Unreached::TimedOut),
@@ -96,14 +96,14 @@ impl Requests {
 }
 
 /// A request that somebody waits for.
-struct Asked<'a> {
+struct OpenRequest<'a> {
     requests: &'a Requests,
     id: u64,
     class: Class,
     _slot: Slot,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
         let is_unanswered = self.requests.open().waiting.remove(&self.id).is_some();
         if is_unanswered && !self.requests.outbox.withdraw(self.id) {

@@ -4,7 +4,7 @@
 /// A fault that can be planted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Bug {
+pub enum InjectedFault {
     /// Nothing in a shard's log is refused for having been decided under an older catalogue.
     FenceSkipped = 1,
     /// A shard answers when it proposes.
@@ -40,33 +40,34 @@ pub enum Bug {
     SaidOnce,
 }
 
-impl Bug {
+impl InjectedFault {
     /// Every one.
-    pub const ALL: [Bug; 16] = [
-        Bug::FenceSkipped,
-        Bug::AcknowledgedBeforeCommit,
-        Bug::AnsweredFromOverlay,
-        Bug::KeysForgottenOnFailover,
-        Bug::SyncRetried,
-        Bug::SyncSkipped,
-        Bug::VoteNotKept,
-        Bug::LeaseFromReceipt,
-        Bug::ExclusionNotAwaited,
-        Bug::VotesAfterRestart,
-        Bug::TimeFromLocalClock,
-        Bug::ReadsWithoutLease,
-        Bug::ReplicaIdReused,
-        Bug::EscrowPerNode,
-        Bug::AddBeforeSubtract,
-        Bug::SaidOnce,
+    pub const ALL: [InjectedFault; 16] = [
+        InjectedFault::FenceSkipped,
+        InjectedFault::AcknowledgedBeforeCommit,
+        InjectedFault::AnsweredFromOverlay,
+        InjectedFault::KeysForgottenOnFailover,
+        InjectedFault::SyncRetried,
+        InjectedFault::SyncSkipped,
+        InjectedFault::VoteNotKept,
+        InjectedFault::LeaseFromReceipt,
+        InjectedFault::ExclusionNotAwaited,
+        InjectedFault::VotesAfterRestart,
+        InjectedFault::TimeFromLocalClock,
+        InjectedFault::ReadsWithoutLease,
+        InjectedFault::ReplicaIdReused,
+        InjectedFault::EscrowPerNode,
+        InjectedFault::AddBeforeSubtract,
+        InjectedFault::SaidOnce,
     ];
 }
 
 /// The fault of this process, or 0. `PROFFER_PLANTED=SyncSkipped` sets it for any test (`ops/planted-faults`).
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::LazyLock::new(|| {
-    let named =
-        |name| Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name).expect("PROFFER_PLANTED names a fault");
+    let named = |name| {
+        InjectedFault::ALL.into_iter().find(|bug| format!("{bug:?}") == name).expect("PROFFER_PLANTED names a fault")
+    };
     std::env::var("PROFFER_PLANTED").map_or(0, |name: String| named(name) as u8).into()
 });
 
@@ -74,7 +75,7 @@ static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::La
 pub const CAN_PLANT: bool = cfg!(feature = "planted");
 
 /// From now on this process has this fault, if it can have one.
-pub fn plant(bug: Bug) {
+pub fn plant(bug: InjectedFault) {
     #[cfg(feature = "planted")]
     PLANTED.store(bug as u8, std::sync::atomic::Ordering::SeqCst);
     #[cfg(not(feature = "planted"))]
@@ -83,13 +84,13 @@ pub fn plant(bug: Bug) {
 
 /// Whether this process has this fault.
 #[cfg(feature = "planted")]
-pub(crate) fn is(bug: Bug) -> bool {
+pub(crate) fn is(bug: InjectedFault) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::SeqCst) == bug as u8
 }
 
 /// No process has any fault.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
-pub(crate) const fn is(_: Bug) -> bool {
+pub(crate) const fn is(_: InjectedFault) -> bool {
     false
 }

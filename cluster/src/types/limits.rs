@@ -66,7 +66,7 @@ pub const RETRY_AFTER_START_MS: u64 = 1_000;
 /// How long a bulk write waits before it asks a busy shard again, in milliseconds.
 pub const BULK_WAIT_MS: u64 = 2;
 /// Calls decided in one turn before the mailbox is looked at again.
-pub const TURN_ASKS_MAX: usize = 16;
+pub const BATCH_REQUESTS_MAX: usize = 16;
 /// Largest entry that a proposer makes of what is waiting (architecture.md §2).
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Commands in one entry.
@@ -83,7 +83,7 @@ pub const TERMS_PER_GENERATION: u64 = 1 << 32;
 /// a lease, on clocks that differ.
 pub const GENERATION_GRACE_MS: i64 = 5_000;
 /// How long a node is waited for that is asked what is left of a group, in milliseconds.
-pub const REMAINS_MS: u64 = 1_000;
+pub const SURVEY_MS: u64 = 1_000;
 /// Longest name of who wants a group begun anew.
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 /// Longest wait of a decision for escrow, in milliseconds (architecture.md §4).
@@ -93,7 +93,7 @@ pub const MISSES_MAX: usize = 4_096;
 /// A customer is listed before they are erased. A restore takes erasures from this long before its backup.
 pub const ERASURE_SLACK_MS: i64 = 5_000;
 /// Steps of a decision within a shard's turn. One that needs more is made on a background thread.
-pub const TURN_STEPS_MAX: u32 = 20_000;
+pub const BATCH_STEPS_MAX: u32 = 20_000;
 /// Rules of one tenant that the metric of exceeded budgets names. Further ones count as `other`.
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
 /// Shortest time between two commands of a shard that drop evidence. The first commits meanwhile.
@@ -205,7 +205,7 @@ pub const TICK_DUE_MAX: usize = 2_048;
 /// How often a decision is made again because an offer in it was excluded before the answer left the node.
 pub const EXCLUDED_TRIES: u8 = 3;
 /// Commands formed and not yet proposed: beyond, callers wait in the door.
-pub const FORMING_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
+pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// How soon a call that needs a newer catalogue looks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
 /// Bytes of a replica's newest entries that stay decoded in memory beside those that are not durable yet.
@@ -292,7 +292,7 @@ pub const LEASE_FENCES_MAX: usize = 16;
 /// A meta leader whose clock is further from the median of those reported to it hands over, in milliseconds.
 pub const CLOCK_OFF_MS: i64 = 1_000;
 /// Renewals and reports that may wait for the meta group's leader: what is dropped is said again.
-pub const LEASE_ASKS_MAX: usize = 4_096;
+pub const LEASE_REQUESTS_MAX: usize = 4_096;
 /// Longest wait for the answer to a renewal before another is asked for, in milliseconds.
 pub const LEASE_ANSWER_MS: u64 = 600;
 /// How often it is looked whether a revision is in force everywhere, beside when a node reports, in milliseconds.
@@ -304,7 +304,7 @@ pub const CLOCK_WARNING_MS: u64 = 60_000;
 /// from the catalogue's leader.
 pub const CHANGED_HERE_MS: u64 = 500;
 /// How long a node that ends tries to hand over what it leads, in milliseconds.
-pub const SURRENDER_MS_MAX: u64 = 2_000;
+pub const STEP_DOWN_MS_MAX: u64 = 2_000;
 /// Entries that a replica may lack to be handed the leadership: they reach it while nothing new is proposed.
 pub const HAND_OVER_ENTRIES_MAX: u64 = 256;
 /// Largest part of a change of the catalogue that goes to its leader at a time.
@@ -322,15 +322,15 @@ pub const CAUGHT_UP_ENTRIES: u64 = 64;
 /// How long a node that starts waits for somebody to lead each shard, in milliseconds.
 pub const START_UNLED_MS_MAX: u64 = 10_000;
 /// How often a node looks whether it leads something else than before, in milliseconds.
-pub const CLAIMS_LOOK_MS: u64 = 10;
+pub const GOSSIP_POLL_MS: u64 = 10;
 /// How often a node tells the others what it leads when nothing changes, in milliseconds.
-pub const CLAIMS_TELL_MS: u64 = 250;
+pub const GOSSIP_INTERVAL_MS: u64 = 250;
 /// After so long without a word of a node, in milliseconds, nothing is known of what it leads.
-pub const CLAIMS_SILENT_MS: u64 = 1_000;
+pub const GOSSIP_SILENT_MS: u64 = 1_000;
 /// A node to which there is no link leads nothing any more, as far as is known, when its last word is so old, in milliseconds.
-pub const CLAIMS_UNLINKED_MS: u64 = 300;
+pub const GOSSIP_UNLINKED_MS: u64 = 300;
 /// The same of one that only others hear: its words have two rounds to come.
-pub const RUMOURS_UNLINKED_MS: u64 = 2 * CLAIMS_TELL_MS + 100;
+pub const RUMOURS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
 /// How often a replica tells its node what it has counted for learning, in milliseconds.
 pub const EVIDENCE_POST_MS: u64 = 200;
 /// How long a node waits at least before it adds up again what shards have counted, in milliseconds.
@@ -347,7 +347,7 @@ pub const MERGES_ROUND_MS: u64 = 250;
 /// Merges that it goes on with at a time.
 pub const MERGES_AT_ONCE: usize = 64;
 /// Longest time that one request of the cluster's own takes on its way, in milliseconds; it is made again.
-pub const COURIER_MS: u64 = 2_000;
+pub const DELIVERY_MS: u64 = 2_000;
 /// How often a node that wants to join asks again, in milliseconds.
 pub const JOIN_RETRY_MS: u64 = 500;
 /// How long it asks before it gives up, in milliseconds.
@@ -355,13 +355,13 @@ pub const JOIN_MS_MAX: u64 = 60_000;
 /// Nodes start one after the other. For this long, a peer that cannot be reached is no cause for a warning.
 pub const PEER_START_GRACE_MS: u64 = 10_000;
 /// A node without a catalogue lease for so long hands over what it leads, in milliseconds.
-pub const SURRENDER_AFTER_MS: u64 = 500;
+pub const STEP_DOWN_AFTER_MS: u64 = 500;
 /// A node that lacks a fence for so long, though others have it, hands over what it leads, in milliseconds.
 pub const FENCE_LACKING_MS: u64 = 500;
 /// The same of any other revision: compiling one takes its time, and not the same on every node.
 pub const REVISION_LACKING_MS: u64 = 3_000;
 /// How often it looks, in milliseconds.
-pub const SURRENDER_LOOK_MS: u64 = 100;
+pub const STEP_DOWN_POLL_MS: u64 = 100;
 
 /// Entries of a log that are looked through at a time, from its end, for the group's configuration.
 pub const SURVEY_ENTRIES: u64 = 1_024;

@@ -17,11 +17,11 @@ use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, Met
 use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::meta_request::MetaAsk;
-use crate::inbox::shard::ShardDoor;
-use crate::lease::Tenure;
-use crate::meta::leader::{MetaLeader, Surroundings};
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::meta_request::MetaRequest;
+use crate::inbox::shard::ShardInbox;
+use crate::lease::LeaseHolder;
+use crate::meta::leader::{Context, MetaLeader};
 use crate::meta::membership_coordinator::Whereabouts;
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::requests::Changed;
@@ -33,7 +33,7 @@ const LED: Leader = Leader { term: 1, replica: 1 };
 
 struct Bench {
     leader: MetaLeader,
-    door: Arc<MetaDoor>,
+    inbox: Arc<MetaInbox>,
     index: u64,
 }
 
@@ -46,25 +46,25 @@ impl Bench {
         let founding = Founding::new([1; 16], 1);
         let op = MetaOp::Found(founding);
         state.apply(founded, &MetaCommand::V1(MetaCommandV1 { now: Timestamp(NOON), leader: LED, op }));
-        let door = Arc::new(MetaDoor::default());
-        door.open(Arc::new(|| {}));
+        let inbox = Arc::new(MetaInbox::default());
+        inbox.open(Arc::new(|| {}));
         let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
         views.expect(Revision(0));
-        let around = Surroundings {
-            door: Arc::clone(&door),
-            shards: vec![Arc::new(ShardDoor::new())],
-            tenure: Arc::new(Tenure::new(Arc::clone(&clock) as _, Arc::clone(&views))),
+        let context = Context {
+            inbox: Arc::clone(&inbox),
+            shards: vec![Arc::new(ShardInbox::new())],
+            lease_holder: Arc::new(LeaseHolder::new(Arc::clone(&clock) as _, Arc::clone(&views))),
             views,
             clock,
             founding,
             whereabouts: Whereabouts::of(NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() }),
             can: Level::NEWEST,
         };
-        let mut leader = MetaLeader::new(around, state, founded);
+        let mut leader = MetaLeader::new(context, state, founded);
         leader.follow(Some(LED));
-        let mut bench = Bench { leader, door, index: 1 };
+        let mut bench = Bench { leader, inbox, index: 1 };
         let _kept = bench.change([command(Op::CreateTenant)].into_iter().chain(commands).collect());
-        while let Some(entry) = bench.turn() {
+        while let Some(entry) = bench.run_batch() {
             bench.commit(&entry);
         }
         bench
@@ -72,11 +72,11 @@ impl Bench {
 
     fn change(&self, commands: Vec<catalog::Command>) -> Answers<Result<Changed, Error>> {
         let (reply, answer) = oneshot::channel();
-        self.door.send(MetaAsk::Change { commands, deadline: soon(), reply }).unwrap();
+        self.inbox.send(MetaRequest::Change { commands, deadline: soon(), reply }).unwrap();
         answer
     }
 
-    fn turn(&mut self) -> Option<Vec<Command>> {
+    fn run_batch(&mut self) -> Option<Vec<Command>> {
         self.leader.next_entry().map(|(commands, _)| commands)
     }
 
@@ -108,22 +108,22 @@ async fn an_exclusion_overtakes_imports_and_a_small_change_waits_for_an_entry_of
     let mut bench = Bench::new(vec![offer("bad", 50, vec![]), offer("other", 50, vec![])]).await;
     let import = |name: &str| (0..20_000).map(|number| offer(&format!("{name}-{number}"), 50, vec![])).collect();
     let _imports = [bench.change(import("a")), bench.change(import("b"))];
-    let first = bench.turn().unwrap();
+    let first = bench.run_batch().unwrap();
     assert!(first.len() > 100 && offer_of(&first[0]).starts_with("a-"));
     // Both come while that entry is under way.
     let _small = bench.change(vec![update("other", object([("priority", Value::Number(60.0))]))]);
     let _urgent = bench.change(vec![exclusion("bad")]);
     let results = bench.commit(&first);
     assert!(results.iter().all(|outcome| matches!(outcome, MetaOutcome::Changed(_))));
-    let second = bench.turn().unwrap();
+    let second = bench.run_batch().unwrap();
     assert_eq!(offer_of(&second[0]), "bad", "nothing goes before an exclusion");
     assert!(offer_of(&second[1]).starts_with("b-"), "nor does one import keep the other waiting");
     assert!(bench.commit(&second).iter().all(|outcome| matches!(outcome, MetaOutcome::Changed(_))));
     // One entry for each import that came before it, and not the whole of them.
-    let third = bench.turn().unwrap();
+    let third = bench.run_batch().unwrap();
     assert!(offer_of(&third[0]).starts_with("a-"));
     bench.commit(&third);
-    assert_eq!(offer_of(&bench.turn().unwrap()[0]), "other");
+    assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "other");
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,7 +131,7 @@ async fn an_exclusion_that_comes_while_others_wait_in_the_door_is_first() {
     let mut bench = Bench::new(vec![offer("bad", 50, vec![])]).await;
     let _import = bench.change((0..5_000).map(|number| offer(&format!("a-{number}"), 50, vec![])).collect());
     let _urgent = bench.change(vec![exclusion("bad")]);
-    assert_eq!(offer_of(&bench.turn().unwrap()[0]), "bad");
+    assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "bad");
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,15 +140,15 @@ async fn a_call_of_nothing_but_mistakes_does_not_hold_a_turn() {
     let count = 3 * ENTRY_COMMANDS_MAX;
     let wrong = bench.change((0..count).map(|_| update("nothing", object([]))).collect());
     for _ in 0..3 {
-        assert!(bench.turn().is_none());
-        assert!(bench.leader.wants_a_turn() || bench.leader.is_idle() || bench.turn().is_none());
+        assert!(bench.run_batch().is_none());
+        assert!(bench.leader.wants_a_batch() || bench.leader.is_idle() || bench.run_batch().is_none());
     }
     let _urgent = bench.change(vec![exclusion("bad")]);
-    let entry = bench.turn().unwrap();
+    let entry = bench.run_batch().unwrap();
     assert_eq!(offer_of(&entry[0]), "bad");
     bench.commit(&entry);
-    while bench.leader.wants_a_turn() {
-        assert!(bench.turn().is_none());
+    while bench.leader.wants_a_batch() {
+        assert!(bench.run_batch().is_none());
     }
     for ready in bench.leader.acknowledgements() {
         let _ = ready.reply.send(Ok(ready.answers));
@@ -168,18 +168,18 @@ async fn what_the_cluster_itself_wants_waits_a_second_when_the_log_takes_nothing
         let body = object([("name", Value::text("one")), ("caps", Value::list([global_cap(10)]))]);
         let create = Op::Create { kind: proffer_engine::catalog::EntityKind::Offer, id: "one".to_owned(), body };
         let _made = bench.change(vec![command(create)]);
-        let entry = bench.turn().unwrap();
+        let entry = bench.run_batch().unwrap();
         // The offer without its account: as if an older release had written it.
         bench.commit(&entry[..1]);
-        assert!(bench.turn().is_some(), "the account is opened");
+        assert!(bench.run_batch().is_some(), "the account is opened");
         bench.leader.proposed(refusal);
         for _ in 0..10 {
-            assert!(bench.turn().is_none(), "not again at once");
+            assert!(bench.run_batch().is_none(), "not again at once");
         }
         let second = Duration::from_millis(OWN_RETRY_MS);
         assert_eq!(bench.leader.next_timer(), Some(Instant::now() + second), "nor is it woken for it before");
         tokio::time::advance(second).await;
-        assert!(bench.turn().is_some());
+        assert!(bench.run_batch().is_some());
     }
 }
 
@@ -187,7 +187,7 @@ async fn what_the_cluster_itself_wants_waits_a_second_when_the_log_takes_nothing
 async fn a_change_that_cannot_be_compiled_is_not_said_to_be_in_force() {
     let mut bench = Bench::new(vec![]).await;
     let changed = bench.change(vec![offer("one", 50, vec![])]);
-    let entry = bench.turn().unwrap();
+    let entry = bench.run_batch().unwrap();
     bench.commit(&entry);
     let compile = bench.leader.next_compile().unwrap();
     bench.leader.compiled(compile.run_with(|_| panic!("a fault of the test's making")));
@@ -201,7 +201,7 @@ async fn a_change_that_cannot_be_compiled_is_not_said_to_be_in_force() {
 async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
     let mut bench = Bench::new(vec![]).await;
     let [mut begun, mut queued] = ["one", "two"].map(|id| bench.change(vec![offer(id, 50, vec![])]));
-    assert!(bench.turn().is_some());
+    assert!(bench.run_batch().is_some());
     // The leadership is lost first, then the log says that it took nothing.
     bench.leader.follow(None);
     bench.leader.proposed(Proposed::Refused(Reason::NotLeader(None)));
@@ -219,7 +219,7 @@ async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
 async fn what_waits_in_the_door_when_the_leadership_is_lost_is_turned_away() {
     let bench = Bench::new(vec![]).await;
     let mut late = bench.change(vec![offer("one", 50, vec![])]);
-    bench.door.close();
+    bench.inbox.close();
     bench.leader.turn_away();
     assert!(matches!(late.try_recv(), Ok(Err(Error::NotLed { .. }))));
 }

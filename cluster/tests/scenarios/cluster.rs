@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -19,7 +19,7 @@ use crate::node::start::launch;
 use crate::ports::Ports;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::memory_network::MemoryNetwork;
-use crate::requests::{Place, ProfileWrite};
+use crate::requests::{LeaderLocation, ProfileWrite};
 use crate::storage::identity;
 use crate::types::config::{Begin, Config, Durability, Reads};
 use crate::types::error::{Error, StartError};
@@ -217,12 +217,14 @@ impl Cluster {
         loop {
             let place = entry.place(&tenant(), &customer(number));
             let result = match place {
-                Place::Here => deed(entry).await,
-                Place::At(node) => match self.nodes.iter().zip(1..).find(|(handle, _)| handle.report().node == node) {
-                    Some((handle, number)) if !self.down.contains(&number) => deed(handle).await,
-                    Some(_) | None => Err(Error::NotLed { reason: "gone".to_owned() }),
-                },
-                Place::Nowhere => Err(Error::NotLed { reason: "nobody".to_owned() }),
+                LeaderLocation::Here => deed(entry).await,
+                LeaderLocation::At(node) => {
+                    match self.nodes.iter().zip(1..).find(|(handle, _)| handle.report().node == node) {
+                        Some((handle, number)) if !self.down.contains(&number) => deed(handle).await,
+                        Some(_) | None => Err(Error::NotLed { reason: "gone".to_owned() }),
+                    }
+                }
+                LeaderLocation::Nowhere => Err(Error::NotLed { reason: "nobody".to_owned() }),
             };
             match result {
                 Err(Error::NotLed { .. }) if Instant::now() < deadline => {
@@ -324,7 +326,8 @@ async fn a_leader_that_was_just_cut_off_reads_under_its_lease_and_not_where_a_qu
             let seen = cluster.at(2, number, async |node| age(node, number).await).await.unwrap();
             assert_eq!(seen, Some(Value::Number(30.0)));
         }
-        let leader = (1..=3).find(|node| cluster.node(*node).place(&tenant(), &customer(1)) == Place::Here).unwrap();
+        let leader =
+            (1..=3).find(|node| cluster.node(*node).place(&tenant(), &customer(1)) == LeaderLocation::Here).unwrap();
         for other in (1..=3).filter(|other| *other != leader) {
             cluster.network.cut(&address(leader), &address(other));
         }

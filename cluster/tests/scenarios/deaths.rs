@@ -13,7 +13,7 @@ use crate::node::start::start;
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::offload::{InlineOffload, Lane, Offload, Running, Step};
+use crate::ports::offload::{InlineOffload, Offload, Pool, Running, Step};
 use crate::requests::{Call, ProfileWrite};
 use crate::types::config::Config;
 use crate::types::error::Error;
@@ -41,9 +41,9 @@ struct SlowOffload {
 }
 
 impl Offload for SlowOffload {
-    fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {
-        assert!(lane == Lane::Log || !self.panics.load(Ordering::SeqCst), "a fault of the test's making");
-        let ms = if lane == Lane::Log { self.log_ms.load(Ordering::SeqCst) } else { 0 };
+    fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
+        assert!(lane == Pool::Log || !self.panics.load(Ordering::SeqCst), "a fault of the test's making");
+        let ms = if lane == Pool::Log { self.log_ms.load(Ordering::SeqCst) } else { 0 };
         let job = InlineOffload.run(lane, steps);
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(ms as u64)).await;

@@ -16,11 +16,11 @@ use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::disk::Disk;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::offload::{InlineOffload, Lane, Offload, Running, Step};
+use crate::ports::offload::{InlineOffload, Offload, Pool, Running, Step};
 use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
 use crate::raft::ReplicaPorts;
 use crate::raft::groups::{Groups, ProposeShard, RaftGroups};
-use crate::routing::{PeerCarrier, Ways};
+use crate::routing::{PeerCarrier, PeerLinks};
 use crate::storage::identity::{Belonging, FOUNDER};
 use crate::storage::log::{GroupId, Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
@@ -160,10 +160,10 @@ async fn a_node_whose_disk_is_full_still_shuts_down() {
 struct SlowBulk;
 
 impl Offload for SlowBulk {
-    fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {
+    fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
         let job = InlineOffload.run(lane, steps);
         Box::pin(async move {
-            tokio::time::sleep(Duration::from_millis(if lane == Lane::Bulk { 400 } else { 0 })).await;
+            tokio::time::sleep(Duration::from_millis(if lane == Pool::Bulk { 400 } else { 0 })).await;
             job.await;
         })
     }
@@ -239,7 +239,7 @@ impl Kept {
                 snapshots,
                 offload: ports.offload,
                 entropy: ports.entropy,
-                carrier: Arc::new(PeerCarrier(Ways::default())),
+                carrier: Arc::new(PeerCarrier(PeerLinks::default())),
                 timing: Timing::Fast,
                 was_unsynced: false,
                 building: Arc::default(),

@@ -12,7 +12,7 @@ use super::cluster::{Cluster, address};
 use super::world::*;
 use crate::client::handle::Handle;
 use crate::ports::clock::Clock;
-use crate::requests::{Call, Place};
+use crate::requests::{Call, LeaderLocation};
 use crate::types::error::Error;
 
 fn excluded(is_excluded: bool) -> proffer_engine::catalog::Command {
@@ -106,7 +106,7 @@ async fn an_exclusion_waits_for_the_lease_of_a_node_that_is_cut_off_and_for_no_m
 /// What a node answers to the first customer whose shard it leads.
 async fn proposes_somewhere(cluster: &Cluster, node: usize) -> Option<bool> {
     for number in 0..40 {
-        if cluster.node(node).place(&tenant(), &customer(number)) == Place::Here {
+        if cluster.node(node).place(&tenant(), &customer(number)) == LeaderLocation::Here {
             return proposes(cluster.node(node), number).await.ok();
         }
     }
@@ -192,7 +192,8 @@ async fn a_node_without_a_lease_leads_nothing_for_long() {
     cluster.clocks[sick - 1].races_ms.store(5_000, Ordering::SeqCst);
     sleep(Duration::from_secs(3)).await;
     for _ in 0..20 {
-        let led = (0..40).filter(|number| cluster.node(sick).place(&tenant(), &customer(*number)) == Place::Here);
+        let led =
+            (0..40).filter(|number| cluster.node(sick).place(&tenant(), &customer(*number)) == LeaderLocation::Here);
         assert_eq!(led.count(), 0, "it is alive and well connected, and may not decide");
         assert_eq!(cluster.at(sick, 1, async |node| proposes(node, 1).await).await, Ok(true), "others do");
         sleep(Duration::from_millis(500)).await;
@@ -257,7 +258,7 @@ async fn a_leader_whose_clock_is_not_what_the_others_show_does_not_set_the_clust
     }
     let right = cluster.catalogue_leader().await;
     assert_ne!(right, wrong);
-    let walls: Vec<i64> = cluster.nodes.iter().map(|node| node.inner.tenure.clock().wall().0).collect();
+    let walls: Vec<i64> = cluster.nodes.iter().map(|node| node.inner.lease_holder.clock().wall().0).collect();
     let own = cluster.clocks[right - 1].wall();
     assert!(walls.iter().all(|wall| (wall - own.0).abs() < 100), "{walls:?} {own:?}");
     assert!(cluster.latest_log_time().await <= own, "nothing was written at another time");

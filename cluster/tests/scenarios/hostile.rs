@@ -24,7 +24,7 @@ use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::hostile_propose::{Faults, HostilePropose};
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::propose::{Pending, Replicated};
-use crate::raft::Remains;
+use crate::raft::ReplicaSurvey;
 use crate::raft::groups::{Groups, ProposeMeta, ProposeShard};
 use crate::requests::{Call, CallKey};
 use crate::types::config::Config;
@@ -93,7 +93,7 @@ impl Groups for HostileGroups {
         true
     }
 
-    fn remains(&self, _: Group) -> Option<Remains> {
+    fn remains(&self, _: Group) -> Option<ReplicaSurvey> {
         None
     }
 

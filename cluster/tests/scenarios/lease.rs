@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::world::*;
 use crate::catalogue::roster::NodeInfo;
 use crate::client::handle::Handle;
-use crate::inbox::meta_request::{Enrolled, LeaseAsk, MetaAsk};
+use crate::inbox::meta_request::{Enrolled, LeaseRequest, MetaRequest};
 use crate::lease::{Grant, Renew, Report};
 use crate::node::start::start;
 use crate::ports::memory_disk::MemoryDisk;
@@ -57,7 +57,7 @@ impl Other {
             http_address: "other:7070".to_owned(),
             zone: String::new(),
         };
-        handle.inner.meta.send(MetaAsk::Enroll { info, reply }).unwrap();
+        handle.inner.meta.send(MetaRequest::Enroll { info, reply }).unwrap();
         let Enrolled { node, .. } = answer.await.unwrap().unwrap().unwrap();
         Other { handle: handle.clone(), node }
     }
@@ -69,12 +69,12 @@ impl Other {
     async fn renew(&self, in_force: Revision) -> Option<Grant> {
         let (reply, answer) = oneshot::channel();
         let renew = Renew { report: self.saw(in_force), wall: Timestamp(NOON), known: None };
-        self.handle.inner.meta.ask_lease(LeaseAsk::Renew { renew, reply });
+        self.handle.inner.meta.ask_lease(LeaseRequest::Renew { renew, reply });
         answer.await.ok()
     }
 
     fn report(&self, in_force: Revision) {
-        self.handle.inner.meta.ask_lease(LeaseAsk::Report(self.saw(in_force)));
+        self.handle.inner.meta.ask_lease(LeaseRequest::Report(self.saw(in_force)));
     }
 }
 
@@ -106,7 +106,7 @@ async fn without_a_lease_nothing_is_decided_and_nobody_let_in() {
     assert!(is_unleased(&handle.verify_api_key(&[3; 32])));
     let status = handle.status();
     assert!(!status.ready && status.reasons.iter().any(|reason| reason.contains("no catalogue lease")), "{status:?}");
-    assert!(handle.inner.tenure.lost_for().is_some_and(|lost| lost < Duration::from_secs(2)));
+    assert!(handle.inner.lease_holder.lost_for().is_some_and(|lost| lost < Duration::from_secs(2)));
 }
 
 #[tokio::test(start_paused = true)]

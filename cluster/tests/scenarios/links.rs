@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::{Cluster, address, age, put};
 use super::world::*;
 use crate::ports::propose::Pending;
-use crate::requests::{Forwarded, Place};
+use crate::requests::{Forwarded, LeaderLocation};
 use crate::transport::Lane;
 use crate::types::error::Error;
 
@@ -33,7 +33,8 @@ impl Cluster {
             loop {
                 let leader = self.catalogue_leader().await;
                 let far = 1 + leader % 3;
-                let led = (0..40).find(|number| self.node(far).place(&tenant(), &customer(*number)) == Place::Here);
+                let led =
+                    (0..40).find(|number| self.node(far).place(&tenant(), &customer(*number)) == LeaderLocation::Here);
                 if let Some(customer) = led {
                     let between = (1..=3).find(|node| ![leader, far].contains(node)).unwrap();
                     return Parts { leader, far, customer, between };
@@ -101,7 +102,7 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     }
     // What cannot follow the catalogue leads no more, and everybody is answered by who can.
     sleep(Duration::from_secs(5)).await;
-    assert_ne!(cluster.node(parts.far).place(&tenant(), &customer(parts.customer)), Place::Here, "{parts:?}");
+    assert_ne!(cluster.node(parts.far).place(&tenant(), &customer(parts.customer)), LeaderLocation::Here, "{parts:?}");
     for number in 0..12 {
         for entry in 1..=3 {
             let begun = Instant::now();
@@ -139,7 +140,8 @@ async fn a_call_goes_through_a_third_node_once_and_to_nobody_who_is_gone() {
     assert!(matches!(forward(true).await, Err(Error::NotLed { .. })), "it has come from another node already");
     cluster.network.cut(&address(2), &address(3));
     sleep(Duration::from_millis(700)).await;
-    let led_there = (0..40).filter(|number| cluster.node(1).place(&tenant(), &customer(*number)) == Place::At(far));
+    let led_there =
+        (0..40).filter(|number| cluster.node(1).place(&tenant(), &customer(*number)) == LeaderLocation::At(far));
     assert_eq!(led_there.count(), 0, "nobody hears it any more");
     sleep(Duration::from_secs(1)).await;
     assert!(matches!(forward(false).await, Err(Error::NotLed { .. })), "nobody has a way to it");

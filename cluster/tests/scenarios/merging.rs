@@ -11,7 +11,7 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 use super::cluster::{Cluster, address};
 use super::world::*;
 use crate::client::merging::Pair;
-use crate::requests::{Place, ProfileWrite};
+use crate::requests::{LeaderLocation, ProfileWrite};
 use crate::routing::{Answer, ToShard};
 use crate::types::error::Error;
 
@@ -73,15 +73,17 @@ async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize
     let shard = inner.router.shard(&tenant, &source);
     let (customer, into) = (source.clone(), target.clone());
     let seal = ToShard::Seal { tenant: tenant.clone(), customer, into, merge };
-    let Answer::Luggage(luggage) = inner.post.shard(shard, seal, soon()).await.unwrap() else { panic!("it says") };
-    let rest = [(&target, MergeStep::Receive(luggage)), (&source, MergeStep::Leave), (&target, MergeStep::Settle)];
+    let Answer::ProfileTransfer(transfer) = inner.leader_client.shard(shard, seal, soon()).await.unwrap() else {
+        panic!("it says")
+    };
+    let rest = [(&target, MergeStep::Receive(transfer)), (&source, MergeStep::Leave), (&target, MergeStep::Settle)];
     for (at, next) in rest.into_iter().take(steps - 1) {
         step(at, next).await;
     }
 }
 
 fn leader(cluster: &Cluster, number: usize) -> usize {
-    let leads = |node: &usize| cluster.node(*node).place(&tenant(), &customer(number)) == Place::Here;
+    let leads = |node: &usize| cluster.node(*node).place(&tenant(), &customer(number)) == LeaderLocation::Here;
     (1..=3).find(leads).expect("somebody leads")
 }
 
@@ -229,7 +231,7 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     let (tenant, from, into) = (tenant(), customer(source), customer(target));
     let inner = &cluster.node(1).inner;
     let seal = ToShard::Seal { tenant: tenant.clone(), customer: from.clone(), into, merge: MergeId(99) };
-    inner.post.shard(inner.router.shard(&tenant, &from), seal, soon()).await.unwrap();
+    inner.leader_client.shard(inner.router.shard(&tenant, &from), seal, soon()).await.unwrap();
     let begun = Instant::now();
     while shown(&cluster, 1, source).await != Ok(2) {
         assert!(begun.elapsed() < Duration::from_secs(10), "it is opened again");

@@ -270,7 +270,8 @@ async fn an_answer_that_an_exclusion_overtakes_is_decided_again() {
         let (bad, good) = (key_of(&handle, "bad"), key_of(&handle, "good"));
         let offers: Vec<_> = decided.decision.propositions.iter().map(|proposition| proposition.offer).collect();
         let profile = handle.get_profile(&tenant(), &customer(1), soon()).await.unwrap();
-        let held = profile.and_then(|profile| profile.dealings).map_or(0, |dealings| dealings.reservations.len());
+        let held =
+            profile.and_then(|profile| profile.interactions).map_or(0, |interactions| interactions.reservations.len());
         if call.idempotency.is_some() {
             let rank = offers.iter().position(|offer| *offer == bad).map(|place| place as u16 + 1);
             assert_eq!(

@@ -207,8 +207,8 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let group = Group::Shard(loss.shard);
     let founder = entry.roster().recovery(group).unwrap().founder;
     let is_gone = |number: usize| {
-        let home = identity::peek(cluster.disk(number)).cluster.unwrap();
-        home.seats.get(&group).is_none_or(|replica| *replica > founder) && home.leaving.is_empty()
+        let identity_store = identity::peek(cluster.disk(number)).cluster.unwrap();
+        identity_store.seats.get(&group).is_none_or(|replica| *replica > founder) && identity_store.leaving.is_empty()
     };
     until("what was lost is destroyed", || loss.lost.iter().all(|lost| is_gone(*lost))).await;
     let is_whole = |node: &Handle| {
@@ -313,7 +313,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let node = Kept::on(&disk, LogOptions::default()).await;
         node.groups.unseat(Group::Shard(ShardId(0))).await;
         disk.fail_after(calls);
-        is_whole = node.groups.bequeath((SURVIVOR, HEIR), FLOOR, settle).await.is_ok();
+        is_whole = node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, settle).await.is_ok();
         failed += usize::from(!is_whole);
         disk.cut_power(|_, unsynced| unsynced.min(torn));
         // What ran before writes there no more.
@@ -322,7 +322,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let (whole, _) = node.groups.recover_shard(ShardId(0)).await.unwrap();
         assert!(whole.profiles_of(&tenant()).count() >= 10, "the survivor is as it was");
         node.groups.unseat(Group::Shard(ShardId(0))).await;
-        node.groups.bequeath((SURVIVOR, HEIR), FLOOR, settle).await.unwrap();
+        node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, settle).await.unwrap();
         node.groups.seat(Group::Shard(ShardId(0)), HEIR);
         node.groups.destroy(SURVIVOR).await.unwrap();
         let (heir, propose) = node.shard(0).await.unwrap();

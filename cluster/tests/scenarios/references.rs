@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::cluster::Cluster;
 use super::world::*;
 use crate::client::handle::Handle;
-use crate::requests::{Call, Place};
+use crate::requests::{Call, LeaderLocation};
 use crate::types::error::Error;
 
 fn create(kind: EntityKind, id: &str, body: Value) -> proffer_engine::catalog::Command {
@@ -75,7 +75,7 @@ async fn proposes(cluster: &Cluster, city: &str) -> BTreeSet<(usize, bool)> {
     let mut found = BTreeSet::new();
     for number in 0..40 {
         for node in 1..=3 {
-            if cluster.node(node).place(&tenant(), &customer(number)) != Place::Here {
+            if cluster.node(node).place(&tenant(), &customer(number)) != LeaderLocation::Here {
                 continue;
             }
             let request = Request { attributes: vec![("city".into(), Value::text(city))], ..request(customer(number)) };

@@ -14,12 +14,12 @@ use crate::catalogue::command::{Command, MetaOutcome};
 use crate::catalogue::roster::{Configured, NodeInfo, NodeStanding, Roster};
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::meta_request::{Enrolled, MetaAsk, Verdict};
-use crate::inbox::shard::ShardDoor;
-use crate::lease::Tenure;
-use crate::meta::failure_detector::Hearing;
-use crate::meta::leader::{MetaLeader, Surroundings};
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::meta_request::{Enrolled, MetaRequest, Verdict};
+use crate::inbox::shard::ShardInbox;
+use crate::lease::LeaseHolder;
+use crate::meta::failure_detector::Heartbeats;
+use crate::meta::leader::{Context, MetaLeader};
 use crate::meta::membership_coordinator::Whereabouts;
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::requests::Operation;
@@ -40,32 +40,32 @@ type Answer<T> = oneshot::Receiver<Result<Verdict<T>, Error>>;
 /// A leader whose entries are committed at once, and groups that become what they should when told to.
 struct Bench {
     leader: MetaLeader,
-    door: Arc<MetaDoor>,
-    hearing: Arc<Hearing>,
+    inbox: Arc<MetaInbox>,
+    heartbeats: Arc<Heartbeats>,
     roster: watch::Receiver<Arc<Roster>>,
     index: u64,
 }
 
 impl Bench {
     fn new(state: MetaState, index: u64, info: NodeInfo) -> Self {
-        let door = Arc::new(MetaDoor::default());
-        door.open(Arc::new(|| {}));
+        let inbox = Arc::new(MetaInbox::default());
+        inbox.open(Arc::new(|| {}));
         let whereabouts = Whereabouts::of(info);
-        let (hearing, roster) = (Arc::clone(&whereabouts.hearing), whereabouts.roster.subscribe());
+        let (heartbeats, roster) = (Arc::clone(&whereabouts.heartbeats), whereabouts.roster.subscribe());
         let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
-        let around = Surroundings {
-            door: Arc::clone(&door),
-            shards: (0..SHARDS).map(|_| Arc::new(ShardDoor::new())).collect(),
-            tenure: Arc::new(Tenure::new(Arc::clone(&clock) as _, Arc::clone(&views))),
+        let context = Context {
+            inbox: Arc::clone(&inbox),
+            shards: (0..SHARDS).map(|_| Arc::new(ShardInbox::new())).collect(),
+            lease_holder: Arc::new(LeaseHolder::new(Arc::clone(&clock) as _, Arc::clone(&views))),
             views,
             clock,
             founding: Founding::new([1; 16], SHARDS),
             whereabouts,
             can: Level::NEWEST,
         };
-        let mut leader = MetaLeader::new(around, state, Position { leader: LED, index });
+        let mut leader = MetaLeader::new(context, state, Position { leader: LED, index });
         leader.follow(Some(LED));
-        Bench { leader, door, hearing, roster, index }
+        Bench { leader, inbox, heartbeats, roster, index }
     }
 
     fn founded() -> Self {
@@ -97,7 +97,7 @@ impl Bench {
         for _ in 0..secs * 5 {
             tokio::time::advance(Duration::from_millis(200)).await;
             let roster = self.roster();
-            roster.nodes().filter(|(node, _)| !deaf.contains(node)).for_each(|(node, _)| self.hearing.hear(node));
+            roster.nodes().filter(|(node, _)| !deaf.contains(node)).for_each(|(node, _)| self.heartbeats.hear(node));
             self.settle();
             let roster = self.roster();
             let open = roster.groups().filter(|(_, record)| record.target.is_some() || record.heard < record.targets);
@@ -105,7 +105,7 @@ impl Bench {
                 self.index += 1;
                 let at = Position { leader: LED, index: self.index };
                 let report = Configured { group, members: record.meant().clone(), at, targets: record.targets };
-                self.door.send(MetaAsk::Configured(report)).unwrap();
+                self.inbox.send(MetaRequest::Configured(report)).unwrap();
             }
             self.settle();
         }
@@ -113,7 +113,7 @@ impl Bench {
 
     fn ask_to_join(&mut self, info: NodeInfo) -> Answer<Enrolled> {
         let (reply, answer) = oneshot::channel();
-        self.door.send(MetaAsk::Enroll { info, reply }).unwrap();
+        self.inbox.send(MetaRequest::Enroll { info, reply }).unwrap();
         answer
     }
 
@@ -125,7 +125,7 @@ impl Bench {
 
     fn operate(&mut self, operation: Operation) -> Verdict<String> {
         let (reply, mut answer) = oneshot::channel();
-        self.door.send(MetaAsk::Operate { operation, reply }).unwrap();
+        self.inbox.send(MetaRequest::Operate { operation, reply }).unwrap();
         self.settle();
         answer.try_recv().unwrap().unwrap()
     }

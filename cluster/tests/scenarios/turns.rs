@@ -27,15 +27,17 @@ use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
 use crate::inbox::background::Background;
 use crate::inbox::dry_run::Raw;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::shard::ShardDoor;
-use crate::inbox::shard_request::{Ask, DecideAsk, Lane, Notice, Reply, RespondAsk, Told, WriteAsk};
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::shard::ShardInbox;
+use crate::inbox::shard_request::{
+    CustomerEvent, DecideRequest, Notice, RecordRequest, Reply, ShardRequest, TrafficClass, WriteRequest,
+};
 use crate::learning::Learning;
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::offload::InlineOffload;
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::requests::{Call, CallKey, Degraded, RespondRequest};
-use crate::shard::leader::{ShardLeader, Surroundings};
+use crate::shard::leader::{Context, ShardLeader};
 use crate::types::config::Reads;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
@@ -57,7 +59,7 @@ impl Entropy for FailingEntropy {
 
 struct Bench {
     leader: ShardLeader,
-    door: Arc<ShardDoor>,
+    inbox: Arc<ShardInbox>,
     views: Arc<Views>,
     entropy: Arc<FailingEntropy>,
     index: u64,
@@ -79,31 +81,31 @@ impl Bench {
         let stale = BTreeMap::from([(tenant(), vec![Touched::Everything])]);
         let compiled = Compile::new(&meta, &views.load(), stale).run();
         views.swap(compiled.into_in_force(&views.load()));
-        let door = Arc::new(ShardDoor::new());
-        door.open(1, Arc::new(|| {}));
+        let inbox = Arc::new(ShardInbox::new());
+        inbox.open(1, Arc::new(|| {}));
         let entropy = Arc::new(FailingEntropy(SeededEntropy::new(3), AtomicBool::new(false)));
-        let around = Surroundings {
+        let context = Context {
             shards: 1,
             memory: Arc::default(),
             background: Arc::new(Background::new(Arc::new(InlineOffload))),
             shard: ShardId(0),
-            door: Arc::clone(&door),
+            inbox: Arc::clone(&inbox),
             views: Arc::clone(&views),
             learning: Arc::new(Learning::new(1)),
-            meta: Arc::new(MetaDoor::default()),
+            meta: Arc::new(MetaInbox::default()),
             clock: Arc::new(TokioClock::new()),
             entropy: Arc::clone(&entropy) as _,
             reads: Reads::Lease,
             timing: Timing::Fast,
             can: Level::NEWEST,
         };
-        let mut leader = ShardLeader::new(around, ShardState::new(), Position::default());
+        let mut leader = ShardLeader::new(context, ShardState::new(), Position::default());
         leader.follow(Some(LED));
-        Bench { leader, door, views, entropy, index: 0 }
+        Bench { leader, inbox, views, entropy, index: 0 }
     }
 
     /// Does what waits; the entry that is then proposed.
-    fn turn(&mut self) -> Vec<Command> {
+    fn run_batch(&mut self) -> Vec<Command> {
         while self.leader.work() {}
         self.leader.next_entry().map_or(Vec::new(), |(commands, _)| commands)
     }
@@ -118,7 +120,7 @@ impl Bench {
     /// Turns and commits until nothing is left to do.
     fn settle(&mut self) {
         loop {
-            let commands = self.turn();
+            let commands = self.run_batch();
             if commands.is_empty() {
                 break;
             }
@@ -127,28 +129,32 @@ impl Bench {
     }
 
     fn answer(&mut self, proposed: Proposed<Outcome>) {
-        assert!(!self.turn_is_empty(), "something is under way");
+        assert!(!self.batch_is_empty(), "something is under way");
         self.leader.proposed(proposed);
     }
 
-    fn turn_is_empty(&mut self) -> bool {
+    fn batch_is_empty(&mut self) -> bool {
         while self.leader.work() {}
         self.leader.next_entry().is_none() && self.leader.is_idle()
     }
 
-    fn send(&self, ask: Ask) {
-        assert!(self.door.send(Lane::Request(tenant()), ask).is_ok());
+    fn send(&self, request: ShardRequest) {
+        assert!(self.inbox.send(TrafficClass::Request(tenant()), request).is_ok());
     }
 
     fn decide(&self, number: usize, call: Call) -> Answer<Raw> {
         let (reply, answer) = oneshot::channel();
-        self.send(Ask::Decide(Box::new(DecideAsk::new(request(customer(number)), call, Reply::new(reply)))));
+        self.send(ShardRequest::Decide(Box::new(DecideRequest::new(
+            request(customer(number)),
+            call,
+            Reply::new(reply),
+        ))));
         answer
     }
 
     fn write(&self, ops: Vec<ShardOp>) -> Answer<usize> {
         let (reply, answer) = oneshot::channel();
-        self.send(Ask::Write(WriteAsk { ops, deadline: Some(soon()), reply: Reply::new(reply) }));
+        self.send(ShardRequest::Write(WriteRequest { ops, deadline: Some(soon()), reply: Reply::new(reply) }));
         answer
     }
 
@@ -168,15 +174,15 @@ impl Bench {
             value: None,
             client_time: None,
             evidence: true,
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             opt_out: None,
             withheld: false,
             order: None,
         };
         let (reply, answer) = oneshot::channel();
         let reply = Reply::new(reply);
-        self.send(Ask::Respond(Box::new(RespondAsk {
-            told: Told::Outcome(request),
+        self.send(ShardRequest::Respond(Box::new(RecordRequest {
+            told: CustomerEvent::Outcome(request),
             call: keyed(key),
             reply,
             proposed: 0,
@@ -226,7 +232,7 @@ async fn what_may_have_been_applied_is_never_said_not_to_be() {
             }
             _ => {
                 tokio::time::advance(Duration::from_secs(3)).await;
-                let commands = bench.turn();
+                let commands = bench.run_batch();
                 assert_eq!(commands.len(), 1, "the write has no deadline once it is begun");
                 bench.leader.proposed(full());
             }
@@ -308,12 +314,12 @@ async fn a_tick_that_the_log_did_not_take_waits_a_second() {
         let second = Duration::from_millis(OWN_RETRY_MS);
         for _ in 0..3 {
             bench.leader.wake();
-            let commands = bench.turn();
+            let commands = bench.run_batch();
             assert_eq!(commands.iter().map(op_of).collect::<Vec<_>>(), [&ShardOp::Tick]);
             bench.leader.proposed(refusal.clone());
             for _ in 0..10 {
                 bench.leader.wake();
-                assert!(bench.turn().is_empty(), "not again at once");
+                assert!(bench.run_batch().is_empty(), "not again at once");
             }
             assert_eq!(bench.leader.next_timer(), Some(Instant::now() + second), "nor is it woken for it before");
             tokio::time::advance(second).await;
@@ -321,7 +327,7 @@ async fn a_tick_that_the_log_did_not_take_waits_a_second() {
         bench.leader.wake();
         bench.settle();
         bench.leader.wake();
-        assert!(bench.turn().is_empty(), "it lapses when there is space");
+        assert!(bench.run_batch().is_empty(), "it lapses when there is space");
     }
 }
 
@@ -332,7 +338,7 @@ async fn writes_of_one_call_stay_in_order_when_an_entry_is_refused() {
     let text = "x".repeat(9_000);
     let ops = (0..40).map(|round| put(1, [("round", Value::Number(f64::from(round))), ("text", Value::text(&text))]));
     let write = bench.write(ops.collect());
-    assert!(bench.turn().len() < 40);
+    assert!(bench.run_batch().len() < 40);
     bench.leader.proposed(moved(Some(LED)));
     bench.settle();
     assert_eq!(write.await.unwrap(), Ok(40));
@@ -348,7 +354,7 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
         let mut bench = capped();
         let [mut decision, mut unkeyed] = [bench.decide(1, keyed(5)), bench.decide(2, Call::until(soon()))];
         let mut write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
-        let commands = bench.turn();
+        let commands = bench.run_batch();
         assert_eq!(commands.len(), 3);
         bench.leader.follow(None);
         let timeout = Timing::Fast.longest_election();
@@ -377,7 +383,7 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
             }
         };
         bench.leader.follow(Some(Leader { term: 3, ..LED }));
-        assert!(bench.turn().is_empty(), "nothing of it is begun again here");
+        assert!(bench.run_batch().is_empty(), "nothing of it is begun again here");
         let (state, _) = bench.leader.share();
         assert_eq!(state.profiles_of(&tenant()).count(), if taken { 3 } else { 0 }, "ending {ending}");
     }
@@ -387,7 +393,7 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
 async fn an_entry_in_flight_is_waited_for_by_a_replica_that_soon_leads_again() {
     let mut bench = capped();
     let write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
-    let commands = bench.turn();
+    let commands = bench.run_batch();
     bench.leader.follow(None);
     tokio::time::advance(Timing::Fast.longest_election() / 2).await;
     bench.leader.follow(Some(LED));
@@ -402,7 +408,7 @@ async fn nobody_leads_when_the_log_says_so() {
     let mut bench = capped();
     let decision = bench.decide(1, keyed(5));
     bench.answer(moved(None));
-    assert!(bench.turn().is_empty() && bench.leader.is_held_up());
+    assert!(bench.run_batch().is_empty() && bench.leader.is_held_up());
     // It is handed back: done when this replica leads again, it could be an hour late.
     assert!(matches!(decision.await.unwrap(), Err(Error::NotLed { .. })));
     bench.leader.follow(Some(LED));
@@ -415,10 +421,10 @@ async fn nobody_leads_when_the_log_says_so() {
 async fn a_reused_key_is_told_only_once_its_first_use_has_committed() {
     let mut bench = capped();
     let first = bench.decide(1, keyed(5));
-    let commands = bench.turn();
+    let commands = bench.run_batch();
     let other = Call { idempotency: Some(CallKey { key: 5, body: 2 }), ..Call::until(soon()) };
     let mut second = bench.decide(1, other);
-    assert!(bench.turn().is_empty());
+    assert!(bench.run_batch().is_empty());
     assert!(second.try_recv().is_err(), "what it would be told is not committed");
     // It never is: the key is free.
     bench.leader.proposed(full());
@@ -462,7 +468,7 @@ async fn old_units_go_in_the_entry_that_takes_the_new_ones() {
         ops.push(put(9, [("text", Value::text(&rest))]));
         let _filler = bench.write(ops);
         let second = bench.decide(1, Call { supersedes: Some(earlier), ..Call::until(soon()) });
-        let commands = bench.turn();
+        let commands = bench.run_batch();
         let has = |what: fn(&ShardOp) -> bool| commands.iter().any(|command| what(op_of(command)));
         let released = has(|op| matches!(op, ShardOp::Release(_)));
         assert_eq!(released, has(|op| matches!(op, ShardOp::Take(_))), "with {room} bytes left");
@@ -478,15 +484,15 @@ async fn old_units_go_in_the_entry_that_takes_the_new_ones() {
 async fn callers_that_are_gone_make_room_though_the_log_says_nothing() {
     let mut bench = Bench::new(vec![offer("one", 50, vec![profile_cap(9)])]);
     let taking = bench.decide(1, Call::until(soon()));
-    assert_eq!(bench.turn().len(), 1);
+    assert_eq!(bench.run_batch().len(), 1);
     let read = {
         let (reply, answer) = oneshot::channel();
         let reply = Reply::new(reply);
         let (tenant, customer) = (tenant(), customer(1));
-        bench.send(Ask::Read(crate::inbox::shard_request::ReadAsk::Profile { tenant, customer, reply }));
+        bench.send(ShardRequest::Read(crate::inbox::shard_request::ReadRequest::Profile { tenant, customer, reply }));
         answer
     };
-    bench.turn();
+    bench.run_batch();
     assert!(!bench.leader.is_idle());
     drop(read);
     let timer = bench.leader.next_timer().unwrap();
@@ -512,7 +518,7 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
     let mut through = Timestamp(0);
     loop {
         bench.leader.wake();
-        let commands = bench.turn();
+        let commands = bench.run_batch();
         if commands.is_empty() {
             break;
         }
@@ -526,7 +532,7 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
         // Between the parts, others have their turn.
         let decided = bench.decide(customers + lapses, Call::until(soon()));
         bench.commit(&commands);
-        let taken = bench.turn();
+        let taken = bench.run_batch();
         bench.commit(&taken);
         assert_eq!(decided.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
     }
@@ -579,7 +585,7 @@ async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_
     assert_eq!(proposes(&mut second), Some((false, true)), "it is told what is left");
 
     // It says that it has nothing.
-    bench.send(Ask::Notice(Notice { messages: vec![message], ..Notice::default() }));
+    bench.send(ShardRequest::Notice(Notice { messages: vec![message], ..Notice::default() }));
     let mut third = bench.decide(3, Call::until(soon()));
     bench.settle();
     assert_eq!(proposes(&mut third), Some((false, true)), "there is nothing to wait for");
@@ -591,7 +597,7 @@ async fn a_decision_that_others_outrun_three_times_takes_nothing_and_says_so() {
     let mut answer = bench.decide(1, Call::until(soon()));
     let mut masked = Vec::new();
     for _ in 0..3 {
-        let commands = bench.turn();
+        let commands = bench.run_batch();
         let ShardOp::Take(take) = op_of(&commands[0]) else { panic!("{commands:?}") };
         let offers = vec![take.propositions[0].offer];
         assert!(!masked.contains(&offers[0]), "what was refused is left out");
@@ -602,7 +608,7 @@ async fn a_decision_that_others_outrun_three_times_takes_nothing_and_says_so() {
         bench.leader.proposed(Proposed::Applied(Committed { position, results: vec![refused] }));
         assert!(answer.try_recv().is_err(), "another is tried");
     }
-    assert!(bench.turn().is_empty(), "nothing is taken");
+    assert!(bench.run_batch().is_empty(), "nothing is taken");
     let decided = answer.try_recv().unwrap().unwrap().decided;
     assert_eq!((decided.decision.propositions.len(), decided.degraded), (0, Some(Degraded::Contention)));
     assert_eq!(decided.decision.empty, Some(EmptyReason::NoCandidate));

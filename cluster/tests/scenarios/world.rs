@@ -202,7 +202,7 @@ pub(super) async fn impression(
         value: None,
         client_time: None,
         evidence: true,
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         opt_out: None,
         withheld: false,
         order: None,

@@ -10,7 +10,7 @@ use crate::catalog::index::Thing;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::unroll::{InForce, Knot};
+use crate::catalog::unroll::{InForce, UnrollError};
 use crate::catalog::validate::{filter, flow, formula, node, text};
 use crate::codec::claims;
 use crate::fields::fault::Faults;
@@ -68,11 +68,11 @@ fn check_for(tenant: &TenantCatalog, flow: FlowKey, draft: &Value, faults: &mut 
 /// The ways through a flow, and through those that call it, with this as the version in force. Whether all can be gone.
 fn check_ways(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
     let flows = InForce::with(tenant, flow, config);
-    if let Err(knot) = flows.check_calls(flow) {
+    if let Err(error) = flows.check_calls(flow) {
         // Calls of what does not exist are told where they stand.
-        let is_told = matches!(&knot, Knot::Unknown(key) if tenant.flow_by_key(key).is_none());
+        let is_told = matches!(&error, UnrollError::Unknown(key) if tenant.flow_by_key(key).is_none());
         if !is_told {
-            faults.add(said(&knot));
+            faults.add(said(&error));
         }
         return false;
     }
@@ -90,24 +90,24 @@ fn check_ways(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
     }
     let before = faults.count();
     for caller in callers {
-        if let Err(knot) = flows.check_calls(caller).and_then(|()| flows.check_size(caller)) {
+        if let Err(error) = flows.check_calls(caller).and_then(|()| flows.check_size(caller)) {
             let of = tenant.flows.get(caller).filter(|_| caller != flow);
             let whose = of.map(|row| format!("of the flow {:?}, which calls this one: ", row.body.key));
-            faults.add(format!("{}{}", whose.unwrap_or_default(), said(&knot)));
+            faults.add(format!("{}{}", whose.unwrap_or_default(), said(&error)));
         }
     }
     faults.count() == before
 }
 
-fn said(knot: &Knot) -> String {
-    match knot {
-        Knot::Cycle(keys) => format!("flows call each other: {}", keys.join(" -> ")),
-        Knot::Deep(keys) => {
+fn said(error: &UnrollError) -> String {
+    match error {
+        UnrollError::Cycle(keys) => format!("flows call each other: {}", keys.join(" -> ")),
+        UnrollError::Deep(keys) => {
             format!("calls go deeper than {}: {}", limits::FLOW_CALLS_DEPTH_MAX, keys.join(" -> "))
         }
-        Knot::Unknown(key) => format!("the flow {:?} was never published", shown(key)),
-        Knot::Long => format!("a way through it has more than {} nodes", limits::FLOW_STEPS_MAX),
-        Knot::Wide => format!("its conditionals make more than {} ways through it", limits::FLOW_WAYS_MAX),
+        UnrollError::Unknown(key) => format!("the flow {:?} was never published", shown(key)),
+        UnrollError::Long => format!("a way through it has more than {} nodes", limits::FLOW_STEPS_MAX),
+        UnrollError::Wide => format!("its conditionals make more than {} ways through it", limits::FLOW_WAYS_MAX),
     }
 }
 

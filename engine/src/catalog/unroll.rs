@@ -41,7 +41,7 @@ pub(crate) struct Unrolled<'a> {
 
 /// Why a flow cannot be unrolled.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Knot {
+pub(crate) enum UnrollError {
     /// Flows that call each other, the first one again at the end.
     Cycle(Vec<String>),
     /// More calls below each other than a flow may have.
@@ -82,7 +82,7 @@ impl<'a> InForce<'a> {
     }
 
     /// Finds cycles and calls that go too deep, from `flow` on. O(calls).
-    pub(crate) fn check_calls(&self, flow: FlowKey) -> Result<(), Knot> {
+    pub(crate) fn check_calls(&self, flow: FlowKey) -> Result<(), UnrollError> {
         let mut path = vec![flow];
         let mut fine = std::collections::BTreeMap::new();
         self.check_below(&mut path, &mut fine)
@@ -93,19 +93,19 @@ impl<'a> InForce<'a> {
         &self,
         path: &mut Vec<FlowKey>,
         fine: &mut std::collections::BTreeMap<FlowKey, usize>,
-    ) -> Result<(), Knot> {
+    ) -> Result<(), UnrollError> {
         let Some(flow) = path.last().copied() else { return Ok(()) };
-        let Some(config) = self.config(flow) else { return Err(Knot::Unknown(self.key_of(flow))) };
+        let Some(config) = self.config(flow) else { return Err(UnrollError::Unknown(self.key_of(flow))) };
         for key in config.calls() {
-            let Some(called) = self.called(key) else { return Err(Knot::Unknown(key.to_owned())) };
+            let Some(called) = self.called(key) else { return Err(UnrollError::Unknown(key.to_owned())) };
             let named = |flows: &[FlowKey]| -> Vec<String> {
                 flows.iter().chain([&called]).map(|flow| self.key_of(*flow)).collect()
             };
             if let Some(begin) = path.iter().position(|known| *known == called) {
-                return Err(Knot::Cycle(named(&path[begin..])));
+                return Err(UnrollError::Cycle(named(&path[begin..])));
             }
             if path.len() > limits::FLOW_CALLS_DEPTH_MAX {
-                return Err(Knot::Deep(named(path)));
+                return Err(UnrollError::Deep(named(path)));
             }
             if fine.get(&called).is_some_and(|depth| *depth >= path.len()) {
                 continue;
@@ -120,7 +120,7 @@ impl<'a> InForce<'a> {
 
     /// Unrolls `flow` by these choices, one for each conditional in the order they are met; those that are left open stand
     /// for nothing. The flow's calls were checked.
-    pub(crate) fn unroll(&self, flow: FlowKey, choices: &[usize]) -> Result<Unrolled<'a>, Knot> {
+    pub(crate) fn unroll(&self, flow: FlowKey, choices: &[usize]) -> Result<Unrolled<'a>, UnrollError> {
         let mut unrolling = Unrolling {
             flows: *self,
             choices: choices.iter(),
@@ -135,12 +135,12 @@ impl<'a> InForce<'a> {
     }
 
     /// Checks that all ways through `flow` are few and short enough.
-    pub(crate) fn check_size(&self, flow: FlowKey) -> Result<(), Knot> {
+    pub(crate) fn check_size(&self, flow: FlowKey) -> Result<(), UnrollError> {
         self.visit_ways(flow, |_| {})
     }
 
     /// Visits all ways through `flow`, whose calls were checked; fails at the first that is too long, and when they are too many.
-    pub(crate) fn visit_ways(&self, flow: FlowKey, mut visit: impl FnMut(&Unrolled<'a>)) -> Result<(), Knot> {
+    pub(crate) fn visit_ways(&self, flow: FlowKey, mut visit: impl FnMut(&Unrolled<'a>)) -> Result<(), UnrollError> {
         let (mut open, mut ways) = (vec![Vec::new()], 0);
         while let Some(choices) = open.pop() {
             let unrolled = self.unroll(flow, &choices)?;
@@ -151,7 +151,7 @@ impl<'a> InForce<'a> {
             };
             open.extend((0..=conditional.branches.len()).map(|choice| [&choices[..], &[choice]].concat()));
             if open.len() + ways > limits::FLOW_WAYS_MAX {
-                return Err(Knot::Wide);
+                return Err(UnrollError::Wide);
             }
         }
         Ok(())
@@ -169,10 +169,10 @@ struct Unrolling<'a, 'c> {
 
 impl<'a> Unrolling<'a, '_> {
     /// Takes the nodes of a flow of a phase and of those after it.
-    fn enter(&mut self, flow: FlowKey, phase: u8) -> Result<(), Knot> {
-        let Some(config) = self.flows.config(flow) else { return Err(Knot::Unknown(self.flows.key_of(flow))) };
+    fn enter(&mut self, flow: FlowKey, phase: u8) -> Result<(), UnrollError> {
+        let Some(config) = self.flows.config(flow) else { return Err(UnrollError::Unknown(self.flows.key_of(flow))) };
         if self.depth > limits::FLOW_CALLS_DEPTH_MAX {
-            return Err(Knot::Deep(vec![self.flows.key_of(flow)]));
+            return Err(UnrollError::Deep(vec![self.flows.key_of(flow)]));
         }
         self.depth += 1;
         self.take(flow, config, &config.nodes, phase)?;
@@ -180,7 +180,13 @@ impl<'a> Unrolling<'a, '_> {
         Ok(())
     }
 
-    fn take(&mut self, flow: FlowKey, config: &FlowConfig, nodes: &'a [FlowNode], phase: u8) -> Result<(), Knot> {
+    fn take(
+        &mut self,
+        flow: FlowKey,
+        config: &FlowConfig,
+        nodes: &'a [FlowNode],
+        phase: u8,
+    ) -> Result<(), UnrollError> {
         let mut nodes: Vec<&FlowNode> = nodes.iter().filter(|node| node.phase >= phase).collect();
         nodes.sort_by_key(|node| (node.phase, node.position));
         for node in nodes {
@@ -191,10 +197,10 @@ impl<'a> Unrolling<'a, '_> {
                 },
                 Node::CallFlow(call) => {
                     let called = self.flows.called(&call.flow_key);
-                    let called = called.ok_or_else(|| Knot::Unknown(call.flow_key.clone()))?;
+                    let called = called.ok_or_else(|| UnrollError::Unknown(call.flow_key.clone()))?;
                     self.called.push(called);
                     if self.called.len() > limits::FLOW_STEPS_MAX {
-                        return Err(Knot::Long);
+                        return Err(UnrollError::Long);
                     }
                     self.enter(called, node.phase)?;
                 }
@@ -215,7 +221,7 @@ impl<'a> Unrolling<'a, '_> {
                     let step = Step { flow, place: config.place_of(&node.id), node: &node.node };
                     self.phases[usize::from(node.phase.clamp(1, 3)) - 1].push(step);
                     if self.phases.iter().map(Vec::len).sum::<usize>() > limits::FLOW_STEPS_MAX {
-                        return Err(Knot::Long);
+                        return Err(UnrollError::Long);
                     }
                 }
             }

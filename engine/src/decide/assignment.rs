@@ -34,7 +34,7 @@ pub struct Candidate {
 
 /// A slot with its candidates, best first.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct RankedSlot {
     /// The slot's number.
     pub slot: u16,
     /// Most offers in it.
@@ -47,12 +47,12 @@ pub struct Place {
 /// Chooses at most `most` candidates, each thing once and for each slot at most its room, so that, in this order, the sum of
 /// scores is largest, the number of them is largest, they stand first in their slots. For each slot the chosen ones by index,
 /// ascending. O(most · slots · candidates · path).
-pub fn assign(places: &[Place], most: usize) -> Vec<Vec<usize>> {
+pub fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
     assign_within(places, most, &Meter::new(u32::MAX))
 }
 
 /// As [`assign`], paid from a work budget. It chooses no more once that is exceeded.
-pub(crate) fn assign_within(places: &[Place], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
+pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
     let mut solving = Solving::new(places, most);
     for _ in 0..most {
@@ -87,8 +87,8 @@ struct Reached {
 }
 
 impl Solving {
-    fn new(places: &[Place], most: usize) -> Self {
-        let candidates = |place: &Place| place.candidates[..place.candidates.len().min(most)].to_vec();
+    fn new(places: &[RankedSlot], most: usize) -> Self {
+        let candidates = |place: &RankedSlot| place.candidates[..place.candidates.len().min(most)].to_vec();
         let lists: Vec<Vec<Candidate>> = places.iter().map(candidates).collect();
         let largest = lists.iter().flatten().map(|candidate| candidate.score).fold(0.0, f64::max);
         let mut things: Vec<(OfferKey, u16)> = lists.iter().flatten().map(|candidate| candidate.thing).collect();
@@ -185,21 +185,21 @@ mod tests {
 
     use super::*;
 
-    fn place(slot: u16, room: usize, candidates: &[(u32, f64)]) -> Place {
+    fn place(slot: u16, room: usize, candidates: &[(u32, f64)]) -> RankedSlot {
         let mut candidates: Vec<Candidate> =
             candidates.iter().map(|(offer, score)| Candidate { thing: (OfferKey(*offer), 0), score: *score }).collect();
         candidates.sort_by(|left, right| right.score.total_cmp(&left.score).then(left.thing.cmp(&right.thing)));
-        Place { slot, room, candidates }
+        RankedSlot { slot, room, candidates }
     }
 
-    fn offers(places: &[Place], chosen: &[Vec<usize>]) -> Vec<Vec<u32>> {
-        let named = |(place, chosen): (&Place, &Vec<usize>)| {
+    fn offers(places: &[RankedSlot], chosen: &[Vec<usize>]) -> Vec<Vec<u32>> {
+        let named = |(place, chosen): (&RankedSlot, &Vec<usize>)| {
             chosen.iter().map(|index| place.candidates[*index].thing.0.0).collect()
         };
         places.iter().zip(chosen).map(named).collect()
     }
 
-    fn total(places: &[Place], chosen: &[Vec<usize>]) -> f64 {
+    fn total(places: &[RankedSlot], chosen: &[Vec<usize>]) -> f64 {
         let scores =
             places.iter().zip(chosen).flat_map(|(place, chosen)| chosen.iter().map(|i| place.candidates[*i].score));
         scores.sum()
@@ -233,13 +233,13 @@ mod tests {
     #[test]
     fn sums_of_the_most_there_can_be_do_not_overflow() {
         let candidates: Vec<(u32, f64)> = (0..CHOSEN_MAX as u32).map(|offer| (offer, f64::MAX)).collect();
-        let places: Vec<Place> = (0..5).map(|slot| place(slot, 30, &candidates)).collect();
+        let places: Vec<RankedSlot> = (0..5).map(|slot| place(slot, 30, &candidates)).collect();
         let chosen = assign(&places, CHOSEN_MAX);
         assert_eq!(chosen.iter().map(Vec::len).sum::<usize>(), CHOSEN_MAX);
     }
 
     /// The largest sum of scores by trying everything.
-    fn best(places: &[Place], slot: usize, room: usize, from: usize, used: &mut Vec<u32>, most: usize) -> f64 {
+    fn best(places: &[RankedSlot], slot: usize, room: usize, from: usize, used: &mut Vec<u32>, most: usize) -> f64 {
         if slot == places.len() || most == 0 {
             return 0.0;
         }
@@ -273,7 +273,7 @@ mod tests {
                 candidates.dedup_by_key(|(offer, _)| *offer);
                 place(number as u16, *room, &candidates)
             });
-            let places: Vec<Place> = slots.collect();
+            let places: Vec<RankedSlot> = slots.collect();
             let chosen = assign(&places, most);
             let expected = best(&places, 0, places[0].room, 0, &mut Vec::new(), most);
             prop_assert!((total(&places, &chosen) - expected).abs() < 1e-9, "{places:?}: {chosen:?}, not {expected}");
@@ -296,7 +296,7 @@ mod tests {
                     (0u32..).zip(scores).map(|(offer, score)| (offer, f64::from(*score))).collect();
                 place(number as u16, 2, &candidates)
             });
-            let mut places: Vec<Place> = slots.collect();
+            let mut places: Vec<RankedSlot> = slots.collect();
             let whole = offers(&places, &assign(&places, most));
             places.iter_mut().for_each(|place| place.candidates.truncate(most));
             prop_assert_eq!(&offers(&places, &assign(&places, most)), &whole);

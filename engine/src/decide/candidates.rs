@@ -1,7 +1,7 @@
 //! Candidates of a slot: live, open, in stock, collected, with content that fits. And which content that is.
 
-use crate::decide::case::{Case, Spot};
-use crate::decide::qualify::Track;
+use crate::decide::case::{Case, SlotScope};
+use crate::decide::qualify::FlowEvaluation;
 use crate::decide::variant;
 use crate::keys::{ChannelKey, CreativeKey, PlacementKey};
 use crate::model::flow::PlacementMatchMode;
@@ -12,17 +12,17 @@ use crate::snapshot::segment::Content;
 /// A slot's spot, and the rules for content there.
 pub(crate) struct Spotting<'a, 'b> {
     pub(crate) case: &'b Case<'a>,
-    pub(crate) track: &'b Track<'a>,
-    pub(crate) spot: Spot,
+    pub(crate) evaluation: &'b FlowEvaluation<'a>,
+    pub(crate) spot: SlotScope,
     /// What competes.
-    pub(crate) assortment: Assortment,
+    pub(crate) candidate_set: CandidateSet,
     /// The content types that the placement takes, if not all.
     types: Option<&'b [Box<str>]>,
 }
 
 /// Which offers a slot is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Assortment {
+pub(crate) enum CandidateSet {
     /// All.
     All,
     /// Those of the collection with this number.
@@ -31,31 +31,31 @@ pub(crate) enum Assortment {
     None,
 }
 
-impl Assortment {
+impl CandidateSet {
     /// Extends `into` by those `of` all positions that it admits.
     pub(crate) fn copy_admitted(self, case: &Case<'_>, of: &[u64], into: &mut Vec<u64>) {
         match self {
-            Assortment::All => into.extend_from_slice(of),
-            Assortment::Collection(collection) => {
+            CandidateSet::All => into.extend_from_slice(of),
+            CandidateSet::Collection(collection) => {
                 for part in &case.snapshot.parts {
                     bitset::extend_both(into, &of[part.range()], &part.segment.collections[collection].0);
                 }
             }
-            Assortment::None => into.resize(of.len(), 0),
+            CandidateSet::None => into.resize(of.len(), 0),
         }
     }
 
     /// Adds to `into` those `of` all positions that it admits.
     pub(crate) fn or_admitted(self, case: &Case<'_>, of: &[u64], into: &mut [u64]) {
         match self {
-            Assortment::All => bitset::or(into, of),
-            Assortment::Collection(collection) => {
+            CandidateSet::All => bitset::or(into, of),
+            CandidateSet::Collection(collection) => {
                 for part in &case.snapshot.parts {
                     let collected = &part.segment.collections[collection].0;
                     bitset::or_both(&mut into[part.range()], &of[part.range()], collected);
                 }
             }
-            Assortment::None => {}
+            CandidateSet::None => {}
         }
     }
 }
@@ -74,10 +74,15 @@ pub(crate) enum Show<'a> {
 }
 
 impl<'a, 'b> Spotting<'a, 'b> {
-    pub(crate) fn new(case: &'b Case<'a>, track: &'b Track<'a>, spot: Spot, assortment: Assortment) -> Self {
+    pub(crate) fn new(
+        case: &'b Case<'a>,
+        evaluation: &'b FlowEvaluation<'a>,
+        spot: SlotScope,
+        candidate_set: CandidateSet,
+    ) -> Self {
         let placement = case.shared.placements.get(&spot.placement);
         let types = placement.map(|placement| &*placement.content_types).filter(|types| !types.is_empty());
-        Spotting { case, track, spot, assortment, types }
+        Spotting { case, evaluation, spot, candidate_set, types }
     }
 
     /// Whether the placement takes this content: what was made for it was checked when it was written.
@@ -88,13 +93,13 @@ impl<'a, 'b> Spotting<'a, 'b> {
 
     /// Whether propositions here must have content.
     pub(crate) fn needs_content(&self) -> bool {
-        self.spot.placement != PlacementKey::NONE || self.track.flow.require_creative
+        self.spot.placement != PlacementKey::NONE || self.evaluation.flow.require_creative
     }
 
     /// `into &=` in stock, with content as compiled.
     pub(crate) fn narrow(&self, into: &mut [u64]) {
         for part in &self.case.snapshot.parts {
-            bitset::and(&mut into[part.range()], &part.segment.stocks[self.track.flow.inventory].0);
+            bitset::and(&mut into[part.range()], &part.segment.inventories[self.evaluation.flow.inventory].0);
         }
         if self.needs_content() {
             self.narrow_to_content(into);
@@ -104,22 +109,23 @@ impl<'a, 'b> Spotting<'a, 'b> {
     /// Whether the slot is for the offer at `global`.
     pub(crate) fn admits(&self, global: u32) -> bool {
         let (part, position) = self.case.locate(global);
-        match self.assortment {
-            Assortment::All => true,
-            Assortment::Collection(collection) => part.segment.collections[collection].has(position),
-            Assortment::None => false,
+        match self.candidate_set {
+            CandidateSet::All => true,
+            CandidateSet::Collection(collection) => part.segment.collections[collection].has(position),
+            CandidateSet::None => false,
         }
     }
 
     /// `into &=` with content as compiled.
     pub(crate) fn narrow_to_content(&self, into: &mut [u64]) {
-        let Spot { channel, placement } = self.spot;
+        let SlotScope { channel, placement } = self.spot;
         for part in &self.case.snapshot.parts {
             let into = &mut into[part.range()];
             let on_channel = part.segment.on_channel.get(&channel);
             let at_placement = part.segment.at_placement.get(&placement);
-            let any_on_channel = placement == PlacementKey::NONE || self.track.flow.mode == PlacementMatchMode::None;
-            if let Some(types) = self.types.filter(|_| self.track.flow.mode != PlacementMatchMode::Exact) {
+            let any_on_channel =
+                placement == PlacementKey::NONE || self.evaluation.flow.mode == PlacementMatchMode::None;
+            if let Some(types) = self.types.filter(|_| self.evaluation.flow.mode != PlacementMatchMode::Exact) {
                 let mut fits = at_placement.map_or_else(|| vec![0; into.len()], |exact| exact.0.to_vec());
                 for content in types.iter().filter_map(|fits| on_channel?.by_type.get(fits)) {
                     let with_type = if any_on_channel { &content.any } else { &content.open };
@@ -128,7 +134,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
                 bitset::and(into, &fits);
                 continue;
             }
-            match (on_channel, at_placement, self.track.flow.mode) {
+            match (on_channel, at_placement, self.evaluation.flow.mode) {
                 (Some(on_channel), _, _) if any_on_channel => bitset::and(into, &on_channel.any.0),
                 (None, _, _) if any_on_channel => into.fill(0),
                 (_, Some(at_placement), PlacementMatchMode::Exact) => bitset::and(into, &at_placement.0),
@@ -155,7 +161,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
     /// Whether no content that fits here is left when the creatives that these rules name are gone; never, if the offer has
     /// none on the channel and needs none.
     pub(crate) fn is_emptied_by(&self, global: u32, rules: &[&Rule]) -> bool {
-        let Spot { channel, placement } = self.spot;
+        let SlotScope { channel, placement } = self.spot;
         let (part, position) = self.case.locate(global);
         let segment = &part.segment;
         let stays = |place: usize| {
@@ -171,11 +177,11 @@ impl<'a, 'b> Spotting<'a, 'b> {
         if on_channel.peek().is_none() {
             return self.needs_content();
         }
-        let any_on_channel = placement == PlacementKey::NONE || self.track.flow.mode == PlacementMatchMode::None;
+        let any_on_channel = placement == PlacementKey::NONE || self.evaluation.flow.mode == PlacementMatchMode::None;
         !on_channel.filter(|(place, content)| stays(*place) && self.takes(content)).any(|(_, content)| {
             any_on_channel
                 || content.placement == placement
-                || self.track.flow.mode == PlacementMatchMode::Any && content.placement == PlacementKey::NONE
+                || self.evaluation.flow.mode == PlacementMatchMode::Any && content.placement == PlacementKey::NONE
         })
     }
 
@@ -191,11 +197,11 @@ impl<'a, 'b> Spotting<'a, 'b> {
 
     /// The same, with or without regard to rules of creatives.
     pub(crate) fn show_by(&self, global: u32, rules_bind: bool) -> Show<'b> {
-        self.show_with(global, rules_bind, self.track.flow.mode)
+        self.show_with(global, rules_bind, self.evaluation.flow.mode)
     }
 
     fn show_with(&self, global: u32, rules_bind: bool, mode: PlacementMatchMode) -> Show<'b> {
-        let Spot { channel, placement } = self.spot;
+        let SlotScope { channel, placement } = self.spot;
         if channel == ChannelKey::NONE {
             return Show::Nothing;
         }
@@ -252,8 +258,8 @@ impl<'a, 'b> Spotting<'a, 'b> {
 
     /// Whether a creative fails a hard rule of its own.
     fn is_lost(&self, part: usize, place: u32, global: u32) -> bool {
-        let Some(rules) = self.track.flow.rules else { return false };
-        self.track.lost[part].has(place) || {
+        let Some(rules) = self.evaluation.flow.rules else { return false };
+        self.evaluation.lost[part].has(place) || {
             let segment = &self.case.snapshot.parts[part].segment;
             let is_late = |rule: &&Rule| rule.effect == Effect::Hard && !matches!(rule.question, Question::Request(_));
             let late = &segment.rule_columns[rules].late_creatives;
@@ -262,8 +268,8 @@ impl<'a, 'b> Spotting<'a, 'b> {
                 .iter()
                 .map(|number| &segment.rules[*number as usize])
                 .filter(is_late)
-                .filter(|rule| self.track.selects(self.case, rule.key))
-                .any(|rule| !self.track.passes(self.case, rule, global))
+                .filter(|rule| self.evaluation.selects(self.case, rule.key))
+                .any(|rule| !self.evaluation.passes(self.case, rule, global))
         }
     }
 }

@@ -105,20 +105,20 @@ impl Scratch {
 
 /// A bitset over the snapshot that is made when first written: most restraints bar nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Sheet {
+pub(crate) struct LazyBitset {
     words: Vec<u64>,
     len: usize,
 }
 
-impl Sheet {
+impl LazyBitset {
     /// Nothing set, of so many words.
     pub(crate) fn new(scratch: &mut Scratch, len: usize) -> Self {
-        Sheet { words: scratch.blank(), len }
+        LazyBitset { words: scratch.blank(), len }
     }
 
     /// The same without a buffer to reuse.
     pub(crate) fn blank(len: usize) -> Self {
-        Sheet { words: Vec::new(), len }
+        LazyBitset { words: Vec::new(), len }
     }
 
     /// Whether nothing was written.
@@ -314,7 +314,7 @@ impl Case<'_> {
 
 /// Where a proposition would go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct SlotScope {
     /// Or NONE.
     pub(crate) channel: ChannelKey,
     /// Or NONE.
@@ -329,7 +329,7 @@ pub(crate) struct Chosen {
     pub(crate) category: Option<CategoryKey>,
     pub(crate) sub_category: Option<SubCategoryKey>,
     pub(crate) creative: CreativeKey,
-    pub(crate) spot: Spot,
+    pub(crate) spot: SlotScope,
     pub(crate) mandatory: bool,
 }
 
@@ -348,10 +348,10 @@ pub(crate) fn look_back(snapshot: &Snapshot, profile: Option<&Profile>) -> Histo
         })
         .collect();
     let mut complete = true;
-    if let Some(dealings) = &profile.dealings {
+    if let Some(interactions) = &profile.interactions {
         complete = profile.is_history_whole();
-        let held = dealings.policy_holds.iter().map(|hold| hold.counted);
-        for counted in held.chain(dealings.older.iter().map(|(counted, _)| *counted)) {
+        let held = interactions.policy_holds.iter().map(|hold| hold.counted);
+        for counted in held.chain(interactions.older.iter().map(|(counted, _)| *counted)) {
             match counted {
                 Counted::Offer(offer) => {
                     seen.push(Seen { offer, global: None, last: None, category: None, times: 0 });

@@ -17,7 +17,7 @@ use crate::model::rule::RuleConfig;
 use crate::profile::attributes::AttributeType;
 use crate::profile::decision::{RemovalReason, Removed};
 use crate::snapshot::Binding;
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
 
@@ -48,15 +48,15 @@ pub enum Test {
 impl Situation<'_> {
     /// Returns the comparisons behind each of `removed`. Stages that compare no values have none. `catalog` is that of the snapshot.
     pub fn comparisons(&self, catalog: &TenantCatalog, removed: &[Removed]) -> Vec<Vec<Comparison>> {
-        self.examine(&mut Binding::new(), None, |case, track, _| {
+        self.examine(&mut Binding::new(), None, |case, evaluation, _| {
             let of_one = |removed: &Removed| {
                 let (part, position) = case.locate(case.snapshot.global(removed.offer)?);
-                let at = OfferWorld::new(&track.world, case.shared, &part.segment, position);
+                let at = OfferFacts::new(&evaluation.world, case.shared, &part.segment, position);
                 Probe { at: &at, names: &case.snapshot.names }.removal(catalog, removed)
             };
             removed
                 .iter()
-                .map(|removed| of_one(removed).filter(|_| !track.world.meter.is_exceeded()).unwrap_or_default())
+                .map(|removed| of_one(removed).filter(|_| !evaluation.world.meter.is_exceeded()).unwrap_or_default())
                 .collect()
         })
     }
@@ -65,7 +65,7 @@ impl Situation<'_> {
 /// Evaluates authored tests for one offer.
 #[derive(Clone, Copy)]
 struct Probe<'p, 'a, 'b> {
-    at: &'p OfferWorld<'a, 'b>,
+    at: &'p OfferFacts<'a, 'b>,
     names: &'p Names,
 }
 

@@ -3,17 +3,22 @@
 use std::sync::Arc;
 
 use crate::decide::case::Case;
-use crate::decide::qualify::Track;
+use crate::decide::qualify::FlowEvaluation;
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::profile::decision::{PLACEHOLDERS, PROPERTIES};
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::value::Value;
 
 /// The computed fields of the offer at `global` that the flow asks for, by their index in the category's schema, the
 /// properties that the flow sets, and the placeholders of `creative`.
-pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32, creative: CreativeKey) -> Vec<(u16, Value)> {
-    let properties = &track.flow.properties;
+pub(crate) fn compute(
+    case: &Case<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    global: u32,
+    creative: CreativeKey,
+) -> Vec<(u16, Value)> {
+    let properties = &evaluation.flow.properties;
     let (part, position) = case.locate(global);
     let numbers =
         part.segment.categories[position as usize].and_then(|category| case.shared.computed_of.get(&category));
@@ -22,18 +27,18 @@ pub(crate) fn compute(case: &Case<'_>, track: &Track<'_>, global: u32, creative:
         return Vec::new();
     }
 
-    let at = OfferWorld::new(&track.world, case.shared, &part.segment, position);
-    let wanted = &track.flow.computed;
+    let at = OfferFacts::new(&evaluation.world, case.shared, &part.segment, position);
+    let wanted = &evaluation.flow.computed;
     let asked = numbers.into_iter().flatten().map(|number| (*number, &case.shared.computed[*number as usize]));
     let mut computed: Vec<(u16, Value)> = asked
         .filter(|(_, field)| wanted.is_empty() || wanted.contains(&field.name))
         .map(|(number, field)| {
-            (field.index, track.world.meter.charge(Spender::Offer(at.who().0), || at.computed(number)))
+            (field.index, evaluation.world.meter.charge(Spender::Offer(at.who().0), || at.computed(number)))
         })
         .collect();
     if let Some(placeholders) = placeholders {
         let members = placeholders.iter().map(|(source, program)| {
-            (source, track.world.meter.charge(Spender::Offer(at.who().0), || program.eval(&at)))
+            (source, evaluation.world.meter.charge(Spender::Offer(at.who().0), || program.eval(&at)))
         });
         computed.push((PLACEHOLDERS, Value::map(members)));
     }

@@ -1,31 +1,31 @@
 //! Whether a model that could not score made a difference to the answer: to what is proposed, or to nothing being proposed.
 
 use crate::decide::candidates::Spotting;
-use crate::decide::case::{Case, Spot};
+use crate::decide::case::{Case, SlotScope};
 use crate::decide::explain;
 use crate::decide::filling::Filled;
-use crate::decide::qualify::Track;
-use crate::decide::slots::Lane;
+use crate::decide::qualify::FlowEvaluation;
+use crate::decide::slots::OpenSlot;
 use crate::keys::RuleKey;
 use crate::profile::decision::{EmptyReason, PropositionKind, RemovalReason};
 use crate::snapshot::bitset;
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::rules::{Effect, Question};
 
 /// Whether any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
 /// leave, `mandatory` those that do not compete.
 pub(crate) fn is_degraded<'a>(
     case: &Case<'a>,
-    track: &Track<'a>,
+    evaluation: &FlowEvaluation<'a>,
     (available, mandatory): (&[u64], &[u32]),
-    lanes: &[Lane],
+    lanes: &[OpenSlot],
     outcomes: &[Filled],
 ) -> bool {
     !case.shared.models.is_empty()
         && lanes.iter().zip(outcomes).any(|(lane, filled)| {
             let mut regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
-            regular.any(|pick| rests_on_silence(case, track, lane.spot, pick.global))
-                || found_nothing(filled) && is_emptied_by_silence(case, track, available, mandatory, lane)
+            regular.any(|pick| rests_on_silence(case, evaluation, lane.spot, pick.global))
+                || found_nothing(filled) && is_emptied_by_silence(case, evaluation, available, mandatory, lane)
         })
 }
 
@@ -36,41 +36,41 @@ fn found_nothing(filled: &Filled) -> bool {
 }
 
 /// Whether a P that the offer was scored or admitted by is one that a model should have given, and could not.
-fn rests_on_silence(case: &Case<'_>, track: &Track<'_>, spot: Spot, global: u32) -> bool {
+fn rests_on_silence(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
-    let plan = &case.shared.parts.plans.values()[track.plan_on(case, spot)];
+    let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, spot)];
     let set = plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-    let at = OfferWorld::new(&track.world, case.shared, segment, position);
+    let at = OfferFacts::new(&evaluation.world, case.shared, segment, position);
     plan.reads_propensity(set) && at.is_unscored(set.model)
-        || track.flow.rules.is_some()
-            && (at.is_gated_blindly() || at.is_expected_blindly() && is_compared(case, track, spot, global))
+        || evaluation.flow.rules.is_some()
+            && (at.is_gated_blindly() || at.is_expected_blindly() && is_compared(case, evaluation, spot, global))
 }
 
 /// Whether a rule compares P of the offer with a threshold, creatives aside.
-fn is_compared(case: &Case<'_>, track: &Track<'_>, spot: Spot, global: u32) -> bool {
+fn is_compared(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     let own = segment.rules_of.of(position).iter().map(|number| &segment.rules[*number as usize]);
-    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| track.binds(case, scopes, global, spot));
+    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(case, scopes, global, spot));
     own.chain(wide.map(|(rule, _)| rule)).any(|rule| {
         matches!(rule.question, Question::Propensity { .. })
-            && (rule.effect == Effect::Hard || !track.by_priority)
-            && track.selects(case, rule.key)
+            && (rule.effect == Effect::Hard || !evaluation.by_priority)
+            && evaluation.selects(case, rule.key)
     })
 }
 
 /// Whether a threshold removed an offer from a slot by a P that a model should have given, and could not. Looks only at offers that have one; O(offers).
 fn is_emptied_by_silence<'a>(
     case: &Case<'a>,
-    track: &Track<'a>,
+    evaluation: &FlowEvaluation<'a>,
     available: &[u64],
     mandatory: &[u32],
-    lane: &Lane,
+    lane: &OpenSlot,
 ) -> bool {
-    let Some(rules) = track.flow.rules else { return false };
-    let spotting = Spotting::new(case, track, lane.spot, lane.assortment);
-    let may_ask_all = !track.late_everywhere.is_empty() || !track.late_by_spot.is_empty();
+    let Some(rules) = evaluation.flow.rules else { return false };
+    let spotting = Spotting::new(case, evaluation, lane.spot, lane.candidate_set);
+    let may_ask_all = !evaluation.late_everywhere.is_empty() || !evaluation.late_by_spot.is_empty();
     case.snapshot.parts.iter().any(|part| {
         let (segment, columns) = (&part.segment, &part.segment.rule_columns[rules]);
         let asks = |position: u32| {
@@ -81,7 +81,7 @@ fn is_emptied_by_silence<'a>(
         let competing = bitset::ones(&part.present.0).filter(|position| segment.general.has(*position));
         competing.filter(|position| asks(*position)).any(|position| {
             let global = part.first() + position;
-            let at = OfferWorld::new(&track.world, case.shared, segment, position);
+            let at = OfferFacts::new(&evaluation.world, case.shared, segment, position);
             let (by_rule, by_own) = (at.is_expected_blindly(), at.is_gated_blindly());
             if !(by_rule || by_own) || mandatory.contains(&global) {
                 return false;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::budget::message::AccountId;
-use crate::decide::case::{Case, History, Spot, measured};
+use crate::decide::case::{Case, History, SlotScope, measured};
 use crate::decide::contact::{self, Candidate};
-use crate::decide::qualify::{self, Track};
+use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::retry::impression_metrics;
 use crate::decide::slots;
@@ -29,12 +29,12 @@ use crate::snapshot::{Binding, CapPlan, Snapshot};
 use crate::time::{SECOND_MS, Timestamp};
 
 /// What a proposition of the offer at `global` takes: a unit of each strict cap that counts there.
-pub(crate) fn takes(case: &Case<'_>, global: u32, spot: Spot) -> Vec<CapTake> {
+pub(crate) fn takes(case: &Case<'_>, global: u32, spot: SlotScope) -> Vec<CapTake> {
     units(case, global, spot, |cap| cap.strict)
 }
 
 /// A unit of each cap that is wanted and counts there.
-fn units(case: &Case<'_>, global: u32, spot: Spot, wanted: impl Fn(&CapPlan) -> bool) -> Vec<CapTake> {
+fn units(case: &Case<'_>, global: u32, spot: SlotScope, wanted: impl Fn(&CapPlan) -> bool) -> Vec<CapTake> {
     let (part, position) = case.locate(global);
     let mut units = Vec::new();
     for cap in part.segment.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(spot.placement)) {
@@ -61,7 +61,7 @@ fn units(case: &Case<'_>, global: u32, spot: Spot, wanted: impl Fn(&CapPlan) -> 
 
 /// Returns the next period's account and its free units, if a reservation made now may end there.
 #[inline]
-pub(crate) fn next_period(case: &Case<'_>, cap: &CapPlan, spot: Spot, free: &Free) -> Option<(AccountId, u64)> {
+pub(crate) fn next_period(case: &Case<'_>, cap: &CapPlan, spot: SlotScope, free: &Free) -> Option<(AccountId, u64)> {
     let is_reserved = || match cap.count_on {
         Some(CountEvent::Impression) => {
             !case.shared.channels.get(&spot.channel).is_some_and(|channel| channel.implicit)
@@ -72,7 +72,7 @@ pub(crate) fn next_period(case: &Case<'_>, cap: &CapPlan, spot: Spot, free: &Fre
     free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(case, cap, spot) > free.until)
 }
 
-fn cap_expiry(case: &Case<'_>, cap: &CapPlan, spot: Spot) -> Timestamp {
+fn cap_expiry(case: &Case<'_>, cap: &CapPlan, spot: SlotScope) -> Timestamp {
     expiry(case.at.now, cap.reservation_seconds.unwrap_or_else(|| case.snapshot.reservation_seconds(spot.channel)))
 }
 
@@ -217,7 +217,7 @@ pub fn take_of(
         policies,
         counts,
         answerable_until: at.now.plus_ms(snapshot.shared.outcome_window_ms),
-        audiences: decision.audiences.clone(),
+        feature_bins: decision.feature_bins.clone(),
         answer: idempotency
             .map(|_| Arc::new(FirstAnswer::of(decision, taking.contended, impression_metrics(&case, decision)))),
     })
@@ -230,7 +230,7 @@ fn counts_at_once(case: &Case<'_>, proposition: &Proposition, implied: bool) -> 
         return Vec::new();
     }
     let Some(global) = case.snapshot.global(proposition.offer) else { return Vec::new() };
-    let spot = Spot { channel: proposition.channel, placement: proposition.placement };
+    let spot = SlotScope { channel: proposition.channel, placement: proposition.placement };
     units(case, global, spot, |cap| {
         !cap.strict
             && match cap.count_on {
@@ -262,23 +262,23 @@ fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, de
     binding.follow(&snapshot.names, subject.symbols);
     let (flow, world) = qualify::lead(case, flow, subject, binding, &mut Vec::new());
     let strict: Vec<&Policy> = selected(flow).filter(|policy| policy.strict).collect();
-    let track = Track::bare(flow, world);
-    let overrides: Vec<&Policy> = selected(flow).filter(|policy| contact::lifts(&track, policy)).collect();
+    let evaluation = FlowEvaluation::bare(flow, world);
+    let overrides: Vec<&Policy> = selected(flow).filter(|policy| contact::lifts(&evaluation, policy)).collect();
     for (proposition, rank) in decision.propositions.iter().zip(1..) {
         let Some(global) = snapshot.global(proposition.offer) else { continue };
         if proposition.kind == PropositionKind::Fallback {
             continue;
         }
-        let spot = Spot { channel: proposition.channel, placement: proposition.placement };
+        let spot = SlotScope { channel: proposition.channel, placement: proposition.placement };
         let candidate = Candidate { global, offer: proposition.offer, creative: proposition.creative, spot };
         let expires_at = expiry(at.now, snapshot.reservation_seconds(spot.channel));
         let is_mandatory = proposition.kind == PropositionKind::Mandatory;
-        let is_lifted = overrides.iter().any(|policy| contact::is_bound(case, &track, &policy.scopes, &candidate));
+        let is_lifted = overrides.iter().any(|policy| contact::is_bound(case, &evaluation, &policy.scopes, &candidate));
         for policy in &strict {
             let Restraint::Impressions(counting) = &policy.restraint else { continue };
             // What passes a policy by counts like anything else, but is not refused for it.
             let passes_by = is_lifted || is_mandatory && policy.bypassable;
-            for counted in counted_by(case, &track, policy, counting.tally, &candidate) {
+            for counted in counted_by(case, &evaluation, policy, counting.tally, &candidate) {
                 found.extend(counting.limits.iter().map(|limit| PolicyTake {
                     rank,
                     counted,
@@ -297,7 +297,7 @@ fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, de
 /// are refused when they are written.
 fn counted_by(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
     tally: Tally,
     candidate: &Candidate,
@@ -308,7 +308,7 @@ fn counted_by(
             let category = case.category(candidate.global).filter(|category| scopes.categories.contains(category));
             let offer = scopes.offers.binary_search(&candidate.offer).is_ok();
             let found = [
-                track.binds_everything(scopes).then_some(Counted::All),
+                evaluation.binds_everything(scopes).then_some(Counted::All),
                 scopes.channels.contains(&spot.channel).then_some(Counted::Channel(spot.channel)),
                 scopes.placements.contains(&spot.placement).then_some(Counted::Placement(spot.placement)),
                 category.map(Counted::Category),
@@ -320,5 +320,5 @@ fn counted_by(
         Tally::All => Counted::All,
         Tally::Own => Counted::Offer(candidate.offer),
     };
-    if contact::is_bound(case, track, scopes, candidate) { vec![one] } else { Vec::new() }
+    if contact::is_bound(case, evaluation, scopes, candidate) { vec![one] } else { Vec::new() }
 }

@@ -11,7 +11,7 @@ use crate::keys::{CreativeKey, OfferKey, RuleKey};
 use crate::primitives::score::Modifiers;
 use crate::profile::decision::{Factors, RemovalReason, Removed, depth, furthest};
 use crate::snapshot::bitset;
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::rules::{Effect, Rule};
 use crate::time::DAY_MS;
 
@@ -92,12 +92,14 @@ pub(crate) fn explain_slot(
 
 /// The first stage that removes an offer which does not compete.
 pub(crate) fn reason(spotting: &Spotting<'_, '_>, available: &[u64], global: u32) -> RemovalReason {
-    let (case, track, spot) = (spotting.case, spotting.track, spotting.spot);
-    if !track.world.meter.spend(REASON_STEPS + case.shared.wide_rules.len() as u64) || !bitset::has(available, global) {
+    let (case, evaluation, spot) = (spotting.case, spotting.evaluation, spotting.spot);
+    if !evaluation.world.meter.spend(REASON_STEPS + case.shared.wide_rules.len() as u64)
+        || !bitset::has(available, global)
+    {
         return mandatory::unavailable(case, global);
     }
     let (part, position) = case.locate(global);
-    if !part.segment.stocks[track.flow.inventory].has(position) || !spotting.admits(global) {
+    if !part.segment.inventories[evaluation.flow.inventory].has(position) || !spotting.admits(global) {
         return RemovalReason::Inventory;
     }
     if spotting.needs_content() && !spotting.has_content(global) {
@@ -106,10 +108,10 @@ pub(crate) fn reason(spotting: &Spotting<'_, '_>, available: &[u64], global: u32
     if let Some(rule) = failing_rule(spotting, global) {
         return RemovalReason::Rule(rule);
     }
-    if track.flow.rules.is_some() && !is_eligible(spotting, global) {
+    if evaluation.flow.rules.is_some() && !is_eligible(spotting, global) {
         return RemovalReason::Eligibility;
     }
-    if let Some(reason) = screen::failing(case, track, global) {
+    if let Some(reason) = screen::failing(case, evaluation, global) {
         return reason;
     }
     if suppress::is_opted_out(case, global, spot) {
@@ -131,21 +133,20 @@ pub(crate) fn reason(spotting: &Spotting<'_, '_>, available: &[u64], global: u32
         Show::Nothing | Show::LostToRule | Show::LostToRequest => CreativeKey::NONE,
     };
     let candidate = Candidate { global, offer: case.offer(global), creative, spot };
-    contact::blocker(case, track, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
+    contact::blocker(case, evaluation, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
 }
 
 /// The first hard rule, by priority, then key, that removes the offer: it fails and binds it, or it takes its last creative.
 fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
-    let (case, track) = (spotting.case, spotting.track);
+    let (case, evaluation) = (spotting.case, spotting.evaluation);
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     let numbered = |number: &u32| &segment.rules[*number as usize];
-    let wide =
-        case.shared.wide_rules.iter().filter(|(_, scopes)| {
-            track.binds(case, scopes, global, spotting.spot) || is_of_spot(scopes, spotting.spot)
-        });
+    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| {
+        evaluation.binds(case, scopes, global, spotting.spot) || is_of_spot(scopes, spotting.spot)
+    });
     let is_failing = |rule: &&Rule| {
-        rule.effect == Effect::Hard && track.selects(case, rule.key) && !track.passes(case, rule, global)
+        rule.effect == Effect::Hard && evaluation.selects(case, rule.key) && !evaluation.passes(case, rule, global)
     };
     // An offer's own rules are in order, so those after the first that fails need no answer.
     let own = segment.rules_of.of(position).iter().map(numbered).find(is_failing);
@@ -168,16 +169,16 @@ fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
 }
 
 fn is_eligible(spotting: &Spotting<'_, '_>, global: u32) -> bool {
-    let (case, track) = (spotting.case, spotting.track);
+    let (case, evaluation) = (spotting.case, spotting.evaluation);
     let (part, position) = case.locate(global);
     let eligibility = &part.segment.offers[position as usize].body.eligibility;
     let recent_enough = |days: f64| {
         let last = case.last_shown(case.offer(global));
         last.is_none_or(|last| case.at.now.since_ms(last) as f64 >= days * DAY_MS as f64)
     };
-    track.is_likely_enough(case, global)
+    evaluation.is_likely_enough(case, global)
         && eligibility.recency.is_none_or(recent_enough)
-        && part.segment.required.of(position).iter().all(|segment| track.world.is_in(*segment))
+        && part.segment.required.of(position).iter().all(|segment| evaluation.world.is_in(*segment))
 }
 
 /// The factors of a regular proposition.
@@ -203,16 +204,16 @@ fn assemble(scorer: &Scorer<'_, '_, '_>, global: u32, modifiers: Modifiers, weig
     let (part, position) = scorer.spotting.case.locate(global);
     let segment = &part.segment;
     let offer = &segment.offers[position as usize].body;
-    let track = scorer.spotting.track;
+    let evaluation = scorer.spotting.evaluation;
     // A control group ranked by priority is still told what the flow's own plan would see.
-    let own = &scorer.spotting.case.shared.parts.plans.values()[track.flow.plan_on(scorer.spotting.spot.channel)];
+    let own = &scorer.spotting.case.shared.parts.plans.values()[evaluation.flow.plan_on(scorer.spotting.spot.channel)];
     let set = own.weights(offer, segment.categories[position as usize]);
     let seen = Scorer { plan: own, ..*scorer };
     let case = scorer.spotting.case;
     let propensity = seen.propensity(segment, position);
-    let models = &track.world.models;
+    let models = &evaluation.world.models;
     let shadow = set.model.and_then(|model| models.shadow(model)).map(|shadow| {
-        let at = OfferWorld::new(&track.world, case.shared, segment, position);
+        let at = OfferFacts::new(&evaluation.world, case.shared, segment, position);
         (shadow, at.propensity_by(Some(shadow)).value)
     });
     let prieu = own.factors(offer, set, seen.personal(segment, global, position), &case.shared.largest);

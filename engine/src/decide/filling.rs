@@ -9,10 +9,10 @@ use crate::decide::contact::{self, Candidate};
 use crate::decide::explain::{self, Reasons};
 use crate::decide::funnel::STEPS;
 use crate::decide::pools::Pools;
-use crate::decide::qualify::Track;
+use crate::decide::qualify::FlowEvaluation;
 use crate::decide::rank::{Ranked, Scorer};
 use crate::decide::request::{Duplicates, Explain};
-use crate::decide::slots::Lane;
+use crate::decide::slots::OpenSlot;
 use crate::decide::{mandatory, suppress};
 use crate::keys::{CreativeKey, PolicyKey};
 use crate::primitives::score;
@@ -48,7 +48,7 @@ impl Filled {
 /// The state of choosing, from slot to slot.
 pub(crate) struct Filling<'a, 'b> {
     pub(super) case: &'b Case<'a>,
-    pub(super) track: &'b Track<'a>,
+    pub(super) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) pools: Pools<'a, 'b>,
     pub(crate) mandatory: Vec<u32>,
     /// Positions of offers in the history.
@@ -63,13 +63,18 @@ pub(crate) struct Filling<'a, 'b> {
 
 impl<'a, 'b> Filling<'a, 'b> {
     /// Nothing chosen yet.
-    pub(crate) fn new(case: &'b Case<'a>, track: &'b Track<'a>, pools: Pools<'a, 'b>, scratch: &mut Scratch) -> Self {
+    pub(crate) fn new(
+        case: &'b Case<'a>,
+        evaluation: &'b FlowEvaluation<'a>,
+        pools: Pools<'a, 'b>,
+        scratch: &mut Scratch,
+    ) -> Self {
         let words = case.snapshot.words();
         let mut seen = scratch.take(words);
         case.history.seen.iter().filter_map(|seen| seen.global).for_each(|global| bitset::set(&mut seen, global));
         Filling {
             case,
-            track,
+            evaluation,
             pools,
             mandatory: mandatory::now_mandatory(case),
             seen,
@@ -90,8 +95,8 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.pools.recycle(scratch);
     }
 
-    pub(super) fn spotting(&self, lane: &Lane) -> Spotting<'a, 'b> {
-        Spotting::new(self.case, self.track, lane.spot, lane.assortment)
+    pub(super) fn spotting(&self, lane: &OpenSlot) -> Spotting<'a, 'b> {
+        Spotting::new(self.case, self.evaluation, lane.spot, lane.candidate_set)
     }
 
     pub(crate) fn note(&mut self, global: u32, reason: RemovalReason) {
@@ -102,7 +107,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     }
 
     /// Puts mandatory offers into the first slots that admit them.
-    pub(crate) fn prepend_mandatory(&mut self, lanes: &[Lane], outcomes: &mut [Filled]) {
+    pub(crate) fn prepend_mandatory(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled]) {
         let mandatory = std::mem::take(&mut self.mandatory);
         let mut admitted = Vec::with_capacity(mandatory.len() * lanes.len());
         for lane in lanes {
@@ -146,7 +151,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.mandatory = mandatory;
     }
 
-    fn choose(&mut self, lane: &Lane, global: u32, creative: CreativeKey, mandatory: bool) {
+    fn choose(&mut self, lane: &OpenSlot, global: u32, creative: CreativeKey, mandatory: bool) {
         let case = self.case;
         self.chosen.push(Chosen {
             global,
@@ -165,13 +170,13 @@ impl<'a, 'b> Filling<'a, 'b> {
     }
 
     pub(super) fn scorer<'c>(&'c self, spotting: &'c Spotting<'a, 'b>) -> Scorer<'a, 'b, 'c> {
-        let plan_number = self.track.plan_on(self.case, spotting.spot);
+        let plan_number = self.evaluation.plan_on(self.case, spotting.spot);
         let plan = &self.case.shared.parts.plans.values()[plan_number];
         Scorer { spotting, plan_number, plan, seen: &self.seen }
     }
 
     /// Fills one slot with the best that nothing bars, else with its fallback offer.
-    pub(crate) fn fill(&mut self, lane: &Lane, filled: &mut Filled, scratch: &mut Scratch) {
+    pub(crate) fn fill(&mut self, lane: &OpenSlot, filled: &mut Filled, scratch: &mut Scratch) {
         let Some(mut left) = self.pools.competing(lane, scratch) else {
             filled.empty = Some(EmptyReason::Inactive);
             return;
@@ -192,7 +197,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     }
 
     /// Chooses from `left`, best first, each choice counting for the next.
-    pub(super) fn pick(&mut self, lane: &Lane, spotting: &Spotting<'a, 'b>, left: &mut [u64], filled: &mut Filled) {
+    pub(super) fn pick(&mut self, lane: &OpenSlot, spotting: &Spotting<'a, 'b>, left: &mut [u64], filled: &mut Filled) {
         let case = self.case;
         let explained = self.reasons.is_some();
         let room = |filling: &Self, filled: &Filled| {
@@ -207,7 +212,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             // An offer that may be chosen again can also run out of a global cap, which the answer must say.
             if !explained
                 && case.request.duplicates == Duplicates::Never
-                && contact::is_exhausted(case, self.track, &self.chosen)
+                && contact::is_exhausted(case, self.evaluation, &self.chosen)
             {
                 return;
             }
@@ -231,18 +236,24 @@ impl<'a, 'b> Filling<'a, 'b> {
     }
 
     /// Whether an offer that was chosen may not be chosen for this slot as well.
-    fn bars(&self, chosen: &Chosen, lane: &Lane) -> bool {
+    fn bars(&self, chosen: &Chosen, lane: &OpenSlot) -> bool {
         self.case.request.duplicates.bar(chosen.spot.placement, lane.spot.placement)
     }
 
     /// Leaves of the offers for a slot those that may be chosen beside earlier choices, caps and policies aside.
-    pub(super) fn clear_barred(&self, lane: &Lane, left: &mut [u64]) {
+    pub(super) fn clear_barred(&self, lane: &OpenSlot, left: &mut [u64]) {
         let barred = self.chosen.iter().filter(|chosen| self.bars(chosen, lane));
         barred.for_each(|chosen| bitset::clear(left, chosen.global));
     }
 
     /// Chooses a candidate unless earlier choices bar it.
-    pub(super) fn consider(&mut self, lane: &Lane, spotting: &Spotting<'a, 'b>, ranked: Ranked, filled: &mut Filled) {
+    pub(super) fn consider(
+        &mut self,
+        lane: &OpenSlot,
+        spotting: &Spotting<'a, 'b>,
+        ranked: Ranked,
+        filled: &mut Filled,
+    ) {
         let (case, global) = (self.case, ranked.global);
         if self.chosen.iter().any(|chosen| chosen.global == global && self.bars(chosen, lane)) {
             return;
@@ -252,10 +263,10 @@ impl<'a, 'b> Filling<'a, 'b> {
             return self.note(global, reason);
         }
         let creative = spotting.creative(global);
-        if self.track.contact.counts_choices() {
+        if self.evaluation.contact.counts_choices() {
             let candidate = Candidate { global, offer: case.offer(global), creative, spot: lane.spot };
-            if contact::is_barred_by_choices(case, self.track, &candidate, &self.chosen) {
-                let policy = contact::blocker(case, self.track, &candidate, &self.chosen, false);
+            if contact::is_barred_by_choices(case, self.evaluation, &candidate, &self.chosen) {
+                let policy = contact::blocker(case, self.evaluation, &candidate, &self.chosen, false);
                 return policy.map_or((), |policy| self.note(global, RemovalReason::Policy(policy)));
             }
         }
@@ -268,7 +279,13 @@ impl<'a, 'b> Filling<'a, 'b> {
 
     /// Puts the fallback offer of an empty slot in, if it may be shown: it obeys status, opt-outs, exclusion and what the request
     /// excludes, nothing else.
-    pub(super) fn fall_back(&mut self, lane: &Lane, spotting: &Spotting<'a, 'b>, filled: &mut Filled, had_room: bool) {
+    pub(super) fn fall_back(
+        &mut self,
+        lane: &OpenSlot,
+        spotting: &Spotting<'a, 'b>,
+        filled: &mut Filled,
+        had_room: bool,
+    ) {
         if !had_room {
             filled.empty = Some(EmptyReason::Limit);
             return;

@@ -11,9 +11,9 @@ use crate::decide::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
 use crate::decide::pools::Pools;
-use crate::decide::qualify::{self, Track};
+use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::{Explain, Request};
-use crate::decide::slots::{self, Lane};
+use crate::decide::slots::{self, OpenSlot};
 use crate::decide::{contact, effects, screen};
 use crate::keys::OfferKey;
 use crate::learn::Learned;
@@ -76,15 +76,15 @@ pub fn decide(
         control,
         stratum: if teaches_uplift(trial) { world.stratum() } else { None },
     });
-    let mut track = Track::bare(flow, world);
-    track.by_priority = control == Some(ControlGroupAction::PriorityOnly);
-    qualify::qualify(&case, &mut track, scratch);
-    screen::screen(&case, &mut track);
+    let mut evaluation = FlowEvaluation::bare(flow, world);
+    evaluation.by_priority = control == Some(ControlGroupAction::PriorityOnly);
+    qualify::qualify(&case, &mut evaluation, scratch);
+    screen::screen(&case, &mut evaluation);
     let lanes = slots::open(&case, flow, flow.active && named.is_some());
-    contact::look(&case, &mut track, lanes.iter().map(|lane| lane.limit).sum(), scratch);
-    recheck_excluded_creatives(&case, &mut track);
-    let pools = Pools::new(&case, &track, lanes.len(), binding, scratch);
-    let mut filling = Filling::new(&case, &track, pools, scratch);
+    contact::look(&case, &mut evaluation, lanes.iter().map(|lane| lane.limit).sum(), scratch);
+    recheck_excluded_creatives(&case, &mut evaluation);
+    let pools = Pools::new(&case, &evaluation, lanes.len(), binding, scratch);
+    let mut filling = Filling::new(&case, &evaluation, pools, scratch);
     let mut outcomes: SmallVec<[Filled; 1]> = lanes.iter().map(|_| Filled::default()).collect();
     filling.prepend_mandatory(&lanes, &mut outcomes);
     filling.pools.fill(&lanes, &filling.mandatory, scratch);
@@ -98,14 +98,14 @@ pub fn decide(
     }
     couple(&lanes, &mut outcomes, |global| filling.note(global, RemovalReason::Coupled));
     let standing = (&filling.pools.available[..], &filling.mandatory[..]);
-    let degraded = is_degraded(&case, &track, standing, &lanes, &outcomes);
+    let degraded = is_degraded(&case, &evaluation, standing, &lanes, &outcomes);
     let ghosts =
         if control == Some(ControlGroupAction::NoOffers) { withhold(&case, &mut outcomes) } else { Vec::new() };
     let funnel = filling.pools.counters.funnel();
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
-    let propositions = propositions(&case, &track, &lanes, &outcomes);
+    let propositions = propositions(&case, &evaluation, &lanes, &outcomes);
     let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let audiences = if is_evidence { track.world.audiences(&flow.learners) } else { Vec::new() };
+    let feature_bins = if is_evidence { evaluation.world.feature_bins(&flow.learners) } else { Vec::new() };
     let explanation = filling.reasons.take().map(|reasons| {
         let answered = |offer: OfferKey| {
             propositions.iter().any(|proposition| proposition.offer == offer)
@@ -138,24 +138,25 @@ pub fn decide(
         funnel,
         arm,
         ghosts,
-        audiences,
+        feature_bins,
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     };
-    if track.world.meter.is_exceeded() {
-        discard(&mut decision, &track);
+    if evaluation.world.meter.is_exceeded() {
+        discard(&mut decision, &evaluation);
     }
     filling.recycle(scratch);
-    scratch.strata = StrataRead { tau: tau_read(&case, &track), learners: track.world.models.learners_asked() };
-    track.recycle(scratch);
+    scratch.strata =
+        StrataRead { tau: tau_read(&case, &evaluation), learners: evaluation.world.models.learners_asked() };
+    evaluation.recycle(scratch);
     decision
 }
 
 /// Empties a decision whose rules were not all evaluated.
 #[cold]
-fn discard(decision: &mut Decision, track: &Track<'_>) {
+fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
     (decision.propositions, decision.ghosts, decision.explanation) = Default::default();
-    decision.remarks.over_budget = track.over_budget();
+    decision.remarks.over_budget = evaluation.over_budget();
 }
 
 /// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.
@@ -169,28 +170,30 @@ fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a Trial, boo
 }
 
 /// Whose strata τ was looked up in, if it counts on any channel.
-fn tau_read(case: &Case<'_>, track: &Track<'_>) -> TauRead {
-    let Some(plan) = track.world.plan.filter(|_| track.world.uplift.get().is_some()) else { return TauRead::None };
-    let plans = std::iter::once(&track.flow.plan).chain(track.flow.channel_plans.values());
+fn tau_read(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
+    let Some(plan) = evaluation.world.plan.filter(|_| evaluation.world.uplift.get().is_some()) else {
+        return TauRead::None;
+    };
+    let plans = std::iter::once(&evaluation.flow.plan).chain(evaluation.flow.channel_plans.values());
     let mut plans = plans.map(|number| &case.shared.parts.plans.values()[*number]);
     if plans.any(Plan::reads_uplift) { TauRead::Of(plan.uplift) } else { TauRead::None }
 }
 
 /// Creatives that the request excludes leave their offers with fewer.
-fn recheck_excluded_creatives(case: &Case<'_>, track: &mut Track<'_>) {
+fn recheck_excluded_creatives(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>) {
     for creative in &case.request.exclude_creatives {
         for part in &case.snapshot.parts {
             if let Some((position, _)) = part.segment.content(*creative) {
-                track.recheck.push(part.first() + position);
+                evaluation.recheck.push(part.first() + position);
             }
         }
     }
-    track.recheck.sort_unstable();
-    track.recheck.dedup();
+    evaluation.recheck.sort_unstable();
+    evaluation.recheck.dedup();
 }
 
 /// On an atomic channel one empty slot empties all. Tells `note` what goes.
-fn couple(lanes: &[Lane], outcomes: &mut [Filled], mut note: impl FnMut(u32)) {
+fn couple(lanes: &[OpenSlot], outcomes: &mut [Filled], mut note: impl FnMut(u32)) {
     let broken: Vec<_> = lanes
         .iter()
         .zip(outcomes.iter())
@@ -225,7 +228,12 @@ fn withhold(case: &Case<'_>, outcomes: &mut [Filled]) -> Vec<Ghost> {
     ghosts
 }
 
-fn propositions(case: &Case<'_>, track: &Track<'_>, lanes: &[Lane], outcomes: &[Filled]) -> Vec<Proposition> {
+fn propositions(
+    case: &Case<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    lanes: &[OpenSlot],
+    outcomes: &[Filled],
+) -> Vec<Proposition> {
     let mut propositions = Vec::with_capacity(outcomes.iter().map(|filled| filled.picks.len()).sum());
     for (lane, filled) in lanes.iter().zip(outcomes) {
         propositions.extend(filled.picks.iter().map(|pick| Proposition {
@@ -241,7 +249,7 @@ fn propositions(case: &Case<'_>, track: &Track<'_>, lanes: &[Lane], outcomes: &[
                 PropositionKind::Regular | PropositionKind::Mandatory => effects::takes(case, pick.global, lane.spot),
                 PropositionKind::Fallback => Vec::new(),
             },
-            computed: compute(case, track, pick.global, pick.creative),
+            computed: compute(case, evaluation, pick.global, pick.creative),
         }));
     }
     propositions

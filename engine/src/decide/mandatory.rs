@@ -34,7 +34,7 @@ pub(crate) fn admit(
     global: u32,
     chosen: &[Chosen],
 ) -> Result<CreativeKey, RemovalReason> {
-    let (case, track) = (spotting.case, spotting.track);
+    let (case, evaluation) = (spotting.case, spotting.evaluation);
     if !bitset::has(available, global) {
         return Err(unavailable(case, global));
     }
@@ -60,7 +60,7 @@ pub(crate) fn admit(
         return Err(RemovalReason::MandatoryPerDay);
     }
     let candidate = Candidate { global, offer, creative, spot: spotting.spot };
-    match contact::blocker(case, track, &candidate, chosen, true) {
+    match contact::blocker(case, evaluation, &candidate, chosen, true) {
         Some(policy) => Err(RemovalReason::Policy(policy)),
         None => Ok(creative),
     }

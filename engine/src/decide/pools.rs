@@ -3,11 +3,11 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::candidates::{Assortment, Show, Spotting};
-use crate::decide::case::{Case, Scratch, Spot};
+use crate::decide::candidates::{CandidateSet, Show, Spotting};
+use crate::decide::case::{Case, Scratch, SlotScope};
 use crate::decide::funnel::Counters;
-use crate::decide::qualify::Track;
-use crate::decide::slots::Lane;
+use crate::decide::qualify::FlowEvaluation;
+use crate::decide::slots::OpenSlot;
 use crate::decide::suppress::{self, Suppression};
 use crate::decide::{contact, screen};
 use crate::primitives::score::uplift_base;
@@ -16,7 +16,7 @@ use crate::snapshot::{Binding, bitset};
 
 /// Survivors of one spot, for all slots there.
 struct Pool {
-    spot: Spot,
+    spot: SlotScope,
     /// How many slots they are for.
     slots: usize,
     left: Vec<u64>,
@@ -25,7 +25,7 @@ struct Pool {
 /// See the module.
 pub(crate) struct Pools<'a, 'b> {
     case: &'b Case<'a>,
-    track: &'b Track<'a>,
+    evaluation: &'b FlowEvaluation<'a>,
     /// What status, schedule and emergency exclusion leave.
     pub(crate) available: Vec<u64>,
     pub(crate) counters: Counters,
@@ -42,7 +42,7 @@ impl<'a, 'b> Pools<'a, 'b> {
     /// No pools yet, for a request of so many slots.
     pub(crate) fn new(
         case: &'b Case<'a>,
-        track: &'b Track<'a>,
+        evaluation: &'b FlowEvaluation<'a>,
         slots: usize,
         binding: &Binding,
         scratch: &mut Scratch,
@@ -53,7 +53,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         }
         Pools {
             case,
-            track,
+            evaluation,
             available,
             counters: Counters::new(case.request.counters, slots, case.snapshot.words(), scratch),
             budget_limited: false,
@@ -74,14 +74,14 @@ impl<'a, 'b> Pools<'a, 'b> {
     }
 
     /// Finds the survivors of each spot that an active slot is for. Mandatory offers are no part of them.
-    pub(crate) fn fill(&mut self, lanes: &[Lane], mandatory: &[u32], scratch: &mut Scratch) {
+    pub(crate) fn fill(&mut self, lanes: &[OpenSlot], mandatory: &[u32], scratch: &mut Scratch) {
         let mut pools = SmallVec::<[Pool; 2]>::new();
         for lane in lanes.iter().filter(|lane| lane.active) {
-            let admitted = |into: &mut Vec<u64>| lane.assortment.copy_admitted(self.case, &self.available, into);
+            let admitted = |into: &mut Vec<u64>| lane.candidate_set.copy_admitted(self.case, &self.available, into);
             match pools.iter_mut().find(|pool| pool.spot == lane.spot) {
                 Some(pool) => {
                     pool.slots += 1;
-                    lane.assortment.or_admitted(self.case, &self.available, &mut pool.left);
+                    lane.candidate_set.or_admitted(self.case, &self.available, &mut pool.left);
                 }
                 None => {
                     let mut left = scratch.blank();
@@ -98,28 +98,28 @@ impl<'a, 'b> Pools<'a, 'b> {
     }
 
     /// Those that compete for a slot; `None` where none may. To be asked once a slot.
-    pub(crate) fn competing(&mut self, lane: &Lane, scratch: &mut Scratch) -> Option<Vec<u64>> {
+    pub(crate) fn competing(&mut self, lane: &OpenSlot, scratch: &mut Scratch) -> Option<Vec<u64>> {
         let pool = self.pools.iter_mut().find(|pool| lane.active && pool.spot == lane.spot)?;
         if pool.slots == 1 {
             return Some(std::mem::take(&mut pool.left));
         }
         let mut left = scratch.blank();
-        lane.assortment.copy_admitted(self.case, &pool.left, &mut left);
+        lane.candidate_set.copy_admitted(self.case, &pool.left, &mut left);
         Some(left)
     }
 
     /// Leaves the offers of a pool that compete there: the stages in their order, counting what each leaves.
     fn survive(&mut self, pool: &mut Pool, scratch: &mut Scratch) {
-        let (case, track, spot, left) = (self.case, self.track, pool.spot, &mut pool.left[..]);
-        let spotting = &Spotting::new(case, track, spot, Assortment::All);
+        let (case, evaluation, spot, left) = (self.case, self.evaluation, pool.spot, &mut pool.left[..]);
+        let spotting = &Spotting::new(case, evaluation, spot, CandidateSet::All);
         spotting.narrow(left);
         self.counters.reach(0, left, None);
-        if track.is_barred(spot) {
+        if evaluation.is_barred(spot) {
             left.fill(0);
         }
-        bitset::and_not(left, &track.fail);
+        bitset::and_not(left, &evaluation.fail);
         let mut lost_to_request = SmallVec::<[u32; 8]>::new();
-        for global in track.recheck.iter().filter(|global| bitset::has(left, **global)) {
+        for global in evaluation.recheck.iter().filter(|global| bitset::has(left, **global)) {
             match spotting.show(*global) {
                 Show::Creative(_) | Show::Nothing => {}
                 Show::LostToRule => lost_to_request.push(*global | LOST_TO_RULE),
@@ -132,8 +132,8 @@ impl<'a, 'b> Pools<'a, 'b> {
             }
         }
         self.qualify_late(spotting, left);
-        if !track.late_tests.is_empty() {
-            screen::screen_late(case, track, left);
+        if !evaluation.late_tests.is_empty() {
+            screen::screen_late(case, evaluation, left);
         }
         let qualified = self.counters.reach(1, left, None);
         let mut idle = lost_to_request.is_empty() && self.suppression.is_idle(case, spot, left);
@@ -154,12 +154,12 @@ impl<'a, 'b> Pools<'a, 'b> {
             }
         }
         let unsuppressed = self.counters.reach(2, left, qualified.filter(|_| idle));
-        let idle = contact::is_idle(track, spot);
+        let idle = contact::is_idle(evaluation, spot);
         if !idle {
-            contact::restrain(case, track, spotting, left, scratch);
+            contact::restrain(case, evaluation, spotting, left, scratch);
         }
         self.counters.reach(3, left, unsuppressed.filter(|_| idle));
-        let number = track.plan_on(case, spot);
+        let number = evaluation.plan_on(case, spot);
         for part in &case.snapshot.parts {
             if let Some(zero) = &part.segment.plans[number].zero {
                 bitset::and_not(&mut left[part.range()], &zero.0);
@@ -171,7 +171,7 @@ impl<'a, 'b> Pools<'a, 'b> {
     /// Clears offers that do this customer so much harm that their factor is 0. O(such offers).
     fn spare(&self, plan: &Plan, left: &mut [u64]) {
         let Some(harm) = plan.harm() else { return };
-        let uplift = self.track.world.uplift();
+        let uplift = self.evaluation.world.uplift();
         for global in uplift.harmful(harm).filter_map(|offer| self.case.snapshot.global(offer)) {
             let (part, position) = self.case.locate(global);
             let (segment, position) = (&part.segment, position as usize);
@@ -185,9 +185,9 @@ impl<'a, 'b> Pools<'a, 'b> {
 
     /// Clears what fails rules that are evaluated offer by offer.
     fn qualify_late(&mut self, spotting: &Spotting<'a, 'b>, left: &mut [u64]) {
-        let (case, track, spot) = (self.case, self.track, spotting.spot);
-        let Some(rules) = track.flow.rules else { return };
-        let everywhere = !track.late_everywhere.is_empty();
+        let (case, evaluation, spot) = (self.case, self.evaluation, spotting.spot);
+        let Some(rules) = evaluation.flow.rules else { return };
+        let everywhere = !evaluation.late_everywhere.is_empty();
         for part in &case.snapshot.parts {
             let late = part.segment.rule_columns[rules].late.as_ref();
             if late.is_none() && !everywhere {
@@ -199,15 +199,15 @@ impl<'a, 'b> Pools<'a, 'b> {
                 let asked = if everywhere { left[word] } else { left[word] & late.map_or(0, |late| late.0[index]) };
                 for global in bitset::ones_of(asked & !self.evaluated[word], word as u32 * 64) {
                     bitset::set(&mut self.evaluated, global);
-                    bitset::put(&mut self.failed, global, track.fails_late(case, global));
+                    bitset::put(&mut self.failed, global, evaluation.fails_late(case, global));
                 }
                 left[word] &= !(asked & self.failed[word]);
             }
         }
-        if track.is_late_in(case, spot) {
+        if evaluation.is_late_in(case, spot) {
             for word in 0..left.len() {
                 for global in bitset::ones_of(left[word], word as u32 * 64) {
-                    if track.fails_in_spot(case, global, spot) {
+                    if evaluation.fails_in_spot(case, global, spot) {
                         bitset::clear(left, global);
                     }
                 }

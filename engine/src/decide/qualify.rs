@@ -9,13 +9,13 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::catalog::ReferenceRow;
-use crate::decide::case::{Case, Scratch, Sheet, Spot};
+use crate::decide::case::{Case, LazyBitset, Scratch, SlotScope};
 use crate::decide::contact::Contact;
 use crate::decide::request::Request;
 use crate::expr::{Meter, Spender};
 use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot};
 use crate::profile::view::Subject;
-use crate::snapshot::facts::{NULL, OfferWorld, World};
+use crate::snapshot::facts::{NULL, OfferFacts, RequestFacts};
 use crate::snapshot::flows::{Flow, Loading};
 use crate::snapshot::models::Models;
 use crate::snapshot::rules::{Effect, Question, Rule, Scopes, Selector};
@@ -26,16 +26,16 @@ use crate::time::DAY_MS;
 use crate::value::Value;
 
 /// A request under its flow: shared by all its slots.
-pub(crate) struct Track<'a> {
+pub(crate) struct FlowEvaluation<'a> {
     pub(crate) flow: &'a Flow,
-    pub(crate) world: World<'a>,
+    pub(crate) world: RequestFacts<'a>,
     /// Positions that fail a hard rule wherever they would go.
     pub(crate) fail: Vec<u64>,
     /// Channels and placements that a failing rule bars.
     pub(crate) barred_channels: Vec<ChannelKey>,
     pub(crate) barred_placements: Vec<PlacementKey>,
     /// Per part, places of creatives that fail a rule of theirs.
-    pub(crate) lost: SmallVec<[Sheet; 2]>,
+    pub(crate) lost: SmallVec<[LazyBitset; 2]>,
     /// Positions whose creatives are fewer than compiled: by a rule, or by the request.
     pub(crate) recheck: Vec<u32>,
     /// Wide rules that must be evaluated per offer for this customer wherever it would go (numbers in `wide_rules`).
@@ -51,10 +51,10 @@ pub(crate) struct Track<'a> {
     pub(crate) contact: Contact<'a>,
 }
 
-impl<'a> Track<'a> {
+impl<'a> FlowEvaluation<'a> {
     /// A track of which only flow and facts are looked at.
-    pub(crate) fn bare(flow: &'a Flow, world: World<'a>) -> Self {
-        Track {
+    pub(crate) fn bare(flow: &'a Flow, world: RequestFacts<'a>) -> Self {
+        FlowEvaluation {
             flow,
             world,
             fail: Vec::new(),
@@ -72,7 +72,7 @@ impl<'a> Track<'a> {
     }
 
     /// The scoring plan in `spot`.
-    pub(crate) fn plan_on(&self, case: &Case<'_>, spot: Spot) -> usize {
+    pub(crate) fn plan_on(&self, case: &Case<'_>, spot: SlotScope) -> usize {
         if self.by_priority { case.shared.priority_plan } else { self.flow.plan_on(spot.channel) }
     }
 
@@ -92,7 +92,7 @@ impl<'a> Track<'a> {
     }
 
     /// Whether `scopes` bind the offer at `global` in `spot` (creatives aside).
-    pub(crate) fn binds(&self, case: &Case<'_>, scopes: &Scopes, global: u32, spot: Spot) -> bool {
+    pub(crate) fn binds(&self, case: &Case<'_>, scopes: &Scopes, global: u32, spot: SlotScope) -> bool {
         self.binds_everything(scopes)
             || scopes.channels.contains(&spot.channel)
             || scopes.placements.contains(&spot.placement)
@@ -115,14 +115,14 @@ impl<'a> Track<'a> {
     /// Answers a question for the offer at `global`.
     pub(crate) fn holds(&self, case: &Case<'_>, spender: Spender, question: &Question, global: u32) -> bool {
         let (part, position) = case.locate(global);
-        let at = OfferWorld::new(&self.world, case.shared, &part.segment, position);
+        let at = OfferFacts::new(&self.world, case.shared, &part.segment, position);
         self.world.meter.charge(spender, || question.holds(&at, case.profile))
     }
 
     /// Whether P of the offer at `global` is what its own `eligibility` wants.
     pub(crate) fn is_likely_enough(&self, case: &Case<'_>, global: u32) -> bool {
         let (part, position) = case.locate(global);
-        OfferWorld::new(&self.world, case.shared, &part.segment, position).is_likely_enough()
+        OfferFacts::new(&self.world, case.shared, &part.segment, position).is_likely_enough()
     }
 
     /// Whether the offer at `global` fails a rule that is evaluated offer by offer, wherever it would go.
@@ -158,7 +158,7 @@ impl<'a> Track<'a> {
     }
 
     /// Whether the offer at `global` fails a rule of `spot` that is evaluated offer by offer.
-    pub(crate) fn fails_in_spot(&self, case: &Case<'_>, global: u32, spot: Spot) -> bool {
+    pub(crate) fn fails_in_spot(&self, case: &Case<'_>, global: u32, spot: SlotScope) -> bool {
         !self.world.meter.spend(self.late_by_spot.len() as u64)
             || self.late_by_spot.iter().any(|number| {
                 let (rule, scopes) = &case.shared.wide_rules[*number];
@@ -167,12 +167,12 @@ impl<'a> Track<'a> {
     }
 
     /// Whether any rule of `spot` is evaluated offer by offer.
-    pub(crate) fn is_late_in(&self, case: &Case<'_>, spot: Spot) -> bool {
+    pub(crate) fn is_late_in(&self, case: &Case<'_>, spot: SlotScope) -> bool {
         self.late_by_spot.iter().any(|number| is_of_spot(&case.shared.wide_rules[*number].1, spot))
     }
 
     /// Whether a failing rule bars everything from `spot`.
-    pub(crate) fn is_barred(&self, spot: Spot) -> bool {
+    pub(crate) fn is_barred(&self, spot: SlotScope) -> bool {
         self.barred_channels.contains(&spot.channel) || self.barred_placements.contains(&spot.placement)
     }
 
@@ -185,7 +185,7 @@ impl<'a> Track<'a> {
 }
 
 /// A spot that no scope means.
-pub(crate) const NOWHERE: Spot = Spot { channel: ChannelKey::NONE, placement: PlacementKey::NONE };
+pub(crate) const NOWHERE: SlotScope = SlotScope { channel: ChannelKey::NONE, placement: PlacementKey::NONE };
 
 fn is_late(rule: &Rule) -> bool {
     rule.effect == Effect::Hard
@@ -195,7 +195,7 @@ fn is_late(rule: &Rule) -> bool {
         }
 }
 
-pub(crate) fn is_of_spot(scopes: &Scopes, spot: Spot) -> bool {
+pub(crate) fn is_of_spot(scopes: &Scopes, spot: SlotScope) -> bool {
     scopes.channels.contains(&spot.channel) || scopes.placements.contains(&spot.placement)
 }
 
@@ -206,14 +206,14 @@ pub(crate) fn lead<'a>(
     subject: Subject<'a>,
     binding: &Binding,
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
-) -> (&'a Flow, World<'a>) {
+) -> (&'a Flow, RequestFacts<'a>) {
     let world = look(case, flow, subject, binding, read);
     let Some(fork) = flow.fork.as_ref() else { return (flow, world) };
     let way = fork.choose(&world);
     let mut world = if way.enrich == flow.enrich {
         world
     } else {
-        World { meter: world.meter, ..look(case, way, subject, binding, read) }
+        RequestFacts { meter: world.meter, ..look(case, way, subject, binding, read) }
     };
     world.plan = Some(&case.shared.parts.plans.values()[way.plan]);
     (way, world)
@@ -226,7 +226,7 @@ pub(crate) fn look<'a>(
     subject: Subject<'a>,
     binding: &Binding,
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
-) -> World<'a> {
+) -> RequestFacts<'a> {
     let names = &case.snapshot.names;
     let mut facts = SmallVec::<[&'a Value; 32]>::from_elem(&NULL, names.fact_count());
     let mut segments: Vec<u32> = case.request.segments.iter().filter_map(|name| names.find_segment(name)).collect();
@@ -281,7 +281,7 @@ pub(crate) fn look<'a>(
     }
     segments.sort_unstable();
     segments.dedup();
-    World {
+    RequestFacts {
         facts,
         segments,
         now: case.at.now,
@@ -304,97 +304,103 @@ fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: &'a [(crate::keys:
 }
 
 /// Finds what fails the hard rules of the track's flow.
-pub(crate) fn qualify(case: &Case<'_>, track: &mut Track<'_>, scratch: &mut Scratch) {
-    track.fail = scratch.take(case.snapshot.words());
+pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scratch: &mut Scratch) {
+    evaluation.fail = scratch.take(case.snapshot.words());
     let creatives = |part: &Part| part.segment.contents.items().len();
-    let lost = case.snapshot.parts.iter().map(|part| Sheet::new(scratch, bitset::words_for(creatives(part))));
-    track.lost = lost.collect();
-    let Some(rules) = track.flow.rules else { return };
+    let lost = case.snapshot.parts.iter().map(|part| LazyBitset::new(scratch, bitset::words_for(creatives(part))));
+    evaluation.lost = lost.collect();
+    let Some(rules) = evaluation.flow.rules else { return };
     let selector = &case.shared.parts.rules.values()[rules];
     let mut spare = scratch.blank();
-    for (part, lost) in case.snapshot.parts.iter().zip(&mut track.lost) {
+    for (part, lost) in case.snapshot.parts.iter().zip(&mut evaluation.lost) {
         let columns = &part.segment.rule_columns[rules];
-        columns.index.fail_into(&track.world, &mut track.fail[part.range()], &mut spare);
+        columns.index.fail_into(&evaluation.world, &mut evaluation.fail[part.range()], &mut spare);
         if !columns.creative_index.is_empty() {
-            columns.creative_index.fail_into(&track.world, lost.write(), &mut spare);
+            columns.creative_index.fail_into(&evaluation.world, lost.write(), &mut spare);
         }
-        track.recheck.extend(columns.late_creatives.iter().map(|position| part.first() + position));
+        evaluation.recheck.extend(columns.late_creatives.iter().map(|position| part.first() + position));
     }
     scratch.give(spare);
-    if track.world.meter.is_exceeded() {
-        return charge_indexed_rules(case, track);
+    if evaluation.world.meter.is_exceeded() {
+        return charge_indexed_rules(case, evaluation);
     }
     for (number, (rule, scopes)) in case.shared.wide_rules.iter().enumerate() {
         if !selector.selects(&rule.key) {
             continue;
         }
         match (&rule.question, rule.effect) {
-            (_, Effect::Match { .. } | Effect::Ranking { .. }) => track.soft.push(number),
+            (_, Effect::Match { .. } | Effect::Ranking { .. }) => evaluation.soft.push(number),
             (Question::Request(check), Effect::Hard) => {
-                if !track.world.meter.charge(Spender::Rule(rule.key), || check.holds(&track.world)) {
-                    bar(case, track, scopes);
+                if !evaluation.world.meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.world)) {
+                    bar(case, evaluation, scopes);
                 }
             }
             (Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }, Effect::Hard) => {
-                if !scopes.global && scopes.segments.iter().any(|segment| track.world.is_in(*segment)) {
-                    track.late_everywhere.push(number);
+                if !scopes.global && scopes.segments.iter().any(|segment| evaluation.world.is_in(*segment)) {
+                    evaluation.late_everywhere.push(number);
                 } else if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
-                    track.late_by_spot.push(number);
+                    evaluation.late_by_spot.push(number);
                 }
             }
-            (Question::Recency { .. }, Effect::Hard) => bar_recent(case, track, number, rule, scopes),
+            (Question::Recency { .. }, Effect::Hard) => bar_recent(case, evaluation, number, rule, scopes),
         }
     }
-    bar_recent_by_own_rules(case, track, selector, rules);
-    for (part, lost) in case.snapshot.parts.iter().zip(&track.lost) {
+    bar_recent_by_own_rules(case, evaluation, selector, rules);
+    for (part, lost) in case.snapshot.parts.iter().zip(&evaluation.lost) {
         let position = |place: u32| part.segment.content_positions[place as usize];
-        track.recheck.extend(bitset::ones(lost.read()).map(|place| part.first() + position(place)));
+        evaluation.recheck.extend(bitset::ones(lost.read()).map(|place| part.first() + position(place)));
     }
 }
 
 /// The index does not know the rules of its checks. To name the costly one, they are asked again one by one.
 #[cold]
-fn charge_indexed_rules(case: &Case<'_>, track: &Track<'_>) {
-    let (meter, rules) = (&track.world.meter, case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter()));
+fn charge_indexed_rules(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) {
+    let (meter, rules) =
+        (&evaluation.world.meter, case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter()));
     meter.within(case.steps, || {
         for rule in rules.take_while(|_| !meter.is_exceeded()) {
             if let Question::Request(check) = &rule.question {
-                meter.charge(Spender::Rule(rule.key), || check.holds(&track.world));
+                meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.world));
             }
         }
     });
 }
 
 /// Bars whom a failing rule binds. Listed offers and creatives are barred by their segment's index.
-fn bar(case: &Case<'_>, track: &mut Track<'_>, scopes: &Scopes) {
-    if track.binds_everything(scopes) {
-        track.fail.fill(u64::MAX);
+fn bar(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &Scopes) {
+    if evaluation.binds_everything(scopes) {
+        evaluation.fail.fill(u64::MAX);
     }
     for part in &case.snapshot.parts {
-        let fail = &mut track.fail[part.range()];
+        let fail = &mut evaluation.fail[part.range()];
         let segment = &part.segment;
         scopes.categories.iter().filter_map(|key| segment.by_category.get(key)).for_each(|m| m.or_into(fail));
         scopes.sub_categories.iter().filter_map(|key| segment.by_sub_category.get(key)).for_each(|m| m.or_into(fail));
     }
-    track.barred_channels.extend(&scopes.channels);
-    track.barred_placements.extend(&scopes.placements);
+    evaluation.barred_channels.extend(&scopes.channels);
+    evaluation.barred_placements.extend(&scopes.placements);
 }
 
 /// Bars recently shown offers that a wide recency rule binds.
-fn bar_recent(case: &Case<'_>, track: &mut Track<'_>, number: usize, rule: &Rule, scopes: &Scopes) {
+fn bar_recent(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, number: usize, rule: &Rule, scopes: &Scopes) {
     if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
-        track.late_by_spot.push(number);
+        evaluation.late_by_spot.push(number);
     }
     for global in case.history.seen.iter().filter_map(|seen| seen.global) {
-        if track.binds(case, scopes, global, NOWHERE) && !track.passes(case, rule, global) {
-            bitset::set(&mut track.fail, global);
+        if evaluation.binds(case, scopes, global, NOWHERE) && !evaluation.passes(case, rule, global) {
+            bitset::set(&mut evaluation.fail, global);
         }
     }
 }
 
 /// Bars recently shown offers by rules that name them, and by their own `eligibility`.
-fn bar_recent_by_own_rules(case: &Case<'_>, track: &mut Track<'_>, selector: &Selector<RuleKey>, rules: usize) {
-    debug_assert_eq!(track.flow.rules, Some(rules));
+fn bar_recent_by_own_rules(
+    case: &Case<'_>,
+    evaluation: &mut FlowEvaluation<'_>,
+    selector: &Selector<RuleKey>,
+    rules: usize,
+) {
+    debug_assert_eq!(evaluation.flow.rules, Some(rules));
     for seen in &case.history.seen {
         let (Some(global), Some(last)) = (seen.global, seen.last) else { continue };
         let (part, position) = case.locate(global);
@@ -407,11 +413,11 @@ fn bar_recent_by_own_rules(case: &Case<'_>, track: &mut Track<'_>, selector: &Se
         let failing = own
             .filter(|rule| matches!(rule.question, Question::Recency { .. }) && rule.effect == Effect::Hard)
             .filter(|rule| selector.selects(&rule.key))
-            .any(|rule| !track.passes(case, rule, global));
+            .any(|rule| !evaluation.passes(case, rule, global));
         let days = segment.offers[position as usize].body.eligibility.recency;
         let elapsed = case.at.now.since_ms(last) as f64;
         if failing || days.is_some_and(|days| elapsed < days * DAY_MS as f64) {
-            bitset::set(&mut track.fail, global);
+            bitset::set(&mut evaluation.fail, global);
         }
     }
 }

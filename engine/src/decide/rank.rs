@@ -16,7 +16,7 @@ use crate::model::offer::Offer;
 use crate::primitives::score::{self, Modifiers, Personal, RelevanceSignals};
 use crate::snapshot::bitset::{self, ones_of};
 use crate::snapshot::columns::{BLOCK, BOUND_SLACK, FULL_WEIGHT, PlanColumns};
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::models::is_unbounded;
 use crate::snapshot::rules::{Effect, Rule};
@@ -129,7 +129,7 @@ impl Scorer<'_, '_, '_> {
 
     /// By how much boosts, P and τ can raise a log-score above what the columns say.
     fn lift(&self, segment: &Segment, columns: &PlanColumns) -> f64 {
-        let boosts = match self.spotting.track.flow.rules {
+        let boosts = match self.spotting.evaluation.flow.rules {
             Some(rules) if !self.plan.priority_only => segment.rule_columns[rules].boost_bound,
             Some(_) | None => 0.0,
         };
@@ -137,14 +137,14 @@ impl Scorer<'_, '_, '_> {
         let lift = if self.plan.objectives.is_some() { boosts + BOUND_SLACK } else { boosts };
         let lift = if self.is_adapted(columns) { lift + self.plan.lift(self.ceiling()) } else { lift };
         match self.is_uplifted(columns) {
-            true => lift + self.plan.uplift_lift(self.spotting.track.world.uplift().highest()),
+            true => lift + self.plan.uplift_lift(self.spotting.evaluation.world.uplift().highest()),
             false => lift,
         }
     }
 
     /// Whether scores are other than with τ = 0.
     fn is_uplifted(&self, columns: &PlanColumns) -> bool {
-        columns.uplifted && !self.spotting.track.world.uplift().is_empty()
+        columns.uplifted && !self.spotting.evaluation.world.uplift().is_empty()
     }
 
     /// No P is above this.
@@ -201,8 +201,8 @@ impl Scorer<'_, '_, '_> {
 
     /// Whether nothing modifies the score.
     fn is_plain(&self, segment: &Segment, global: u32, position: u32) -> bool {
-        let soft = match self.spotting.track.flow.rules {
-            Some(rules) => segment.rule_columns[rules].soft.has(position) || !self.spotting.track.soft.is_empty(),
+        let soft = match self.spotting.evaluation.flow.rules {
+            Some(rules) => segment.rule_columns[rules].soft.has(position) || !self.spotting.evaluation.soft.is_empty(),
             None => false,
         };
         !soft && self.spotting.case.shared.guardrails.soft.is_empty() && !bitset::has(self.seen, global)
@@ -217,14 +217,14 @@ impl Scorer<'_, '_, '_> {
 
     /// P for this customer, by the model that scores the offer.
     pub(crate) fn propensity(&self, segment: &Segment, position: u32) -> Propensity {
-        let (case, track) = (self.spotting.case, self.spotting.track);
+        let (case, evaluation) = (self.spotting.case, self.spotting.evaluation);
         let set = self.plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-        OfferWorld::new(&track.world, case.shared, segment, position).propensity_by(set.model)
+        OfferFacts::new(&evaluation.world, case.shared, segment, position).propensity_by(set.model)
     }
 
     /// τ for this customer.
     fn tau(&self, segment: &Segment, position: u32) -> f64 {
-        self.spotting.track.world.uplift().tau(segment.keys[position as usize])
+        self.spotting.evaluation.world.uplift().tau(segment.keys[position as usize])
     }
 
     /// P, R and τ for this customer.
@@ -246,7 +246,7 @@ impl Scorer<'_, '_, '_> {
                 .then(|| case.last_shown(segment.keys[position as usize]))
                 .flatten(),
             segments: (
-                preferred.iter().filter(|segment| self.spotting.track.world.is_in(**segment)).count(),
+                preferred.iter().filter(|segment| self.spotting.evaluation.world.is_in(**segment)).count(),
                 preferred.len(),
             ),
         };
@@ -270,26 +270,26 @@ impl Scorer<'_, '_, '_> {
             let value = profile.fatigue(segment.keys[position as usize], half_life, case.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
-        if !self.spotting.track.world.meter.spend(self.spotting.track.soft.len() as u64) {
+        if !self.spotting.evaluation.world.meter.spend(self.spotting.evaluation.soft.len() as u64) {
             return modifiers;
         }
         for rule in self.soft_rules(segment, global, position, creative) {
             match rule.effect {
                 Effect::Hard => {}
                 Effect::Match { multiplier } => {
-                    if !self.spotting.track.passes(case, rule, global) {
+                    if !self.spotting.evaluation.passes(case, rule, global) {
                         modifiers.matching *= multiplier;
                     }
                 }
                 Effect::Ranking { boost } => {
-                    if self.spotting.track.passes(case, rule, global) {
+                    if self.spotting.evaluation.passes(case, rule, global) {
                         modifiers.boost *= boost;
                     }
                 }
             }
         }
         for (key, question, multiplier) in &case.shared.guardrails.soft {
-            if !self.spotting.track.holds(case, Spender::Guardrail(*key), question, global) {
+            if !self.spotting.evaluation.holds(case, Spender::Guardrail(*key), question, global) {
                 modifiers.matching *= multiplier;
             }
         }
@@ -304,11 +304,11 @@ impl Scorer<'_, '_, '_> {
         position: u32,
         creative: Option<CreativeKey>,
     ) -> SmallVec<[&'s Rule; 8]> {
-        let (case, track) = (self.spotting.case, self.spotting.track);
+        let (case, evaluation) = (self.spotting.case, self.spotting.evaluation);
         let mut rules = SmallVec::<[&Rule; 8]>::new();
-        let Some(selection) = track.flow.rules else { return rules };
+        let Some(selection) = evaluation.flow.rules else { return rules };
         if segment.rule_columns[selection].soft.has(position) {
-            let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && track.selects(case, rule.key);
+            let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && evaluation.selects(case, rule.key);
             let numbered = |number: &u32| &segment.rules[*number as usize];
             rules.extend(segment.rules_of.of(position).iter().map(numbered).filter(is_soft));
             let range = segment.contents.range(position);
@@ -319,9 +319,9 @@ impl Scorer<'_, '_, '_> {
                 rules.extend(numbers.iter().map(numbered).filter(is_soft));
             }
         }
-        for number in &track.soft {
+        for number in &evaluation.soft {
             let (rule, scopes) = &case.shared.wide_rules[*number];
-            if track.binds(case, scopes, global, self.spotting.spot) {
+            if evaluation.binds(case, scopes, global, self.spotting.spot) {
                 rules.push(rule);
             }
         }
@@ -333,11 +333,11 @@ impl Scorer<'_, '_, '_> {
     /// The log-sum of the plan's formula for the offer at `global`; of nothing without one.
     fn formula_terms(&self, segment: &Segment, global: u32, position: u32) -> f64 {
         let Some(program) = &self.plan.formula else { return f64::NEG_INFINITY };
-        let (case, track) = (self.spotting.case, self.spotting.track);
+        let (case, evaluation) = (self.spotting.case, self.spotting.evaluation);
         let offer = &segment.offers[position as usize].body;
         let set = self.plan.weights(offer, segment.categories[position as usize]);
         let factors = self.plan.factors(offer, set, self.personal(segment, global, position), &case.shared.largest);
-        self.plan.formula_terms(program, &OfferWorld::new(&track.world, case.shared, segment, position), &factors)
+        self.plan.formula_terms(program, &OfferFacts::new(&evaluation.world, case.shared, segment, position), &factors)
     }
 
     /// What objectives make of the offer at `global`, if there are any.

@@ -5,7 +5,7 @@ use crate::decide::candidates::{Show, Spotting};
 use crate::decide::case::{Case, Scratch};
 use crate::decide::pools::Pools;
 use crate::decide::situation::Situation;
-use crate::decide::slots::{self, Lane};
+use crate::decide::slots::{self, OpenSlot};
 use crate::decide::{contact, explain, mandatory, qualify, suppress};
 use crate::expr::Spender;
 use crate::keys::{CapKey, CreativeKey};
@@ -51,23 +51,23 @@ impl Situation<'_> {
         Situation { subject, request: &request, escrow: &Paid, ..*self }.examine(
             binding,
             scratch.steps,
-            |case, mut track, binding| {
-                qualify::qualify(case, &mut track, scratch);
-                contact::look(case, &mut track, 0, scratch);
-                let is_active = track.flow.active && slots::choose_flow(case.shared, case.request).is_some();
-                let lanes = slots::open(case, track.flow, is_active);
-                let pools = Pools::new(case, &track, lanes.len(), binding, scratch);
+            |case, mut evaluation, binding| {
+                qualify::qualify(case, &mut evaluation, scratch);
+                contact::look(case, &mut evaluation, 0, scratch);
+                let is_active = evaluation.flow.active && slots::choose_flow(case.shared, case.request).is_some();
+                let lanes = slots::open(case, evaluation.flow, is_active);
+                let pools = Pools::new(case, &evaluation, lanes.len(), binding, scratch);
                 for (proposition, reason) in propositions.iter().zip(&mut reasons) {
                     let lane = lanes.iter().find(|lane| lane.number == proposition.slot && lane.active);
-                    let spotting = lane.map(|lane| Spotting::new(case, &track, lane.spot, lane.assortment));
+                    let spotting = lane.map(|lane| Spotting::new(case, &evaluation, lane.spot, lane.candidate_set));
                     *reason = spotting
                         .map_or(Some(RemovalReason::Status), |here| objection(&here, &pools.available, proposition))
                         .or(*reason);
                 }
                 couple(&lanes, propositions, &mut reasons);
                 pools.recycle(scratch);
-                let over_budget = track.over_budget();
-                track.recycle(scratch);
+                let over_budget = evaluation.over_budget();
+                evaluation.recycle(scratch);
                 over_budget.map_or(Ok(()), Err)
             },
         )?;
@@ -77,9 +77,10 @@ impl Situation<'_> {
     /// Copies the profile without what the first answer added to it, and without counters of caps.
     fn before(&self, profile: &Profile, first: &FirstAnswer, (id, decided_at): (DecisionId, Timestamp)) -> Profile {
         let mut before = profile.clone();
-        let dealings = before.dealings.get_or_insert_default();
+        let interactions = before.interactions.get_or_insert_default();
         let mut exposures = profile.exposures.to_vec();
-        for shown in dealings.answers.iter().filter(|answer| (answer.decision, answer.outcome) == (id, IMPRESSION)) {
+        for shown in interactions.answers.iter().filter(|answer| (answer.decision, answer.outcome) == (id, IMPRESSION))
+        {
             let offer =
                 first.decision.propositions.get(usize::from(shown.rank) - 1).map(|proposition| proposition.offer);
             if let Some(own) = exposures.iter().position(|seen| Some(seen.offer) == offer && seen.at() >= decided_at) {
@@ -87,9 +88,9 @@ impl Situation<'_> {
             }
         }
         before.exposures = exposures.into_iter().collect();
-        (dealings.cap_uses, dealings.reservations) = Default::default();
-        dealings.policy_holds.retain(|hold| hold.decision != id);
-        dealings.metrics.rewind(&self.snapshot.shared.impression_metrics, &first.metrics);
+        (interactions.cap_uses, interactions.reservations) = Default::default();
+        interactions.policy_holds.retain(|hold| hold.decision != id);
+        interactions.metrics.rewind(&self.snapshot.shared.impression_metrics, &first.metrics);
         before
     }
 
@@ -111,12 +112,12 @@ impl Situation<'_> {
 
 /// Returns a cap whose reservation lapsed or was released before the proposition was shown. Others may take that unit at any time.
 fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
-    let dealings = case.profile?.dealings.as_ref()?;
-    if dealings.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
+    let interactions = case.profile?.interactions.as_ref()?;
+    if interactions.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
         return None;
     }
-    let lapsed = dealings.lapsed.iter().filter(|lapsed| (lapsed.decision, lapsed.rank) == which);
-    let expired = dealings
+    let lapsed = interactions.lapsed.iter().filter(|lapsed| (lapsed.decision, lapsed.rank) == which);
+    let expired = interactions
         .reservations
         .iter()
         .filter(|held| (held.decision, held.rank) == which && held.expires_at <= case.at.now);
@@ -158,7 +159,7 @@ fn objection(spotting: &Spotting<'_, '_>, available: &[u64], proposition: &Propo
 }
 
 /// On an atomic channel one emptied slot empties all.
-fn couple(lanes: &[Lane], propositions: &[Proposition], reasons: &mut [Option<RemovalReason>]) {
+fn couple(lanes: &[OpenSlot], propositions: &[Proposition], reasons: &mut [Option<RemovalReason>]) {
     for lane in lanes.iter().filter(|lane| lane.atomic) {
         let mut its =
             propositions.iter().zip(&*reasons).filter(|(proposition, _)| proposition.slot == lane.number).peekable();

@@ -1,20 +1,20 @@
 //! Screening: offers that fail a filter of the flow or a hard guardrail of the tenant. Where there are none it costs nothing.
 
 use crate::decide::case::Case;
-use crate::decide::qualify::Track;
+use crate::decide::qualify::FlowEvaluation;
 use crate::profile::decision::RemovalReason;
 use crate::snapshot::bitset;
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::flows::Flow;
 use crate::snapshot::screens::Screen;
 
 /// Adds to what fails what request and stored fields alone make fail, and finds the tests that must be evaluated per offer.
-pub(crate) fn screen<'a>(case: &Case<'a>, track: &mut Track<'a>) {
-    for screen in screens(case, track.flow) {
+pub(crate) fn screen<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>) {
+    for screen in screens(case, evaluation.flow) {
         let test = &case.shared.parts.tests.values()[screen.test];
         if !test.looks_at_offers() {
-            if !track.world.meter.charge(screen.spender(), || test.holds_for_all(&track.world)) {
-                track.fail.fill(u64::MAX);
+            if !evaluation.world.meter.charge(screen.spender(), || test.holds_for_all(&evaluation.world)) {
+                evaluation.fail.fill(u64::MAX);
             }
             continue;
         }
@@ -22,25 +22,25 @@ pub(crate) fn screen<'a>(case: &Case<'a>, track: &mut Track<'a>) {
         for part in &case.snapshot.parts {
             let Some(column) = &part.segment.tests[screen.test] else { continue };
             if let Some(failing) = &column.failing {
-                bitset::or(&mut track.fail[part.range()], &failing.0);
+                bitset::or(&mut evaluation.fail[part.range()], &failing.0);
             }
             is_late |= column.late.is_some();
         }
         if is_late {
-            track.late_tests.push(screen);
+            evaluation.late_tests.push(screen);
         }
     }
 }
 
 /// Clears from `left` what fails a test that is evaluated offer by offer.
-pub(crate) fn screen_late(case: &Case<'_>, track: &Track<'_>, left: &mut [u64]) {
-    for screen in &track.late_tests {
+pub(crate) fn screen_late(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, left: &mut [u64]) {
+    for screen in &evaluation.late_tests {
         for part in &case.snapshot.parts {
             let column = part.segment.tests[screen.test].as_ref();
             let Some(late) = column.and_then(|column| column.late.as_ref()) else { continue };
             for (word, late) in part.range().zip(&late.0) {
                 for global in bitset::ones_of(left[word] & late, word as u32 * 64) {
-                    if !holds(case, track, screen, global) {
+                    if !holds(case, evaluation, screen, global) {
                         bitset::clear(left, global);
                     }
                 }
@@ -50,8 +50,8 @@ pub(crate) fn screen_late(case: &Case<'_>, track: &Track<'_>, left: &mut [u64]) 
 }
 
 /// The first filter or guardrail that the offer at `global` fails.
-pub(crate) fn failing(case: &Case<'_>, track: &Track<'_>, global: u32) -> Option<RemovalReason> {
-    let fails = screens(case, track.flow).find(|screen| !holds(case, track, screen, global))?;
+pub(crate) fn failing(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, global: u32) -> Option<RemovalReason> {
+    let fails = screens(case, evaluation.flow).find(|screen| !holds(case, evaluation, screen, global))?;
     Some(fails.reason)
 }
 
@@ -59,11 +59,10 @@ fn screens<'s>(case: &Case<'s>, flow: &'s Flow) -> impl Iterator<Item = &'s Scre
     flow.screens.iter().chain(&case.shared.guardrails.hard)
 }
 
-fn holds(case: &Case<'_>, track: &Track<'_>, screen: &Screen, global: u32) -> bool {
+fn holds(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, screen: &Screen, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let test = &case.shared.parts.tests.values()[screen.test];
-    track
-        .world
-        .meter
-        .charge(screen.spender(), || test.holds(&OfferWorld::new(&track.world, case.shared, &part.segment, position)))
+    evaluation.world.meter.charge(screen.spender(), || {
+        test.holds(&OfferFacts::new(&evaluation.world, case.shared, &part.segment, position))
+    })
 }

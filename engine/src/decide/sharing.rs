@@ -1,12 +1,12 @@
 //! Filling all slots at once: offers go where the scores of all slots together are highest. What earlier choices of the answer
 //! then bar is given up, and what that leaves open is filled slot by slot.
 
-use crate::decide::assignment::{self, CHOSEN_MAX, Candidate, Place};
+use crate::decide::assignment::{self, CHOSEN_MAX, Candidate, RankedSlot};
 use crate::decide::case::Scratch;
 use crate::decide::explain;
 use crate::decide::filling::{Filled, Filling};
 use crate::decide::request::Duplicates;
-use crate::decide::slots::Lane;
+use crate::decide::slots::OpenSlot;
 use crate::expr::Spender;
 use crate::primitives::score;
 use crate::profile::decision::EmptyReason;
@@ -14,7 +14,7 @@ use crate::snapshot::bitset;
 
 impl Filling<'_, '_> {
     /// Fills all slots, then empty ones with their fallback offers.
-    pub(crate) fn share(&mut self, lanes: &[Lane], outcomes: &mut [Filled], scratch: &mut Scratch) {
+    pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
         let case = self.case;
         let mut lefts: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());
         for lane in lanes {
@@ -29,7 +29,7 @@ impl Filling<'_, '_> {
             }
             lefts.push(left);
         }
-        let room = |filled: &Filled, lane: &Lane| lane.limit.saturating_sub(filled.picks.len());
+        let room = |filled: &Filled, lane: &OpenSlot| lane.limit.saturating_sub(filled.picks.len());
         let open = lanes.iter().zip(&*outcomes).zip(&lefts).filter(|(_, left)| left.is_some());
         let most: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
         let most = most.min(self.most.saturating_sub(self.filled)).min(CHOSEN_MAX);
@@ -42,10 +42,10 @@ impl Filling<'_, '_> {
                 thing: (case.offer(ranked.global), copy),
                 score: score::score(ranked.log_score),
             });
-            places.push(Place { slot, room: room(filled, lane), candidates: candidates.collect() });
+            places.push(RankedSlot { slot, room: room(filled, lane), candidates: candidates.collect() });
             ranked.push(best);
         }
-        let meter = &self.track.world.meter;
+        let meter = &self.evaluation.world.meter;
         let assigned = meter.charge(Spender::Arbitration, || assignment::assign_within(&places, most, meter));
 
         for (number, lane) in lanes.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! The inputs of a decision, for questions about single offers.
 
 use crate::decide::case::{Case, look_back, measured};
-use crate::decide::qualify::{self, Track};
+use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::slots;
 use crate::learn::Learned;
@@ -31,7 +31,7 @@ impl Situation<'_> {
         &self,
         binding: &mut Binding,
         steps: Option<u32>,
-        ask: impl for<'c> FnOnce(&Case<'c>, Track<'c>, &Binding) -> T,
+        ask: impl for<'c> FnOnce(&Case<'c>, FlowEvaluation<'c>, &Binding) -> T,
     ) -> T {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
         binding.follow(&snapshot.names, subject.symbols);
@@ -54,6 +54,6 @@ impl Situation<'_> {
         };
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
         let (flow, world) = qualify::lead(&case, flow, subject, binding, &mut Vec::new());
-        ask(&case, Track::bare(flow, world), binding)
+        ask(&case, FlowEvaluation::bare(flow, world), binding)
     }
 }

@@ -2,8 +2,8 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use crate::decide::candidates::Assortment;
-use crate::decide::case::{Case, Spot};
+use crate::decide::candidates::CandidateSet;
+use crate::decide::case::{Case, SlotScope};
 use crate::decide::request::{Request, SlotTarget};
 use crate::keys::{ActivityKey, ChannelKey, OfferKey, PlacementKey};
 use crate::snapshot::flows::Flow;
@@ -14,15 +14,15 @@ const DEFAULT_LIMIT: u32 = 5;
 
 /// One place to fill. A request without slots has one without a number.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lane {
+pub(crate) struct OpenSlot {
     pub(crate) number: Option<u16>,
     pub(crate) activity: Option<ActivityKey>,
-    pub(crate) spot: Spot,
+    pub(crate) spot: SlotScope,
     pub(crate) limit: usize,
     /// Flow, activity, placement and channel are in force.
     pub(crate) active: bool,
     pub(crate) atomic: bool,
-    pub(crate) assortment: Assortment,
+    pub(crate) candidate_set: CandidateSet,
     pub(crate) fallback: Option<OfferKey>,
 }
 
@@ -59,18 +59,18 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
 }
 
 /// The lanes of the case's request under `flow`.
-pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<[Lane; 2]> {
+pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<[OpenSlot; 2]> {
     let request = case.request;
     if request.slots.is_empty() {
         let channel = request.channel.unwrap_or(ChannelKey::NONE);
-        return smallvec![Lane {
+        return smallvec![OpenSlot {
             number: None,
             activity: None,
-            spot: Spot { channel, placement: PlacementKey::NONE },
+            spot: SlotScope { channel, placement: PlacementKey::NONE },
             limit: request.limit.unwrap_or(DEFAULT_LIMIT).min(flow.most) as usize,
             active: flow_active && is_channel_open(case, channel),
             atomic: false,
-            assortment: Assortment::All,
+            candidate_set: CandidateSet::All,
             fallback: None,
         }];
     }
@@ -78,12 +78,12 @@ pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<
     slots
         .map(|(slot, number)| {
             let lane = lane(case, slot.target, slot.limit as usize, number);
-            Lane { active: lane.active && flow_active, ..lane }
+            OpenSlot { active: lane.active && flow_active, ..lane }
         })
         .collect()
 }
 
-fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> Lane {
+fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> OpenSlot {
     let shared = case.shared;
     let (key, activity, placement) = match target {
         SlotTarget::Placement(placement) => (None, None, Some(placement)),
@@ -95,19 +95,19 @@ fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> Lane 
     let placed = placement.and_then(|placement| shared.placements.get(&placement));
     let channel = placed.map_or(ChannelKey::NONE, |placement| placement.channel);
     let collection = activity.map(|activity| activity.collection);
-    Lane {
+    OpenSlot {
         number: Some(number),
         activity: key,
-        spot: Spot { channel, placement: placement.unwrap_or(PlacementKey::NONE) },
+        spot: SlotScope { channel, placement: placement.unwrap_or(PlacementKey::NONE) },
         limit,
         active: placed.is_some_and(|placement| placement.active)
             && is_channel_open(case, channel)
             && (key.is_none() || activity.is_some_and(|activity| activity.active)),
         atomic: shared.channels.get(&channel).is_some_and(|channel| channel.atomic),
-        assortment: match (key, collection) {
-            (None, _) => Assortment::All,
-            (Some(_), Some(Some(collection))) => Assortment::Collection(collection),
-            (Some(_), Some(None) | None) => Assortment::None,
+        candidate_set: match (key, collection) {
+            (None, _) => CandidateSet::All,
+            (Some(_), Some(Some(collection))) => CandidateSet::Collection(collection),
+            (Some(_), Some(None) | None) => CandidateSet::None,
         },
         fallback: activity.and_then(|activity| activity.fallback),
     }

@@ -3,7 +3,7 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::case::{Case, Chosen, Scratch, Sheet, Spot};
+use crate::decide::case::{Case, Chosen, LazyBitset, Scratch, SlotScope};
 use crate::decide::effects::next_period;
 use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
 use crate::model::offer::CapScope;
@@ -17,7 +17,7 @@ use crate::snapshot::{CapPlan, bitset};
 /// What is suppressed in every slot, and what only in some.
 pub(crate) struct Suppression {
     /// By opt-outs from categories or everything.
-    everywhere: Sheet,
+    everywhere: LazyBitset,
     /// Single positions, and in which placement if not in all.
     single: SmallVec<[(Option<PlacementKey>, u32); 16]>,
 }
@@ -28,7 +28,7 @@ impl Suppression {
     }
 
     /// `left &= !suppressed here`.
-    pub(crate) fn suppress(&self, case: &Case<'_>, spot: Spot, left: &mut [u64]) {
+    pub(crate) fn suppress(&self, case: &Case<'_>, spot: SlotScope, left: &mut [u64]) {
         if is_opted_out_of_channel(case, spot) {
             left.fill(0);
             return;
@@ -42,7 +42,7 @@ impl Suppression {
     }
 
     /// Whether nothing is suppressed here.
-    pub(crate) fn is_idle(&self, case: &Case<'_>, spot: Spot, left: &[u64]) -> bool {
+    pub(crate) fn is_idle(&self, case: &Case<'_>, spot: SlotScope, left: &[u64]) -> bool {
         let bars = |(placement, global): &(Option<PlacementKey>, u32)| {
             placement.is_none_or(|only| only == spot.placement) && bitset::has(left, *global)
         };
@@ -50,7 +50,7 @@ impl Suppression {
     }
 }
 
-fn is_opted_out_of_channel(case: &Case<'_>, spot: Spot) -> bool {
+fn is_opted_out_of_channel(case: &Case<'_>, spot: SlotScope) -> bool {
     case.profile.is_some_and(|profile| {
         profile
             .opt_outs()
@@ -60,13 +60,14 @@ fn is_opted_out_of_channel(case: &Case<'_>, spot: Spot) -> bool {
 }
 
 /// A request that names no channel may be for any.
-fn may_go_to(spot: Spot, channel: ChannelKey) -> bool {
+fn may_go_to(spot: SlotScope, channel: ChannelKey) -> bool {
     spot.channel == channel || spot.channel == ChannelKey::NONE
 }
 
 /// Finds what opt-outs, excludes and profile caps suppress.
 pub(crate) fn look(case: &Case<'_>, scratch: &mut Scratch) -> Suppression {
-    let mut found = Suppression { everywhere: Sheet::new(scratch, case.snapshot.words()), single: SmallVec::new() };
+    let mut found =
+        Suppression { everywhere: LazyBitset::new(scratch, case.snapshot.words()), single: SmallVec::new() };
     let single = &mut found.single;
     single.extend(case.request.exclude_offers.iter().filter_map(|offer| Some((None, case.snapshot.global(*offer)?))));
     for part in &case.snapshot.parts {
@@ -113,7 +114,9 @@ pub(crate) fn look(case: &Case<'_>, scratch: &mut Scratch) -> Suppression {
 fn reached_by_history(case: &Case<'_>, profile: &Profile) -> Vec<(Option<PlacementKey>, u32)> {
     let mut offers: Vec<OfferKey> = case.history.seen.iter().map(|seen| seen.offer).collect();
     offers.extend(profile.outcomes().iter().map(|outcome| outcome.offer));
-    offers.extend(profile.dealings.iter().flat_map(|dealings| dealings.reservations.iter()).map(|held| held.offer));
+    offers.extend(
+        profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter()).map(|held| held.offer),
+    );
     offers.sort_unstable();
     offers.dedup();
     let caps = offers.into_iter().flat_map(|offer| case.snapshot.caps(offer));
@@ -136,7 +139,7 @@ pub(crate) fn used(case: &Case<'_>, cap: &CapPlan) -> u64 {
 }
 
 /// The global cap of the offer at `global` that has no free unit for one more proposition here.
-pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: Spot, chosen: &[Chosen]) -> Option<CapKey> {
+pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     if !segment.global_caps.as_ref().is_some_and(|capped| capped.has(position)) {
@@ -151,7 +154,7 @@ pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: Spot, chosen: &[Chos
 
 /// Whether the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
 /// is known to be used up. With a `spot`, a reservation there may need a unit of the next period too.
-pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, spot: Option<Spot>, taken: u64) -> bool {
+pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, spot: Option<SlotScope>, taken: u64) -> bool {
     let wanted = cap.cost.saturating_mul(taken + 1);
     match case.escrow.free(cap.cap, case.at.now) {
         Some(free) => {
@@ -171,7 +174,7 @@ fn taken(cap: &CapPlan, offer: OfferKey, chosen: &[Chosen]) -> u64 {
 }
 
 /// The profile cap of the offer at `global` that has no unit left for one more proposition here.
-pub(crate) fn capped(case: &Case<'_>, global: u32, spot: Spot, chosen: &[Chosen]) -> Option<CapKey> {
+pub(crate) fn capped(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
     let (part, position) = case.locate(global);
     let key = part.segment.keys[position as usize];
     let caps = part.segment.caps.of(position).iter();
@@ -181,7 +184,7 @@ pub(crate) fn capped(case: &Case<'_>, global: u32, spot: Spot, chosen: &[Chosen]
 }
 
 /// Whether the customer opted out of the offer at `global` here.
-pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, spot: Spot) -> bool {
+pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, spot: SlotScope) -> bool {
     case.profile.is_some_and(|profile| {
         profile.opt_outs().iter().any(|opt_out| match opt_out {
             OptOut::Offer(barred) => *barred == case.offer(global),
@@ -193,7 +196,7 @@ pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, spot: Spot) -> bool {
 }
 
 /// The first cap that bars the offer at `global` here: the profile's before global ones.
-pub(crate) fn cap_reached(case: &Case<'_>, global: u32, spot: Spot, chosen: &[Chosen]) -> Option<RemovalReason> {
+pub(crate) fn cap_reached(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Chosen]) -> Option<RemovalReason> {
     capped(case, global, spot, chosen)
         .map(RemovalReason::ProfileCap)
         .or_else(|| exhausted(case, global, spot, chosen).map(RemovalReason::GlobalCap))

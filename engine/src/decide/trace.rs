@@ -198,9 +198,9 @@ impl Trace {
         let (mut names, mut metrics) = (Vec::new(), Vec::new());
         let profile = subject.profile.map(|profile| {
             let mut profile = profile.clone();
-            if let Some(dealings) = profile.dealings.as_mut() {
-                dealings.keyed = Default::default();
-                metrics = dealings.metrics.series().to_vec();
+            if let Some(interactions) = profile.interactions.as_mut() {
+                interactions.keyed = Default::default();
+                metrics = interactions.metrics.series().to_vec();
             }
             names = rename(&mut profile, subject.symbols);
             profile
@@ -251,7 +251,7 @@ impl Trace {
         }
         let mut profile = profile.clone();
         if let Some(metrics) = Metrics::restored(metrics.clone()).filter(|metrics| !metrics.series().is_empty()) {
-            profile.get_or_insert_default().dealings.get_or_insert_default().metrics = metrics;
+            profile.get_or_insert_default().interactions.get_or_insert_default().metrics = metrics;
         }
         let subject = Subject { profile: profile.as_ref(), symbols: &symbols };
         let at = Instant { now: *now, frame: *frame };
@@ -350,7 +350,7 @@ mod tests {
     use crate::model::algorithm::Learner;
     use crate::profile::decision::{FlowChoice, Funnel, Remarks, SlotOutcome};
     use crate::profile::evidence::Tally;
-    use crate::profile::strata::{Cohort, Cohorts, Place};
+    use crate::profile::strata::{Cohort, Cohorts, StratumKey};
     use crate::time::Span;
     use crate::value::Value;
 
@@ -381,7 +381,7 @@ mod tests {
             },
             arm: None,
             ghosts: Vec::new(),
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             remarks: Remarks::default(),
             explanation: None,
         }
@@ -487,7 +487,7 @@ mod tests {
     fn a_trace_has_the_strata_of_the_model_that_was_read_and_no_others() {
         let cohort = |converted| Cohort { customers: 100, converted };
         let cohorts = Cohorts { treated: cohort(30), control: cohort(10) };
-        let of = |model| (Place { model, offer: OfferKey(70), stratum: 0 }, cohorts);
+        let of = |model| (StratumKey { model, offer: OfferKey(70), stratum: 0 }, cohorts);
         let (nobodys, one, other) = (of(None), of(Some(ModelKey(4))), of(Some(ModelKey(5))));
         let mut trace = trace_of(Tallies { strata: vec![nobodys, one, other], ..Tallies::default() });
         assert_eq!(trace.encode(), self::trace().encode(), "τ was not read");

@@ -228,15 +228,15 @@ impl Table {
 
 /// What online learners make of everything counted, by model.
 #[derive(Clone, Debug)]
-pub struct Leanings(Vec<(ModelKey, Table)>);
+pub struct OnlineRegressions(Vec<(ModelKey, Table)>);
 
-impl Leanings {
-    pub(super) const NONE: Self = Leanings(Vec::new());
+impl OnlineRegressions {
+    pub(super) const NONE: Self = OnlineRegressions(Vec::new());
 
     /// Of what was counted, by place; `whole` says the P that an offer has for everybody.
     pub(super) fn new(counted: &[(Reception, Tally)], whole: impl Fn(OfferKey) -> f64) -> Self {
         let by_model = counted.chunk_by(|(one, _), (other, _)| one.model == other.model);
-        Leanings(by_model.map(|counted| (counted[0].0.model, Table::new(counted, &whole))).collect())
+        OnlineRegressions(by_model.map(|counted| (counted[0].0.model, Table::new(counted, &whole))).collect())
     }
 
     /// What a learner knows of one offer; `None` where nothing came of it yet. O(groups).
@@ -247,22 +247,22 @@ impl Leanings {
     }
 
     /// Those of customers in these groups. O(log groups).
-    pub fn of(&self, model: ModelKey, groups: Groups) -> Leaning<'_> {
-        let Ok(place) = self.0.binary_search_by_key(&model, |(key, _)| *key) else { return Leaning::default() };
+    pub fn of(&self, model: ModelKey, groups: Groups) -> FeatureEffects<'_> {
+        let Ok(place) = self.0.binary_search_by_key(&model, |(key, _)| *key) else { return FeatureEffects::default() };
         let table = &self.0[place].1;
         let known = groups_of(groups).filter_map(|group| table.groups.binary_search(&group).ok());
-        Leaning { table: Some(table), places: known.map(|place| place + 1).collect() }
+        FeatureEffects { table: Some(table), places: known.map(|place| place + 1).collect() }
     }
 }
 
 /// How the customer of a decision leans.
 #[derive(Clone, Debug, Default)]
-pub struct Leaning<'a> {
+pub struct FeatureEffects<'a> {
     table: Option<&'a Table>,
     places: SmallVec<[usize; 8]>,
 }
 
-impl Leaning<'_> {
+impl FeatureEffects<'_> {
     /// Towards an offer, in log-odds; `None` where nothing came of it yet. A look-up, and an addition for each feature.
     #[inline]
     pub fn towards(&self, offer: OfferKey) -> Option<f64> {
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
     use crate::learn::{Learned, Tallies};
     use crate::profile::evidence::{Evidence, Observation};
-    use crate::profile::receptions::Audience;
+    use crate::profile::receptions::FeatureBins;
     use crate::time::Timestamp;
 
     const OFFER: OfferKey = OfferKey(7);
@@ -374,11 +374,11 @@ mod tests {
     fn learned(seen: &[Seen], shards: usize) -> Learned {
         let mut counted = vec![Evidence::default(); shards];
         for (shard, model, offer, groups, positive) in seen {
-            let audience = Audience { model: ModelKey(*model), groups: Groups::of(*groups) };
+            let feature_bins = FeatureBins { model: ModelKey(*model), groups: Groups::of(*groups) };
             counted[shard % shards].observe(&Observation {
                 offer: OfferKey(*offer),
                 category: None,
-                audiences: vec![audience],
+                feature_bins: vec![feature_bins],
                 at: Timestamp(0),
                 shown: true,
                 positive: *positive,

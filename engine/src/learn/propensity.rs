@@ -4,7 +4,7 @@
 //! where their n ≥ 10, else what a model says, else 0.5; each is smoothed with 10 times the next (domain.md §8).
 
 use super::index::Index;
-use super::online_regression::Leanings;
+use super::online_regression::OnlineRegressions;
 use super::uplift::Uplifts;
 use super::{Draws, Purpose, Tallies};
 use crate::keys::{CategoryKey, OfferKey};
@@ -53,7 +53,7 @@ pub struct Learned {
     /// No P is above these: without a model, and whatever a model says.
     ceilings: (f64, f64),
     uplifts: Uplifts,
-    leanings: Leanings,
+    leanings: OnlineRegressions,
 }
 
 /// All of it follows from the tallies.
@@ -85,7 +85,7 @@ impl Learned {
             all: Propensity::NEUTRAL,
             ceilings: (NEUTRAL_PROPENSITY, 1.0),
             uplifts: Uplifts::NONE,
-            leanings: Leanings::NONE,
+            leanings: OnlineRegressions::NONE,
         }
     }
 
@@ -107,9 +107,10 @@ impl Learned {
         let ceilings = (ceiling(all.value), ceiling(of_all(tallies.all, certain).value));
         let uplifts = Uplifts::new(&tallies.strata);
         let offers = Index::new(shown().copied());
-        let mut learned = Learned { offers, categories, all, ceilings, uplifts, leanings: Leanings::NONE, tallies };
+        let mut learned =
+            Learned { offers, categories, all, ceilings, uplifts, leanings: OnlineRegressions::NONE, tallies };
         let whole = |offer| learned.propensity(offer, None).value;
-        learned.leanings = Leanings::new(&learned.tallies.receptions, whole);
+        learned.leanings = OnlineRegressions::new(&learned.tallies.receptions, whole);
         learned
     }
 
@@ -129,7 +130,7 @@ impl Learned {
     }
 
     /// What customers of some groups like more than others, or less.
-    pub fn leanings(&self) -> &Leanings {
+    pub fn leanings(&self) -> &OnlineRegressions {
         &self.leanings
     }
 

@@ -5,7 +5,7 @@ use bincode::{Decode, Encode};
 use crate::keys::{CategoryKey, ModelKey, OfferKey};
 use crate::profile::evidence::{Evidence, Tally};
 use crate::profile::receptions::Reception;
-use crate::profile::strata::{Cohorts, Place};
+use crate::profile::strata::{Cohorts, StratumKey};
 
 /// Tallies by offer and category, of all offers, and of customers who are alike. Of two of one shard the one that counted more is the later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -17,7 +17,7 @@ pub struct Tallies {
     /// By category; likewise.
     pub categories: Vec<(CategoryKey, Tally)>,
     /// For uplift, by place; likewise.
-    pub strata: Vec<(Place, Cohorts)>,
+    pub strata: Vec<(StratumKey, Cohorts)>,
     /// For online learners, by place; likewise.
     pub receptions: Vec<(Reception, Tally)>,
 }
@@ -52,7 +52,7 @@ impl Tallies {
     }
 
     /// What was counted for uplift by the strata of this model; without one: by flows that name none. O(log places).
-    pub fn strata_of(&self, model: Option<ModelKey>) -> &[(Place, Cohorts)] {
+    pub fn strata_of(&self, model: Option<ModelKey>) -> &[(StratumKey, Cohorts)] {
         let first = self.strata.partition_point(|(place, _)| place.model < model);
         let strata = &self.strata[first..];
         &strata[..strata.partition_point(|(place, _)| place.model == model)]
@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
     use crate::profile::evidence::Observation;
-    use crate::profile::receptions::{Audience, Groups};
+    use crate::profile::receptions::{FeatureBins, Groups};
     use crate::time::Timestamp;
 
     fn observations() -> impl Strategy<Value = Vec<(u8, u32, Option<u32>, bool)>> {
@@ -109,10 +109,10 @@ mod tests {
             for (shard, offer, category, positive) in seen {
                 let category = category.map(CategoryKey);
                 let groups = Groups::of([offer as u8 % 2, shard % 2]);
-                let audiences = (0..offer % 3).map(|model| Audience { model: ModelKey(model), groups }).collect();
+                let feature_bins = (0..offer % 3).map(|model| FeatureBins { model: ModelKey(model), groups }).collect();
                 let (offer, at) = (OfferKey(offer), Timestamp(0));
                 // Each was shown, and maybe came to something.
-                let one = Observation { offer, category, audiences, at, shown: true, positive };
+                let one = Observation { offer, category, feature_bins, at, shown: true, positive };
                 apart[usize::from(shard)].observe(&one);
                 together.observe(&one);
             }

@@ -10,7 +10,7 @@ use super::index::Index;
 use super::statistics::{Interval, NORMAL_975};
 use crate::keys::{ModelKey, OfferKey};
 use crate::model::algorithm::Learner;
-use crate::profile::strata::{Cohort, Cohorts, Place};
+use crate::profile::strata::{Cohort, Cohorts, StratumKey};
 
 /// Customers that each arm needs before there is an estimate, of an offer and then of a stratum: fewer would remove offers by chance, and from
 /// where they are removed nothing more is learned of them.
@@ -253,11 +253,11 @@ impl Uplifts {
     pub(super) const NONE: Self = Uplifts(Vec::new());
 
     /// Of what was counted, by place. O(places · log strata).
-    pub(super) fn new(strata: &[(Place, Cohorts)]) -> Self {
+    pub(super) fn new(strata: &[(StratumKey, Cohorts)]) -> Self {
         let mut columns = BTreeMap::<Of, Vec<(OfferKey, f64)>>::new();
         for of_offer in strata.chunk_by(|(one, _), (other, _)| (one.model, one.offer) == (other.model, other.offer)) {
             let Some(surfaces) = Surfaces::new(of_offer.iter().map(|(_, cohorts)| cohorts)) else { continue };
-            let Place { model, offer, .. } = of_offer[0].0;
+            let StratumKey { model, offer, .. } = of_offer[0].0;
             for learner in Learner::ALL.iter().copied() {
                 let overall = surfaces.overall().tau;
                 columns.entry((model, learner, None)).or_default().push((offer, overall));
@@ -401,7 +401,7 @@ mod tests {
             assert!(!close(surfaces.effect(*learner, &whole).tau, tau), "of enough customers it is their own");
         }
         // By chance three of ten bought without it: the offer is not taken from those who are like them.
-        let place = |stratum| Place { model: None, offer: OfferKey(1), stratum };
+        let place = |stratum| StratumKey { model: None, offer: OfferKey(1), stratum };
         let uplifts = Uplifts::new(&[(place(0), whole), (place(1), tiny), (place(2), empty)]);
         for stratum in [1, 2, 3] {
             assert!(close(uplifts.of(None, Learner::T, stratum).tau(OfferKey(1)), tau));
@@ -428,7 +428,7 @@ mod tests {
     fn seen() -> impl Strategy<Value = Vec<(usize, Trialled)>> {
         let one = (0..3_usize, any::<bool>(), 0..3_u32, 0..4_u8, any::<bool>(), any::<bool>()).prop_map(
             |(shard, named, offer, stratum, control, converted)| {
-                let place = Place { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
+                let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
                 (shard, Trialled { place, control, converted })
             },
         );

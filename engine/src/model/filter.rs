@@ -4,7 +4,7 @@ use bincode::Decode;
 use bincode::de::Decoder;
 use bincode::error::{AllowedEnumVariants, DecodeError};
 
-use crate::codec::Level;
+use crate::codec::Nesting;
 use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name, Namespace, Pattern};
 use crate::fields::fault::Faults;
@@ -150,7 +150,7 @@ impl<Context> Decode<Context> for FilterTerm {
         match u32::decode(decoder)? {
             0 => Decode::decode(decoder).map(FilterTerm::Condition),
             1 => {
-                let _level = Level::enter()?;
+                let _level = Nesting::enter()?;
                 Decode::decode(decoder).map(FilterTerm::Group)
             }
             found => {

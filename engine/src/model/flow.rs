@@ -4,7 +4,7 @@ use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
-use crate::codec::Level;
+use crate::codec::Nesting;
 use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
@@ -109,7 +109,7 @@ pub struct FlowNode {
 /// As if derived, but for the levels counted: nodes hold nodes, and what a peer sends must not take the whole stack.
 impl<Context> Decode<Context> for FlowNode {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let _level = Level::enter()?;
+        let _level = Nesting::enter()?;
         Ok(FlowNode {
             id: Decode::decode(decoder)?,
             phase: Decode::decode(decoder)?,

@@ -36,7 +36,7 @@ pub struct Due {
 }
 
 /// Reads of a shard.
-pub trait Look {
+pub trait StateReader {
     /// Log time: the latest `now` of any command applied.
     fn log_time(&self) -> Timestamp;
     /// Oldest catalogue revision that commands may be decided under.
@@ -75,7 +75,7 @@ pub trait Look {
 }
 
 /// Writes of a shard. Only `apply` calls them, each command's all together, once nothing can be refused any more.
-pub trait Cells: Look {
+pub trait StateWriter: StateReader {
     /// Advances log time.
     fn advance(&mut self, to: Timestamp);
     /// Raises the fence.
@@ -107,7 +107,7 @@ pub struct TenantEscrow<'a, L: ?Sized> {
     tenant: u32,
 }
 
-impl<L: Look + ?Sized> EscrowView for TenantEscrow<'_, L> {
+impl<L: StateReader + ?Sized> EscrowView for TenantEscrow<'_, L> {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
         let (account, held) = self.look.current_account(self.tenant, cap, now)?;
         let until = held.span().until;

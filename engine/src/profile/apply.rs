@@ -15,7 +15,7 @@ use crate::limits::{
     VALUE_BYTES_PER_PROFILE,
 };
 use crate::model::quotas::ShardTable;
-use crate::profile::access::{Cells, Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::combining::fill;
 use crate::profile::command::{
     DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardCommandV1, ShardOp,
@@ -127,34 +127,38 @@ pub enum Refusal {
 
 /// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own
 /// history and what the command touches; a tick costs what has fallen due.
-pub fn apply<C: Cells>(cells: &mut C, position: Position, command: &ShardCommand) -> Outcome {
-    apply_within(cells, position, command, None)
+pub fn apply<C: StateWriter>(writer: &mut C, position: Position, command: &ShardCommand) -> Outcome {
+    apply_within(writer, position, command, None)
 }
 
 /// As [`apply`]. Only the leader gives an `allowance`, before it proposes.
-pub(super) fn apply_within<C: Cells>(
-    cells: &mut C,
+pub(super) fn apply_within<C: StateWriter>(
+    writer: &mut C,
     position: Position,
     command: &ShardCommand,
     allowance: Option<Allowance<'_>>,
 ) -> Outcome {
     let ShardCommand::V1(command) = command;
-    let now = command.now.max(cells.log_time());
-    let mut draft = Draft::new(&*cells, now);
+    let now = command.now.max(writer.log_time());
+    let mut draft = Draft::new(&*writer, now);
     match run(&mut draft, position, command) {
         Ok(outcome) => {
             let writes = draft.finish();
-            if let Some(Err(refusal)) = allowance.map(|allowance| allowance.check(cells, &writes)) {
+            if let Some(Err(refusal)) = allowance.map(|allowance| allowance.check(writer, &writes)) {
                 return Outcome::Refused(refusal);
             }
-            writes.commit(cells, now);
+            writes.commit(writer, now);
             outcome
         }
         Err(refusal) => Outcome::Refused(refusal),
     }
 }
 
-fn run<L: Look>(draft: &mut Draft<'_, L>, position: Position, command: &ShardCommandV1) -> Result<Outcome, Refusal> {
+fn run<L: StateReader>(
+    draft: &mut Draft<'_, L>,
+    position: Position,
+    command: &ShardCommandV1,
+) -> Result<Outcome, Refusal> {
     if command.leader != position.leader {
         return Err(Refusal::WrongLeader);
     }
@@ -194,9 +198,9 @@ fn run<L: Look>(draft: &mut Draft<'_, L>, position: Position, command: &ShardCom
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
             let mut profile = draft.open_home(&id)?;
             let units = profile
-                .dealings
+                .interactions
                 .as_mut()
-                .map_or(0, |dealings| dealings.release(draft, release.decision, &release.ranks));
+                .map_or(0, |interactions| interactions.release(draft, release.decision, &release.ranks));
             draft.store_profile(id, profile);
             Ok(Outcome::Released { units: u32::try_from(units).unwrap_or(u32::MAX) })
         }
@@ -245,7 +249,7 @@ fn was_decided(op: &ShardOp) -> bool {
 }
 
 /// Takes in the ledger's totals for a generation of the shard; they are nothing to any other.
-fn receive_all<L: Look>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
+fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
     if generation == draft.look().generation() {
         for message in messages {
             receive(draft, message);
@@ -255,7 +259,7 @@ fn receive_all<L: Look>(draft: &mut Draft<'_, L>, generation: u64, messages: &[E
 }
 
 /// Takes out what has lapsed of all that fell due by `through`.
-fn lapse<L: Look>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
+fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
     let due = draft.look().due(through);
     for id in due.profiles {
         let profile = draft.open_profile(&id);
@@ -268,7 +272,7 @@ fn lapse<L: Look>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
 }
 
 /// Takes in the ledger's totals of one account.
-fn receive<L: Look>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
+fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     let id = message.account;
     if id.ordinal < draft.look().closed_below(id.tenant, id.cap) {
         return;
@@ -296,7 +300,7 @@ pub fn are_segments_storable(segments: &[String]) -> bool {
     segments.len() <= SEGMENTS_PER_PROFILE && encode(&segments).len() <= ATTRIBUTE_BYTES
 }
 
-fn put_profile<L: Look>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Outcome, Refusal> {
+fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Outcome, Refusal> {
     let is_storable = put.attributes.as_deref().is_none_or(are_values_storable)
         && put.segments.as_deref().is_none_or(are_segments_storable);
     if !is_storable {
@@ -321,7 +325,7 @@ fn put_profile<L: Look>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Result<Ou
     Ok(Outcome::Done)
 }
 
-fn put_row<L: Look>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, Refusal> {
+fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Outcome, Refusal> {
     if !are_values_storable(&put.columns) {
         return Err(Refusal::ProfileTooLarge);
     }
@@ -352,7 +356,7 @@ pub(crate) struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    pub(crate) fn of<L: Look>(look: &'a L, tenant: &TenantId) -> Self {
+    pub(crate) fn of<L: StateReader>(look: &'a L, tenant: &TenantId) -> Self {
         Names {
             tenant: tenant.clone(),
             known: look.symbols(tenant).map(Arc::as_ref),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::calendar::IsoDate;
 use crate::fields::record::choice;
 use crate::keys::TenantId;
-use crate::profile::access::Look;
+use crate::profile::access::StateReader;
 use crate::profile::shard::ShardState;
 use crate::value::Value;
 

@@ -42,36 +42,37 @@ impl Backfill {
     }
 
     fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
-        let crowds = profile.dealings.iter().flat_map(|dealings| dealings.crowds.iter().copied());
+        let crowds = profile.interactions.iter().flat_map(|interactions| interactions.crowds.iter().copied());
         let kept = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).filter(|(seen, _)| {
             seen.offer == self.offer
                 && self.placement.is_none_or(|only| only == seen.placement())
                 && window.contains(seen.at(), now)
         });
         let totals = profile
-            .dealings
+            .interactions
             .iter()
-            .filter(|dealings| self.placement.is_none() && window.contains(dealings.older_until, now));
-        let older = totals.map(|dealings| dealings.older(Counted::Offer(self.offer)));
+            .filter(|interactions| self.placement.is_none() && window.contains(interactions.older_until, now));
+        let older = totals.map(|interactions| interactions.older(Counted::Offer(self.offer)));
         kept.map(|(_, times)| times).chain(older).map(u64::from).sum()
     }
 
     /// Counts the open propositions of the offer that hold units of earlier caps only. O(reservations + answers).
     pub fn reservations(&self, profile: &Profile, now: Timestamp) -> u64 {
-        let Some(dealings) = &profile.dealings else { return 0 };
-        let live = dealings
+        let Some(interactions) = &profile.interactions else { return 0 };
+        let live = interactions
             .reservations
             .iter()
             .filter(|held| (held.offer, held.count_on) == (self.offer, self.count_on) && now < held.expires_at)
             .filter(|held| self.placement.is_none_or(|only| only == held.placement));
         let mut open: BTreeSet<_> = live.map(|held| (held.decision, held.rank)).collect();
         let awaited = if let CountEvent::Outcome(outcome) = self.count_on { outcome } else { IMPRESSION };
-        let answered = dealings
+        let answered = interactions
             .answers
             .iter()
             .filter(|answer| answer.outcome == awaited)
             .map(|answer| (answer.decision, answer.rank));
-        for counted in answered.chain(dealings.reservations.of(self.cap).iter().map(|held| (held.decision, held.rank)))
+        for counted in
+            answered.chain(interactions.reservations.of(self.cap).iter().map(|held| (held.decision, held.rank)))
         {
             open.remove(&counted);
         }

@@ -28,7 +28,12 @@ impl Profile {
     }
 
     fn find_bucketing_id(&self, experiment: Option<ExperimentId>) -> Option<&CustomerId> {
-        self.dealings.as_ref()?.bucketing_ids.iter().find(|known| known.experiment == experiment).map(|known| &known.id)
+        self.interactions
+            .as_ref()?
+            .bucketing_ids
+            .iter()
+            .find(|known| known.experiment == experiment)
+            .map(|known| &known.id)
     }
 
     /// Takes over the id of `other`, which is called `id`, wherever that was assigned first. Call it before the two are combined.
@@ -36,7 +41,7 @@ impl Profile {
         let parts = other.trials().into_iter().flat_map(|trials| trials.participations());
         for experiment in parts.map(|part| Some(part.experiment)).chain([None]) {
             if other.assigned_at(experiment) < self.assigned_at(experiment) {
-                let ids = &mut self.dealings.get_or_insert_default().bucketing_ids;
+                let ids = &mut self.interactions.get_or_insert_default().bucketing_ids;
                 ids.retain(|known| known.experiment != experiment);
                 ids.push(BucketingId { experiment, id: other.find_bucketing_id(experiment).unwrap_or(id).clone() });
             }
@@ -45,12 +50,14 @@ impl Profile {
 
     /// Forgets the ids of assignments that are forgotten.
     pub(crate) fn prune_buckets(&mut self) {
-        let Some(dealings) = self.dealings.as_mut().filter(|dealings| !dealings.bucketing_ids.is_empty()) else {
+        let Some(interactions) =
+            self.interactions.as_mut().filter(|interactions| !interactions.bucketing_ids.is_empty())
+        else {
             return;
         };
-        let mut ids = std::mem::take(&mut dealings.bucketing_ids);
+        let mut ids = std::mem::take(&mut interactions.bucketing_ids);
         ids.retain(|known| self.assigned_at(known.experiment) < Timestamp::FOREVER);
-        self.dealings.get_or_insert_default().bucketing_ids = ids;
+        self.interactions.get_or_insert_default().bucketing_ids = ids;
     }
 
     /// Returns the first enrolment in an experiment, or without one the first known proposition. `FOREVER` if there was none.
@@ -58,7 +65,8 @@ impl Profile {
         let parts = self.trials().into_iter().flat_map(|trials| trials.participations());
         let windows =
             parts.filter(|part| experiment.is_none_or(|id| id == part.experiment)).flat_map(|part| &part.windows);
-        let decided = self.dealings.as_ref().and_then(|dealings| dealings.decisions.first()).map(|record| record.at);
+        let decided =
+            self.interactions.as_ref().and_then(|interactions| interactions.decisions.first()).map(|record| record.at);
         let proposed =
             decided.into_iter().chain(self.exposures.first().map(Exposure::at)).filter(|_| experiment.is_none());
         windows.map(|window| window.at).chain(proposed).min().unwrap_or(Timestamp::FOREVER)

@@ -3,7 +3,7 @@
 use crate::keys::CapKey;
 use crate::limits::ROLLING_TIMES;
 use crate::primitives::counting::Window;
-use crate::profile::state::{CapUse, Dealings, Profile, Used};
+use crate::profile::state::{CapUse, InteractionHistory, Profile, Used};
 use crate::time::Timestamp;
 
 impl Profile {
@@ -13,12 +13,12 @@ impl Profile {
             Window::Rolling { .. } => limit.min(ROLLING_TIMES),
             Window::Lifetime | Window::Calendar(_) => limit,
         };
-        let counted = self.dealings.as_ref().is_none_or(|dealings| dealings.can_count(cap, window));
+        let counted = self.interactions.as_ref().is_none_or(|interactions| interactions.can_count(cap, window));
         counted && self.cap_used(cap, window, now) < limit
     }
 }
 
-impl Dealings {
+impl InteractionHistory {
     /// Counts one confirmed use of `cap` in `window`. A use in a calendar period that is over changes nothing any more.
     pub(crate) fn count_use(&mut self, cap: CapKey, window: Window, now: Timestamp) {
         let first = || match window {
@@ -71,12 +71,12 @@ mod tests {
             now in (0..9_i64).prop_map(Timestamp),
         ) {
             let mut profile = Profile::default();
-            let dealings = profile.dealings.get_or_insert_default();
+            let interactions = profile.interactions.get_or_insert_default();
             for (cap, held_until) in &touched {
                 let cap = CapKey(*cap);
                 match held_until.map(Timestamp) {
-                    None => dealings.count_use(cap, Window::Lifetime, now),
-                    Some(expires_at) => dealings.reservations.insert(Reservation {
+                    None => interactions.count_use(cap, Window::Lifetime, now),
+                    Some(expires_at) => interactions.reservations.insert(Reservation {
                         placement: crate::keys::PlacementKey::NONE,
                         decision: DecisionId(1),
                         rank: 1,

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
-    DEALINGS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
+    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
 use crate::profile::keyed::Keyed;
-use crate::profile::state::{CapUse, Dealings, Exposure, Named, Profile, Used};
+use crate::profile::state::{CapUse, Exposure, InteractionHistory, Named, Profile, Used};
 use crate::time::Timestamp;
 
 impl Profile {
@@ -34,8 +34,8 @@ impl Profile {
         }
         let exposures = self.exposures.iter().chain(other.exposures.iter()).copied();
         self.exposures = in_order(exposures, Exposure::at).into_iter().collect();
-        if let Some(dealings) = other.dealings {
-            self.dealings.get_or_insert_default().take_in(*dealings, scope)?;
+        if let Some(interactions) = other.interactions {
+            self.interactions.get_or_insert_default().take_in(*interactions, scope)?;
         }
         self.agree_on_categories();
         Ok(())
@@ -49,7 +49,8 @@ impl Profile {
                 last.insert(seen.offer, (seen.at(), category));
             }
         }
-        let crowds = self.dealings.iter_mut().flat_map(|dealings| &mut dealings.crowds).map(|(seen, _)| seen);
+        let crowds =
+            self.interactions.iter_mut().flat_map(|interactions| &mut interactions.crowds).map(|(seen, _)| seen);
         for seen in self.exposures.iter_mut().chain(crowds) {
             if let Some((_, category)) = last.get(&seen.offer).filter(|(at, _)| seen.at() <= *at) {
                 *seen = seen.in_category(Some(*category));
@@ -58,8 +59,8 @@ impl Profile {
     }
 }
 
-impl Dealings {
-    fn take_in(&mut self, mut other: Dealings, scope: u128) -> Result<(), Refusal> {
+impl InteractionHistory {
+    fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<(), Refusal> {
         self.crowds.append(&mut other.crowds);
         self.add_older(&other);
         self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
@@ -117,15 +118,15 @@ impl Dealings {
             Used::Lifetime(_) | Used::Calendar(..) => 0,
         });
         let held = self.reservations.len();
-        self.cap_uses.len() + held <= DEALINGS_PER_PROFILE
+        self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
             && times.sum::<usize>() + held <= ROLLING_TIMES_PER_PROFILE
-            && self.policy_holds.len() <= DEALINGS_PER_PROFILE
-            && self.keyed.len() <= DEALINGS_PER_PROFILE
+            && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
+            && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }
 
     /// Impressions that are only counted: of both, at the time of the last.
-    fn add_older(&mut self, other: &Dealings) {
+    fn add_older(&mut self, other: &InteractionHistory) {
         let counted: BTreeSet<Counted> = self.older.iter().chain(&other.older).map(|(counted, _)| *counted).collect();
         let sum = |counted| (counted, self.older(counted).saturating_add(other.older(counted)));
         self.older = counted.into_iter().map(sum).collect();

@@ -23,7 +23,7 @@ use crate::profile::metrics::Series;
 use crate::profile::orders::Order;
 use crate::profile::pages::PageKey;
 use crate::profile::patch::ProfilePatch;
-use crate::profile::receptions::Audience;
+use crate::profile::receptions::FeatureBins;
 use crate::profile::trials::Enrolment;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
@@ -252,7 +252,7 @@ pub struct Take {
     /// Until when the propositions may be answered.
     pub answerable_until: Timestamp,
     /// The customer, as online learners see them.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
     /// With an idempotency key: what a retry is answered.
     pub answer: Option<Arc<FirstAnswer>>,
 }
@@ -427,7 +427,7 @@ pub struct Respond {
     /// Whether it is evidence for learning (not for fallback, mandatory, held-out propositions).
     pub evidence: bool,
     /// The customer, as online learners saw them when it was decided.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
     /// The caps of the offer that this outcome (or the impression it implies) counts on, reservation or not.
     pub counts: Vec<CapTake>,
     /// For `opt_out`.

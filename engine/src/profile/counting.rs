@@ -7,7 +7,7 @@ use crate::keys::*;
 use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
@@ -73,7 +73,7 @@ fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
     apply(state, Position { leader: LEADER, index: 1 }, command)
 }
 
-fn tally(look: &impl Look, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
+fn tally(look: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
     let metrics = look.profile(&ann()).and_then(Profile::metrics)?;
     let offer = group(of).offer;
     metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now)

@@ -11,7 +11,7 @@ use crate::keys::{
     Revision, RuleKey,
 };
 use crate::profile::command::CapTake;
-use crate::profile::receptions::Audience;
+use crate::profile::receptions::FeatureBins;
 use crate::profile::strata::Stratum;
 use crate::value::Value;
 
@@ -35,7 +35,7 @@ pub struct Decision {
     /// What a held-out customer would have been proposed.
     pub ghosts: Vec<Ghost>,
     /// The customer as online learners see them whom this will teach, if anything proposed is evidence.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
     /// What is to be said of the decision as a whole.
     pub remarks: Remarks,
     /// On request.

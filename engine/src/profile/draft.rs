@@ -8,7 +8,7 @@ use crate::keys::{MetricKey, Revision, TenantId};
 use crate::level::Level;
 
 use crate::budget::message::AccountId;
-use crate::profile::access::{Cells, Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::evidence::{Deleted, Observation};
@@ -48,7 +48,7 @@ pub(crate) struct Writes {
     pub(crate) level: Option<Level>,
 }
 
-impl<'a, L: Look> Draft<'a, L> {
+impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(look: &'a L, now: Timestamp) -> Self {
         Draft { look, now, writes: Writes::default(), feeds: Vec::new(), gone: Vec::new(), enrolments: Vec::new() }
     }
@@ -125,37 +125,37 @@ impl<'a, L: Look> Draft<'a, L> {
 
 impl Writes {
     /// Stores it all.
-    pub(crate) fn commit<C: Cells>(self, cells: &mut C, now: Timestamp) {
-        cells.advance(now);
+    pub(crate) fn commit<C: StateWriter>(self, writer: &mut C, now: Timestamp) {
+        writer.advance(now);
         if let Some(fence) = self.fence {
-            cells.raise_fence(fence);
+            writer.raise_fence(fence);
         }
         if let Some(level) = self.level {
-            cells.raise_level(level);
+            writer.raise_level(level);
         }
         if let Some((tenant, names)) = &self.names {
-            cells.intern(tenant, names);
+            writer.intern(tenant, names);
         }
         for (tenant, kind, entry) in self.keys {
-            cells.put_key(&tenant, kind, entry);
+            writer.put_key(&tenant, kind, entry);
         }
         for (id, profile) in self.profiles {
-            cells.put_profile(&id, profile);
+            writer.put_profile(&id, profile);
         }
         for (id, account) in self.accounts {
-            cells.put_account(id, account);
+            writer.put_account(id, account);
         }
         for id in self.forgotten {
-            cells.forget_account(id);
+            writer.forget_account(id);
         }
         for (tenant, seen) in &self.observed {
-            cells.observe(tenant, seen);
+            writer.observe(tenant, seen);
         }
         if let Some((tenant, deleted)) = &self.forgotten_evidence {
-            cells.forget_evidence(tenant, deleted);
+            writer.forget_evidence(tenant, deleted);
         }
         for (tenant, seen) in &self.trialled {
-            cells.try_out(tenant, seen);
+            writer.try_out(tenant, seen);
         }
     }
 }

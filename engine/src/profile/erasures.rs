@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::ERASURE_LISTED_MS;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::ShardState;
@@ -23,7 +23,7 @@ pub struct Erasure {
     pub at: Timestamp,
 }
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     pub(super) fn list_erasures(&mut self, tenant: &TenantId, digests: &[u64]) {
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
         let (tag, until) = ((time_of_day / TAG_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
@@ -34,8 +34,8 @@ impl<L: Look> Draft<'_, L> {
 
     /// Removes a profile and gives back the units that it holds.
     pub(super) fn erase(&mut self, id: ProfileId) {
-        if let Some(mut dealings) = self.open_profile(&id).dealings {
-            dealings.give_back(self, |_| true);
+        if let Some(mut interactions) = self.open_profile(&id).interactions {
+            interactions.give_back(self, |_| true);
         }
         self.store_profile(id, Profile::default());
     }

@@ -7,8 +7,8 @@ use bincode::{Decode, Encode};
 use crate::catalog::TenantCatalog;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SLACK};
-use crate::profile::receptions::{Audience, Reception, Receptions};
-use crate::profile::strata::{Cohorts, Place, Strata, Trialled};
+use crate::profile::receptions::{FeatureBins, Reception, Receptions};
+use crate::profile::strata::{Cohorts, Strata, StratumKey, Trialled};
 use crate::time::Timestamp;
 
 /// n and k.
@@ -51,7 +51,7 @@ pub struct Observation {
     /// In which category.
     pub category: Option<CategoryKey>,
     /// The customer, as online learners saw them when it was made.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
     /// Log time.
     pub at: Timestamp,
     /// Its first impression.
@@ -147,7 +147,7 @@ impl Evidence {
     }
 
     /// Adds stored counters for uplift.
-    pub(super) fn add_strata(&mut self, stored: Vec<(Place, Cohorts)>) {
+    pub(super) fn add_strata(&mut self, stored: Vec<(StratumKey, Cohorts)>) {
         self.strata.restore(stored);
     }
 

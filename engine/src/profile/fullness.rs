@@ -11,7 +11,7 @@ use crate::limits::*;
 use crate::model::quotas::ShardTable;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Cells, Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::*;
 use crate::profile::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
@@ -83,7 +83,7 @@ fn decided(propositions: u32) -> Decision {
         funnel: Funnel::default(),
         arm: None,
         ghosts: Vec::new(),
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         remarks: Remarks::default(),
         explanation: None,
     }
@@ -107,7 +107,7 @@ fn take(decision: u64, now: Timestamp, propositions: Vec<TakenProposition>) -> T
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: now.plus_ms(90 * DAY_MS),
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         answer: None,
         page: None,
     }
@@ -131,7 +131,7 @@ fn respond(key: u128, now: Timestamp, offer: u32, outcome: OutcomeKey) -> Respon
         value: None,
         client_time: None,
         evidence: true,
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
@@ -146,8 +146,8 @@ fn a_tenant_with_all_the_names_and_counters_it_may_have_can_be_read_again() {
     state.intern(&ann().tenant, &names);
     for number in 0..50_000 {
         let (offer, category) = (OfferKey(number), Some(CategoryKey(number)));
-        let (audiences, positive) = (Vec::new(), number % 3 == 0);
-        state.observe(&ann().tenant, &Observation { offer, category, audiences, at: NOW, shown: true, positive });
+        let (feature_bins, positive) = (Vec::new(), number % 3 == 0);
+        state.observe(&ann().tenant, &Observation { offer, category, feature_bins, at: NOW, shown: true, positive });
     }
     check_stored(&state);
     assert!(state.encode_chunks().all(|piece| piece.len() <= 2 * PIECE_BYTES));
@@ -196,10 +196,10 @@ fn events_leave_room_for_what_is_more_than_counted() {
         let event = Event { tenant, customer, idempotency: idempotency(key), order: None };
         ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds: Vec::new(), gone: Vec::new() }))
     };
-    for key in 0..DEALINGS_PER_PROFILE {
+    for key in 0..INTERACTIONS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));
     }
-    assert_eq!(state.usage(&ann().tenant)[ShardTable::EventKeys], DEALINGS_PER_PROFILE as u64);
+    assert_eq!(state.usage(&ann().tenant)[ShardTable::EventKeys], INTERACTIONS_PER_PROFILE as u64);
     check_stored(&state);
     let answer = Some(Arc::new(FirstAnswer { decision: decided(1), contended: false, metrics: Vec::new() }));
     let keyed =
@@ -222,7 +222,7 @@ fn answered_keys_of_one_customer_are_limited_and_shared_not_copied() {
     assert!((100..1_000).contains(&taken.count()));
     assert_eq!(run(&mut state, NOW, keyed(2_000)), Outcome::Refused(Refusal::KeyTableFull));
     let answer_of =
-        |state: &ShardState| Arc::clone(&state.profile(&ann()).unwrap().dealings.as_ref().unwrap().keyed[0].answer);
+        |state: &ShardState| Arc::clone(&state.profile(&ann()).unwrap().interactions.as_ref().unwrap().keyed[0].answer);
     let before = answer_of(&state);
     assert!(matches!(run(&mut state, NOW, ShardOp::Take(Box::new(take(3_000, NOW, Vec::new())))), Outcome::Took(_)));
     assert!(Arc::ptr_eq(&before, &answer_of(&state)));
@@ -263,10 +263,10 @@ const ALL: Full = Full {
 
 impl Full {
     fn profile(self) -> Profile {
-        let many = DEALINGS_PER_PROFILE as u32;
+        let many = INTERACTIONS_PER_PROFILE as u32;
         let ago = |ms: u32| NOW.plus_ms(-i64::from(ms) * 60_000);
         let if_full = |full: bool| if full { many } else { 0 };
-        let mut dealings = Dealings::default();
+        let mut interactions = InteractionHistory::default();
         let exposures = (0..if_full(self.exposures)).map(|index| {
             let thing = index % self.things;
             let (creative, channel) = (CreativeKey(thing), ChannelKey((thing % 9) as u16));
@@ -276,10 +276,10 @@ impl Full {
         let exposures: Exposures = exposures.collect();
         if self.older {
             let counted = (0..OLDER_PER_PROFILE as u32).map(|offer| (Counted::Offer(OfferKey(offer)), 1 + offer % 3));
-            dealings.older = counted.collect();
-            dealings.crowds = exposures.iter().map(|last| (*last, 2)).collect();
+            interactions.older = counted.collect();
+            interactions.crowds = exposures.iter().map(|last| (*last, 2)).collect();
         }
-        dealings.outcomes.extend((0..if_full(self.outcomes)).map(|index| OutcomeRecord {
+        interactions.outcomes.extend((0..if_full(self.outcomes)).map(|index| OutcomeRecord {
             at: ago(many - index),
             offer: OfferKey(index),
             category: None,
@@ -294,12 +294,12 @@ impl Full {
             let times = (0..15).map(|index| ago(15 - index)).collect();
             CapUse { cap: CapKey(100 + cap), used: Used::Rolling(times) }
         });
-        dealings.cap_uses = cap_uses.collect();
+        interactions.cap_uses = cap_uses.collect();
         for index in 0..if_full(self.holds) {
             let (decision, expires_at) = (DecisionId(index.into()), NOW.plus_ms(HOLD_MS));
             let CapTake { account, count_on, .. } = unit(0, 9, Window::Lifetime, NOW);
             let cap = CapKey(100 + index);
-            dealings.reservations.insert(Reservation {
+            interactions.reservations.insert(Reservation {
                 placement: crate::keys::PlacementKey::NONE,
                 decision,
                 rank: 1,
@@ -309,35 +309,37 @@ impl Full {
                 expires_at,
                 offer: OfferKey(0),
             });
-            dealings.policy_holds.push(PolicyHold { decision, rank: 1, counted: Counted::All, expires_at });
+            interactions.policy_holds.push(PolicyHold { decision, rank: 1, counted: Counted::All, expires_at });
         }
-        dealings.opt_outs.extend((0..if_full(self.opt_outs)).map(|index| OptOut::Offer(OfferKey(1_000_000 + index))));
-        dealings.decisions.extend((0..if_full(self.decisions)).map(|index| DecisionRecord {
+        interactions
+            .opt_outs
+            .extend((0..if_full(self.opt_outs)).map(|index| OptOut::Offer(OfferKey(1_000_000 + index))));
+        interactions.decisions.extend((0..if_full(self.decisions)).map(|index| DecisionRecord {
             decision: DecisionId(index.into()),
             at: ago(many - index),
             until: NOW.plus_ms(DAY_MS),
         }));
         if self.answered {
-            dealings.answers.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Answer {
+            interactions.answers.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Answer {
                 decision: DecisionId((index % many).into()),
                 rank: 1,
                 outcome: OutcomeKey((index / many) as u16),
                 positive: false,
             }));
-            dealings.lapsed.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Lapsed {
+            interactions.lapsed.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Lapsed {
                 decision: DecisionId((index % many).into()),
                 rank: 1,
                 cap: CapKey(index),
             }));
-            dealings.ghosts.extend(
+            interactions.ghosts.extend(
                 (0..many)
                     .map(|offer| (Ghost { offer: OfferKey(offer), creative: CreativeKey::NONE }, ago(many - offer))),
             );
-            dealings.answered.extend((0..many).map(|offer| (OfferKey(offer), NOW)));
+            interactions.answered.extend((0..many).map(|offer| (OfferKey(offer), NOW)));
         }
         for key in 0..if_full(self.keys) {
             let answer = Arc::new(FirstAnswer { decision: decided(0), contended: false, metrics: Vec::new() });
-            dealings.keyed.push(Keyed {
+            interactions.keyed.push(Keyed {
                 key: key.into(),
                 body: 1,
                 until: NOW.plus_ms(DAY_MS),
@@ -346,7 +348,7 @@ impl Full {
                 answer,
             });
         }
-        let mut profile = Profile { exposures, dealings: Some(Box::new(dealings)), ..Profile::default() };
+        let mut profile = Profile { exposures, interactions: Some(Box::new(interactions)), ..Profile::default() };
         profile.tidy();
         profile
     }

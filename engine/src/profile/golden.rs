@@ -9,7 +9,7 @@ use crate::keys::*;
 use crate::level::Level;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::*;
 use crate::profile::decision::{
@@ -19,7 +19,7 @@ use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId, MergeStep};
 use crate::profile::metrics::{Feed, Group, Trigger};
 use crate::profile::patch::{ProfilePatch, SetPatch};
-use crate::profile::receptions::{Audience, Groups};
+use crate::profile::receptions::{FeatureBins, Groups};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
 use crate::profile::trials::{Enrolment, ExperimentId};
@@ -29,8 +29,8 @@ use crate::value::Value;
 const STRATUM: Stratum = Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(1) };
 
 /// In the first group of one feature, and in the third of the next.
-fn audience() -> Audience {
-    Audience { model: ModelKey(6), groups: Groups::of([0, 2]) }
+fn feature_bins() -> FeatureBins {
+    FeatureBins { model: ModelKey(6), groups: Groups::of([0, 2]) }
 }
 
 pub(super) const LEADER: Leader = Leader { term: 2, replica: 11 };
@@ -69,7 +69,7 @@ fn answer(takes: Vec<CapTake>) -> FirstAnswer {
         funnel: Funnel { total_candidates: 4, after_qualification: 3, after_suppression: 2, after_contact_policy: 1 },
         arm: Some(Arm { experiment: "e".to_owned(), control: true, stratum: Some(STRATUM) }),
         ghosts: vec![Ghost { offer: OfferKey(72), creative: CreativeKey::NONE }],
-        audiences: vec![audience()],
+        feature_bins: vec![feature_bins()],
         remarks: Remarks { budget_limited: true, degraded: false, over_budget: None },
         explanation: None,
     };
@@ -159,7 +159,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         }],
         counts: vec![own],
         answerable_until: Timestamp(7_776_000_000),
-        audiences: vec![audience()],
+        feature_bins: vec![feature_bins()],
         answer: Some(Arc::new(answer(vec![global, own]))),
         page: None,
     };
@@ -180,7 +180,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         value: Some(Micros(1_500_000)),
         client_time: Some(Timestamp(400)),
         evidence: true,
-        audiences: vec![audience()],
+        feature_bins: vec![feature_bins()],
         counts: vec![global, own],
         opt_out: Some(OptOut::Category(CategoryKey(5))),
         withheld: false,

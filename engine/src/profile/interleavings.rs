@@ -11,7 +11,7 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::*;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::*;
 use crate::profile::pending::{Pending, Sequence};
@@ -183,7 +183,7 @@ impl World {
             value: None,
             client_time: None,
             evidence: true,
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             counts: vec![unit(sold.global, self.now)],
             opt_out: None,
             withheld: false,
@@ -233,7 +233,7 @@ impl World {
                     policies: Vec::new(),
                     counts: Vec::new(),
                     answerable_until: self.now.plus_ms(90 * DAY_MS),
-                    audiences: Vec::new(),
+                    feature_bins: Vec::new(),
                     answer: None,
                     page: None,
                 };

@@ -6,36 +6,36 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::limits::RETENTION_MS;
-use crate::profile::access::Look;
+use crate::profile::access::StateReader;
 use crate::profile::command::{Counted, DecisionId};
 use crate::profile::draft::Draft;
-use crate::profile::state::{Dealings, DecisionRecord, Exposure, Lapsed, Profile, Reservation, Used};
+use crate::profile::state::{DecisionRecord, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::time::Timestamp;
 
 impl Profile {
     /// Takes out what is past at the draft's time. Units of lapsed reservations go back to their accounts.
-    pub(crate) fn lapse<L: Look>(&mut self, draft: &mut Draft<'_, L>) {
+    pub(crate) fn lapse<L: StateReader>(&mut self, draft: &mut Draft<'_, L>) {
         let now = draft.now();
         self.trim_history(now, RETENTION_MS);
-        let Some(dealings) = self.dealings.as_mut() else { return };
-        dealings.give_back(draft, |held| held.expires_at <= now);
-        dealings.policy_holds.retain(|hold| now < hold.expires_at);
-        dealings.keyed.lapse(now);
-        dealings.pages.retain(|given| now < given.until);
-        dealings.orders.retain(|mark| now < mark.until);
-        dealings.forget_decisions(|record| record.until <= now);
-        dealings.cap_uses.retain(|use_of| match &use_of.used {
+        let Some(interactions) = self.interactions.as_mut() else { return };
+        interactions.give_back(draft, |held| held.expires_at <= now);
+        interactions.policy_holds.retain(|hold| now < hold.expires_at);
+        interactions.keyed.lapse(now);
+        interactions.pages.retain(|given| now < given.until);
+        interactions.orders.retain(|mark| now < mark.until);
+        interactions.forget_decisions(|record| record.until <= now);
+        interactions.cap_uses.retain(|use_of| match &use_of.used {
             Used::Lifetime(_) => true,
             Used::Calendar(span, _) => now < span.until,
             Used::Rolling(times) => times.last().is_some_and(|last| now.since_ms(*last) < RETENTION_MS),
         });
 
-        dealings.metrics.lapse(now);
-        dealings.trials.lapse(now);
-        dealings.merges.lapse(now);
-        dealings.ghosts.retain(|(_, at)| now.since_ms(*at) < RETENTION_MS);
-        if dealings.mandatory.as_ref().is_some_and(|(day, _)| day.until <= now) {
-            dealings.mandatory = None;
+        interactions.metrics.lapse(now);
+        interactions.trials.lapse(now);
+        interactions.merges.lapse(now);
+        interactions.ghosts.retain(|(_, at)| now.since_ms(*at) < RETENTION_MS);
+        if interactions.mandatory.as_ref().is_some_and(|(day, _)| day.until <= now) {
+            interactions.mandatory = None;
         }
         self.prune_buckets();
     }
@@ -43,13 +43,14 @@ impl Profile {
     /// When [`Profile::lapse`] has something to do that others wait for: units to give back, keys to forget, experiments
     /// and ids that are over, for nothing else may touch who was only enrolled or merged. As it was when the profile was last [tidied](Profile::tidy). O(1).
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        self.dealings.as_ref()?.due.0
+        self.interactions.as_ref()?.due.0
     }
 
     /// Appends an impression.
     pub(crate) fn expose(&mut self, exposure: Exposure) {
         if let Some(category) = exposure.category() {
-            let crowds = self.dealings.iter_mut().flat_map(|dealings| &mut dealings.crowds).map(|(last, _)| last);
+            let crowds =
+                self.interactions.iter_mut().flat_map(|interactions| &mut interactions.crowds).map(|(last, _)| last);
             for earlier in self.exposures.iter_mut().chain(crowds).filter(|seen| seen.offer == exposure.offer) {
                 *earlier = earlier.in_category(Some(category));
             }
@@ -60,12 +61,12 @@ impl Profile {
     /// Frees what is empty (most profiles have no dealings most of the time) and notes when something falls due.
     pub(crate) fn tidy(&mut self) {
         self.rows.shrink_to_fit();
-        if let Some(dealings) = self.dealings.as_mut() {
-            if **dealings == Dealings::default() {
-                self.dealings = None;
+        if let Some(interactions) = self.interactions.as_mut() {
+            if **interactions == InteractionHistory::default() {
+                self.interactions = None;
             } else {
-                dealings.shrink();
-                dealings.due = dealings.find_due();
+                interactions.shrink();
+                interactions.due = interactions.find_due();
             }
         }
     }
@@ -76,7 +77,7 @@ impl Profile {
             && self.segments.is_empty()
             && self.rows.is_empty()
             && self.exposures.is_empty()
-            && self.dealings.is_none()
+            && self.interactions.is_none()
     }
 
     /// Returns the time of the oldest impression or outcome that it keeps singly.
@@ -91,30 +92,30 @@ impl Profile {
 
     /// Drops outcomes of this age or more, and folds such impressions into totals.
     pub(super) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
-        if let Some(dealings) = &mut self.dealings {
-            dealings.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
+        if let Some(interactions) = &mut self.interactions {
+            interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
         }
         let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= age_ms);
         if old == 0 {
             return;
         }
-        let dealings = self.dealings.get_or_insert_default();
+        let interactions = self.interactions.get_or_insert_default();
         for seen in self.exposures.drain_first(old) {
-            dealings.fold(&seen, 1);
+            interactions.fold(&seen, 1);
         }
         for (last, times) in
-            dealings.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
+            interactions.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
         {
-            dealings.fold(&last, times);
+            interactions.fold(&last, times);
         }
         self.prune_answered();
     }
 
     /// Forgets good news about offers that are no longer in the history: there is no fatigue for it to end.
     pub(crate) fn prune_answered(&mut self) {
-        let Some(dealings) = self.dealings.as_mut() else { return };
+        let Some(interactions) = self.interactions.as_mut() else { return };
         let shown: std::collections::BTreeSet<_> = self.exposures.iter().map(|seen| seen.offer).collect();
-        dealings.answered.retain(|(offer, _)| shown.contains(offer));
+        interactions.answered.retain(|(offer, _)| shown.contains(offer));
     }
 }
 
@@ -141,7 +142,7 @@ impl<C> Decode<C> for Due {
 }
 bincode::impl_borrow_decode!(Due);
 
-impl Dealings {
+impl InteractionHistory {
     fn find_due(&self) -> Due {
         let held = self.reservations.iter().map(|held| held.expires_at);
         let holds = self.policy_holds.iter().map(|hold| hold.expires_at);
@@ -194,7 +195,7 @@ impl Dealings {
 
     /// Takes out reservations and returns their units; an outcome that would have used one comes late from now on.
     /// Returns how many there were.
-    pub(crate) fn give_back<L: Look>(
+    pub(crate) fn give_back<L: StateReader>(
         &mut self,
         draft: &mut Draft<'_, L>,
         goes: impl Fn(&Reservation) -> bool,
@@ -216,7 +217,12 @@ impl Dealings {
 
     /// Gives back what a decision holds for propositions that were not shown, and lifts their policies' holds. `ranks`
     /// empty: all.
-    pub(crate) fn release<L: Look>(&mut self, draft: &mut Draft<'_, L>, decision: DecisionId, ranks: &[u16]) -> usize {
+    pub(crate) fn release<L: StateReader>(
+        &mut self,
+        draft: &mut Draft<'_, L>,
+        decision: DecisionId,
+        ranks: &[u16],
+    ) -> usize {
         let answers = self.answers.iter().filter(|answer| answer.decision == decision);
         let shown: Vec<u16> = answers.map(|answer| answer.rank).collect();
         let goes = |of: DecisionId, rank: u16| {

@@ -4,14 +4,14 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, MetricKey, TenantId};
 use crate::limits::PROPOSITIONS_PER_TAKE;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::{Idempotency, Respond, Take};
 use crate::profile::draft::Draft;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::{Feed, Trigger};
 use crate::profile::orders::{Counter, Order};
-use crate::profile::state::{Dealings, Profile};
+use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::trials::Enrolment;
 
 /// A deed, and what metrics count if it is done.
@@ -58,7 +58,7 @@ pub struct Event {
     pub order: Option<Order>,
 }
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn measured(&mut self, measured: &Measured) -> Result<Outcome, Refusal> {
         self.feeds.clone_from(&measured.feeds);
         self.gone.clone_from(&measured.gone);
@@ -83,7 +83,7 @@ impl<L: Look> Draft<'_, L> {
         if self.feeds.is_empty() && self.gone.is_empty() {
             return;
         }
-        let Dealings { metrics, orders, .. } = &mut **profile.dealings.get_or_insert_default();
+        let InteractionHistory { metrics, orders, .. } = &mut **profile.interactions.get_or_insert_default();
         metrics.forget(&self.gone);
         for feed in self.feeds.iter().filter(|feed| feed.trigger == trigger) {
             if order.is_none_or(|order| order.count_once(&Counter::Metric(feed.metric, &feed.group), orders)) {

@@ -10,14 +10,14 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::encode;
 use crate::keys::{CustomerId, SchemaKey, Symbol, TenantId};
-use crate::limits::{LUGGAGE_BYTES, MERGED_MS, MERGES_PER_PROFILE};
-use crate::profile::access::{Look, ProfileId};
+use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Names, Outcome, Refusal};
 use crate::profile::command::TakeAccount;
 use crate::profile::draft::Draft;
 use crate::profile::metrics::{Metrics, Series};
 use crate::profile::shard::ShardState;
-use crate::profile::state::{Dealings, Exposures, Lapsed, Profile, Reservation};
+use crate::profile::state::{Exposures, InteractionHistory, Lapsed, Profile, Reservation};
 use crate::profile::symbols::Symbols;
 use crate::profile::trials::{Participation, Trials};
 use crate::time::Timestamp;
@@ -54,7 +54,7 @@ pub enum MergeStep {
         into: CustomerId,
     },
     /// At the target: here is what the source held.
-    Receive(Box<Luggage>),
+    Receive(Box<ProfileTransfer>),
     /// At the source: the target has everything.
     Leave,
     /// At the target: the source has left.
@@ -69,7 +69,7 @@ pub enum MergeStep {
 
 /// What a profile holds, in words that another shard understands.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Luggage {
+pub struct ProfileTransfer {
     /// By name.
     pub attributes: Vec<(String, Value)>,
     /// By name.
@@ -79,7 +79,7 @@ pub struct Luggage {
     /// Impressions, oldest first.
     pub exposures: Exposures,
     /// The rest, but for what follows.
-    pub dealings: Option<Box<Dealings>>,
+    pub interactions: Option<Box<InteractionHistory>>,
     /// What metrics counted.
     pub metrics: Vec<Series>,
     /// Experiments.
@@ -261,7 +261,7 @@ impl Merges {
 impl Profile {
     /// What it knows of merges.
     pub fn merges(&self) -> Option<&Merges> {
-        self.dealings.as_ref().map(|dealings| &dealings.merges)
+        self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
 
     /// Whether calls about it are answered by this profile.
@@ -284,24 +284,24 @@ impl Profile {
     }
 }
 
-impl Luggage {
+impl ProfileTransfer {
     fn of(profile: &Profile, symbols: &Symbols) -> Self {
         let name = |symbol: &Symbol| symbols.name(*symbol).to_string();
         let named =
             |values: &[(Symbol, Value)]| values.iter().map(|(symbol, value)| (name(symbol), value.clone())).collect();
-        let dealings = profile.dealings.as_deref();
-        let held = dealings.and_then(|dealings| match &dealings.merges.away()?.leaving {
+        let interactions = profile.interactions.as_deref();
+        let held = interactions.and_then(|interactions| match &interactions.merges.away()?.leaving {
             Leaving::Sealed(held) => Some(held.clone()),
             Leaving::Gone(_) => None,
         });
-        Luggage {
+        ProfileTransfer {
             attributes: named(&profile.attributes),
             segments: profile.segments.iter().map(name).collect(),
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.clone(),
-            dealings: profile.dealings.clone(),
-            metrics: dealings.map_or(Vec::new(), |dealings| dealings.metrics.series().to_vec()),
-            trials: dealings.map_or(Vec::new(), |dealings| dealings.trials.participations().to_vec()),
+            interactions: profile.interactions.clone(),
+            metrics: interactions.map_or(Vec::new(), |interactions| interactions.metrics.series().to_vec()),
+            trials: interactions.map_or(Vec::new(), |interactions| interactions.trials.participations().to_vec()),
             held: held.unwrap_or_default(),
         }
     }
@@ -317,28 +317,28 @@ impl Luggage {
             .map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
         let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
         let attributes = names.sort(&self.attributes)?;
-        let mut dealings = self.dealings.clone();
-        if let Some(dealings) = &mut dealings {
+        let mut interactions = self.interactions.clone();
+        if let Some(interactions) = &mut interactions {
             let unsound = || Refusal::Malformed("what a profile held contradicts itself".to_owned());
-            dealings.merges = Merges::default();
-            dealings.metrics = Metrics::restored(self.metrics.clone()).ok_or_else(unsound)?;
+            interactions.merges = Merges::default();
+            interactions.metrics = Metrics::restored(self.metrics.clone()).ok_or_else(unsound)?;
             if !self.trials.is_empty() {
-                dealings.trials = Trials::restored(self.trials.clone()).ok_or_else(unsound)?;
+                interactions.trials = Trials::restored(self.trials.clone()).ok_or_else(unsound)?;
             }
         }
-        Ok(Profile { attributes, segments: segments.into(), rows, exposures: self.exposures.clone(), dealings })
+        Ok(Profile { attributes, segments: segments.into(), rows, exposures: self.exposures.clone(), interactions })
     }
 }
 
 impl ShardState {
     /// What a profile held that is sealed for this merge; `None` if it is not.
-    pub fn luggage(&self, id: &ProfileId, merge: MergeId) -> Option<Luggage> {
+    pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
         let profile = self.profile(id)?;
         let away = profile.merges()?.away()?;
         let is_sealed = away.merge == merge && matches!(away.leaving, Leaving::Sealed(_));
         static NO_NAMES: std::sync::LazyLock<Symbols> = std::sync::LazyLock::new(Symbols::default);
         let symbols = self.symbols(&id.tenant).map_or(&*NO_NAMES, AsRef::as_ref);
-        is_sealed.then(|| Luggage::of(profile, symbols))
+        is_sealed.then(|| ProfileTransfer::of(profile, symbols))
     }
 
     /// What a sealed profile held of global caps.
@@ -371,20 +371,20 @@ impl ShardState {
     }
 }
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn merge(&mut self, merge: &Merge) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         let mut profile = self.open_profile(&id);
         match &merge.step {
             MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
-            MergeStep::Receive(luggage) => self.receive(&mut profile, merge, luggage)?,
+            MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => {
-                let Dealings { merges, .. } = *profile.dealings.take().unwrap_or_default();
-                let left = Dealings { merges, ..Dealings::default() };
+                let InteractionHistory { merges, .. } = *profile.interactions.take().unwrap_or_default();
+                let left = InteractionHistory { merges, ..InteractionHistory::default() };
                 profile = Profile::default();
                 let until = self.now().plus_ms(MERGED_MS);
-                profile.dealings.insert(Box::new(left)).merges.change(|known| {
+                profile.interactions.insert(Box::new(left)).merges.change(|known| {
                     if let Some(away) = &mut known.away {
                         away.leaving = Leaving::Gone(until);
                     }
@@ -397,9 +397,9 @@ impl<L: Look> Draft<'_, L> {
                 if profile.merges().and_then(Merges::away).is_some_and(|away| away.merge == merge.merge) =>
             {
                 if !profile.is_merging()
-                    && let Some(dealings) = &mut profile.dealings
+                    && let Some(interactions) = &mut profile.interactions
                 {
-                    dealings.merges.change(|known| known.away = None);
+                    interactions.merges.change(|known| known.away = None);
                 }
             }
             MergeStep::Leave | MergeStep::Reopen | MergeStep::Forget => {}
@@ -413,7 +413,7 @@ impl<L: Look> Draft<'_, L> {
             return Err(Refusal::Unmergeable(Unmergeable::Itself));
         }
         profile.is_home(self.now())?;
-        let merges = &mut profile.dealings.get_or_insert_default().merges;
+        let merges = &mut profile.interactions.get_or_insert_default().merges;
         let is_same = |arrival: &Arrival| {
             arrival.merge == merge.merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
         };
@@ -438,27 +438,27 @@ impl<L: Look> Draft<'_, L> {
             return Ok(());
         }
         profile.is_home(self.now())?;
-        let dealings = profile.dealings.get_or_insert_default();
-        if !dealings.merges.arrivals().is_empty() {
+        let interactions = profile.interactions.get_or_insert_default();
+        if !interactions.merges.arrivals().is_empty() {
             return Err(Refusal::Unmergeable(Unmergeable::Chained));
         }
         // A unit stays where it was granted: there it is free for others now.
         let is_global = |held: &Reservation| matches!(held.account, TakeAccount::Global { .. });
-        let held = dealings.reservations.take(is_global);
+        let held = interactions.reservations.take(is_global);
         for unit in &held {
             self.give_back(unit.account);
         }
         let away = Away { merge: merge.merge, into: into.clone(), at: self.now(), leaving: Leaving::Sealed(held) };
-        dealings.merges.change(|known| known.away = Some(away));
+        interactions.merges.change(|known| known.away = Some(away));
         let no_names = Symbols::default();
         let symbols = self.look().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
-        if encode(&Luggage::of(profile, symbols)).len() > LUGGAGE_BYTES {
+        if encode(&ProfileTransfer::of(profile, symbols)).len() > PROFILE_TRANSFER_BYTES {
             return Err(Refusal::ProfileTooLarge);
         }
         Ok(())
     }
 
-    fn receive(&mut self, profile: &mut Profile, merge: &Merge, luggage: &Luggage) -> Result<(), Refusal> {
+    fn receive(&mut self, profile: &mut Profile, merge: &Merge, transfer: &ProfileTransfer) -> Result<(), Refusal> {
         let arrivals = profile.merges().map_or(&[][..], Merges::arrivals);
         let Some(arrival) = arrivals.iter().find(|arrival| arrival.merge == merge.merge) else {
             return Err(Refusal::Unmergeable(Unmergeable::GivenUp));
@@ -468,16 +468,16 @@ impl<L: Look> Draft<'_, L> {
         }
         let from = arrival.from.clone();
         let mut names = Names::of(self.look(), &merge.tenant);
-        let mut other = luggage.unpack(profile, &mut names)?;
+        let mut other = transfer.unpack(profile, &mut names)?;
         let fresh = names.fresh();
         other.lapse(self);
         profile.inherit_buckets(&other, &from);
         profile.take_in(other, key_scope(&from))?;
         profile.prune_buckets();
 
-        self.take_anew(profile, &luggage.held);
+        self.take_anew(profile, &transfer.held);
         // The same id may have come before, and have been used anew since.
-        profile.dealings.get_or_insert_default().merges.change(|known| {
+        profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
         });
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
@@ -486,9 +486,9 @@ impl<L: Look> Draft<'_, L> {
     }
 
     fn reopen(&mut self, profile: &mut Profile) {
-        let dealings = profile.dealings.get_or_insert_default();
+        let interactions = profile.interactions.get_or_insert_default();
         let mut held = Vec::new();
-        dealings.merges.change(|known| {
+        interactions.merges.change(|known| {
             if let Some(Away { leaving: Leaving::Sealed(of), .. }) = known.away.take() {
                 held = of;
             }
@@ -498,11 +498,13 @@ impl<L: Look> Draft<'_, L> {
 
     /// Goes from one state of an arrival to the next; `None`: it is forgotten.
     fn arrive(&self, profile: &mut Profile, merge: MergeId, from: Arriving, to: Option<Arriving>) {
-        let Some(dealings) = profile.dealings.as_mut().filter(|dealings| !dealings.merges.arrivals().is_empty()) else {
+        let Some(interactions) =
+            profile.interactions.as_mut().filter(|interactions| !interactions.merges.arrivals().is_empty())
+        else {
             return;
         };
         let is_meant = |arrival: &Arrival| arrival.merge == merge && arrival.arriving == from;
-        dealings.merges.change(|known| match to {
+        interactions.merges.change(|known| match to {
             None => known.arrivals.retain(|arrival| !is_meant(arrival)),
             Some(to) => {
                 if let Some(arrival) = known.arrivals.iter_mut().find(|arrival| is_meant(arrival)) {
@@ -517,15 +519,15 @@ impl<L: Look> Draft<'_, L> {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };
             let now = self.now();
-            let can_hold = profile.dealings.as_ref().is_none_or(|dealings| dealings.can_hold());
+            let can_hold = profile.interactions.as_ref().is_none_or(|interactions| interactions.can_hold());
             let is_taken = now < unit.expires_at
                 && can_hold
                 && self.account(account).is_some_and(|account| account.reserve(amount, now));
-            let dealings = profile.dealings.get_or_insert_default();
+            let interactions = profile.interactions.get_or_insert_default();
             if is_taken {
-                dealings.reservations.insert(*unit);
-            } else if dealings.decisions.iter().any(|record| record.decision == unit.decision) {
-                dealings.lapsed.push(Lapsed { decision: unit.decision, rank: unit.rank, cap: unit.cap });
+                interactions.reservations.insert(*unit);
+            } else if interactions.decisions.iter().any(|record| record.decision == unit.decision) {
+                interactions.lapsed.push(Lapsed { decision: unit.decision, rank: unit.rank, cap: unit.cap });
             }
         }
     }

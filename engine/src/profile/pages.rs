@@ -37,13 +37,13 @@ pub struct PageOffer {
 impl Profile {
     /// Returns the offers that other decisions than `own` have on the page.
     pub fn offers_beside(&self, own: DecisionId, page: PageKey) -> Vec<OfferKey> {
-        let all = self.dealings.iter().flat_map(|dealings| &dealings.pages);
+        let all = self.interactions.iter().flat_map(|interactions| &interactions.pages);
         all.filter(|given| given.page == page && given.decision != own).map(|given| given.offer).collect()
     }
 
     /// Returns the offers that `page` has at `now`.
     pub fn offers_on(&self, page: PageKey, now: Timestamp) -> impl Iterator<Item = OfferKey> {
-        let all = self.dealings.iter().flat_map(|dealings| &dealings.pages);
+        let all = self.interactions.iter().flat_map(|interactions| &interactions.pages);
         all.filter(move |given| given.page == page && now < given.until).map(|given| given.offer)
     }
 }

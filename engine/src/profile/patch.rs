@@ -8,10 +8,10 @@ use crate::codec::encode;
 use crate::expr::compare::fold_case;
 use crate::keys::{CustomerId, Symbol, TenantId};
 use crate::limits::{
-    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, DEALINGS_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
+    ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, INTERACTIONS_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
     VALUE_BYTES_PER_PROFILE,
 };
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Names, Outcome, Refusal, Responded};
 use crate::profile::command::{Idempotency, OptOut};
 use crate::profile::draft::Draft;
@@ -51,7 +51,7 @@ impl<T> Default for SetPatch<T> {
     }
 }
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn patch(
         &mut self,
         tenant: &TenantId,
@@ -70,12 +70,12 @@ impl<L: Look> Draft<'_, L> {
         profile.attributes = patch.attributes_of(&profile, &mut names)?;
         profile.segments = patch.segments_of(&profile, &mut names)?;
         if patch.opt_outs != SetPatch::default() {
-            let dealings = profile.dealings.get_or_insert_default();
-            dealings.opt_outs.retain(|known| !patch.opt_outs.clear && !patch.opt_outs.remove.contains(known));
-            patch.opt_outs.add.iter().for_each(|opt_out| dealings.bar(*opt_out));
+            let interactions = profile.interactions.get_or_insert_default();
+            interactions.opt_outs.retain(|known| !patch.opt_outs.clear && !patch.opt_outs.remove.contains(known));
+            patch.opt_outs.add.iter().for_each(|opt_out| interactions.bar(*opt_out));
         }
         let has_grown = !patch.attributes.is_empty() || !patch.segments.add.is_empty();
-        if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > DEALINGS_PER_PROFILE {
+        if has_grown && profile.has_too_many_values() || profile.opt_outs().len() > INTERACTIONS_PER_PROFILE {
             return Err(Refusal::ProfileTooLarge);
         }
         self.writes().names = names.fresh();

@@ -11,7 +11,7 @@ use crate::budget::message::AccountId;
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
-use crate::profile::access::{Cells, Due, Look, ProfileId};
+use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
 use crate::profile::apply::{Outcome, apply_within};
 use crate::profile::command::{Position, ShardCommand};
 use crate::profile::evidence::{Deleted, Observation};
@@ -216,7 +216,7 @@ impl<'a> View<'a> {
     }
 }
 
-impl Look for View<'_> {
+impl StateReader for View<'_> {
     fn log_time(&self) -> Timestamp {
         self.pending.log_time.as_ref().map_or(self.base.log_time(), |touched| touched.value)
     }
@@ -276,7 +276,7 @@ impl Look for View<'_> {
     }
 }
 
-impl Look for Overlay<'_> {
+impl StateReader for Overlay<'_> {
     fn log_time(&self) -> Timestamp {
         self.view().log_time()
     }
@@ -326,7 +326,7 @@ impl Look for Overlay<'_> {
     }
 }
 
-impl Cells for Overlay<'_> {
+impl StateWriter for Overlay<'_> {
     fn advance(&mut self, to: Timestamp) {
         self.pending.log_time = Some(self.touch(self.log_time().max(to)));
     }

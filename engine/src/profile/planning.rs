@@ -11,7 +11,7 @@ use crate::primitives::counting::cap_window;
 use crate::profile::backfill::Backfill;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
 use crate::profile::orders::Order;
-use crate::profile::receptions::Audience;
+use crate::profile::receptions::FeatureBins;
 use crate::profile::state::Profile;
 use crate::profile::view::{EscrowView, Instant};
 use crate::time::Timestamp;
@@ -28,7 +28,7 @@ pub struct RespondRequest {
     /// The proposition, if a `recommendationId` named one.
     pub proposition: Option<Proposed>,
     /// The customer, as online learners saw them when that was made.
-    pub audiences: Vec<Audience>,
+    pub feature_bins: Vec<FeatureBins>,
     /// What.
     pub offer: OfferKey,
     /// Content, or NONE.
@@ -124,7 +124,7 @@ pub fn plan_respond(
             .map(|id| Order::new(catalog, &id, request.value, at.now)),
         client_time: request.client_time,
         evidence: request.proposition.is_some_and(|of| of.evidence),
-        audiences: request.audiences,
+        feature_bins: request.feature_bins,
         counts,
         opt_out: request.opt_out,
         withheld: request.withheld,
@@ -234,7 +234,7 @@ mod tests {
                 customer: CustomerId::new("ann"),
                 idempotency: Idempotency { key: 1, body: 1, until: Timestamp(DAY_MS) },
                 proposition: None,
-                audiences: Vec::new(),
+                feature_bins: Vec::new(),
                 offer,
                 creative: CreativeKey::NONE,
                 channel: ChannelKey::NONE,

@@ -29,7 +29,7 @@ impl Groups {
 
 /// The customer of a decision as an online learner sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Audience {
+pub struct FeatureBins {
     /// Which learner.
     pub model: ModelKey,
     /// Who is alike to it.
@@ -55,7 +55,7 @@ impl Receptions {
     /// Counts what one proposition adds, for each learner that it teaches. O(log places); O(places) for a new one where there is no room.
     pub(super) fn observe(&mut self, seen: &Observation) {
         let day = seen.at.0.div_euclid(DAY_MS);
-        for Audience { model, groups } in &seen.audiences {
+        for FeatureBins { model, groups } in &seen.feature_bins {
             let place = Reception { model: *model, offer: seen.offer, groups: *groups };
             let has_place = self.0.contains_key(&place) || seen.shown && self.has_room(day);
             if !has_place {
@@ -105,9 +105,9 @@ mod tests {
     }
 
     fn seen(offer: u32, day: i64, shown: bool) -> Observation {
-        let audiences = vec![Audience { model: ModelKey(1), groups: Groups::of([0, 2]) }];
+        let feature_bins = vec![FeatureBins { model: ModelKey(1), groups: Groups::of([0, 2]) }];
         let (offer, at) = (OfferKey(offer), Timestamp(day * DAY_MS + 5));
-        Observation { offer, category: None, audiences, at, shown, positive: !shown }
+        Observation { offer, category: None, feature_bins, at, shown, positive: !shown }
     }
 
     fn tally(receptions: &Receptions, offer: u32) -> Option<(u64, u64)> {

@@ -5,7 +5,7 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::{CountEvent, OptOut, Respond, TakeAccount};
 use crate::profile::draft::Draft;
@@ -13,9 +13,11 @@ use crate::profile::evidence::Observation;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::Trigger;
 use crate::profile::orders::Counter;
-use crate::profile::state::{Answer, Dealings, DecisionRecord, Exposure, OutcomeRecord, Profile, Reservation};
+use crate::profile::state::{
+    Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
+};
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
         if respond.proposition.is_some_and(|(_, rank)| rank == 0) {
             return Err(Refusal::Malformed("ranks count from 1".to_owned()));
@@ -28,7 +30,7 @@ impl<L: Look> Draft<'_, L> {
         let is_known_order = respond.order.is_some_and(|order| {
             !order.count_once(
                 &Counter::Offer(respond.offer, respond.outcome),
-                &mut profile.dealings.get_or_insert_default().orders,
+                &mut profile.interactions.get_or_insert_default().orders,
             )
         });
         let is_answered = is_repeat(&profile, respond);
@@ -50,16 +52,16 @@ impl<L: Look> Draft<'_, L> {
     /// What an outcome is to experiments. It counts once by its key, and in both arms alike: a repeat, one that is late, past a cap
     /// or withheld counts as any other, since of a ghost none is a repeat, late or past a cap. Only who is treated has impressions.
     fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
-        if let Some(dealings) = profile.dealings.as_mut().filter(|_| respond.outcome != IMPRESSION) {
+        if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
             let positive = respond.sentiment == Sentiment::Positive;
             let now = self.now();
             let value_in = |experiment| {
                 let counter = Counter::Experiment(experiment, respond.outcome);
                 respond
                     .value
-                    .filter(|_| respond.order.is_none_or(|order| order.count_once(&counter, &mut dealings.orders)))
+                    .filter(|_| respond.order.is_none_or(|order| order.count_once(&counter, &mut interactions.orders)))
             };
-            let converted = dealings.trials.hear(respond.offer, (respond.outcome, positive), value_in, now);
+            let converted = interactions.trials.hear(respond.offer, (respond.outcome, positive), value_in, now);
             self.writes().trialled.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
         }
     }
@@ -69,8 +71,8 @@ impl<L: Look> Draft<'_, L> {
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
             if respond.evidence && respond.proposition.is_some() {
-                let (offer, category, audiences) = (respond.offer, respond.category, respond.audiences.clone());
-                let seen = Observation { offer, category, audiences, at: draft.now(), shown, positive };
+                let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
+                let seen = Observation { offer, category, feature_bins, at: draft.now(), shown, positive };
                 draft.writes().observed.push((id.tenant.clone(), seen));
             }
         };
@@ -80,7 +82,7 @@ impl<L: Look> Draft<'_, L> {
                 Exposure::new(self.now(), respond.offer, respond.creative, respond.channel, respond.placement);
             profile.expose(exposure.in_category(respond.category));
             if let Some((decision, rank)) = respond.proposition {
-                let holds = &mut profile.dealings.get_or_insert_default().policy_holds;
+                let holds = &mut profile.interactions.get_or_insert_default().policy_holds;
                 holds.retain(|hold| (hold.decision, hold.rank) != (decision, rank));
             }
             self.note_answer(profile, respond, IMPRESSION, false);
@@ -101,7 +103,7 @@ impl<L: Look> Draft<'_, L> {
         }
         if respond.sentiment == Sentiment::Positive {
             let now = self.now();
-            let answered = &mut profile.dealings.get_or_insert_default().answered;
+            let answered = &mut profile.interactions.get_or_insert_default().answered;
             match answered.binary_search_by_key(&respond.offer, |(offer, _)| *offer) {
                 Ok(index) => answered[index].1 = now,
                 Err(index) => answered.insert(index, (respond.offer, now)),
@@ -116,16 +118,16 @@ impl<L: Look> Draft<'_, L> {
         let now = self.now();
         let mut confirmed = Vec::new();
         if let Some((decision, rank)) = respond.proposition {
-            let dealings = profile.dealings.get_or_insert_default();
+            let interactions = profile.interactions.get_or_insert_default();
             let is_counted = |cap| respond.counts.iter().any(|unit| unit.cap == cap);
             let mine = |held: &Reservation| {
                 (held.decision, held.rank, held.count_on) == (decision, rank, event) && is_counted(held.cap)
             };
             // A reservation across midnight holds a unit of each period. One is confirmed, the other goes back.
-            for unit in dealings.reservations.take(mine).into_iter().rev() {
+            for unit in interactions.reservations.take(mine).into_iter().rev() {
                 match unit.account {
                     TakeAccount::Profile { window, .. } => {
-                        dealings.count_use(unit.cap, window_now(respond, unit.cap).unwrap_or(window), now)
+                        interactions.count_use(unit.cap, window_now(respond, unit.cap).unwrap_or(window), now)
                     }
                     TakeAccount::Global { account, .. }
                         if confirmed.contains(&unit.cap) || self.is_of_another_period(account) =>
@@ -143,7 +145,7 @@ impl<L: Look> Draft<'_, L> {
             }
         }
         for unit in respond.counts.iter().filter(|unit| unit.count_on == event && !confirmed.contains(&unit.cap)) {
-            let lapsed = profile.dealings.iter().flat_map(|dealings| &dealings.lapsed);
+            let lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
             responded.late |= lapsed
                 .filter(|lapsed| Some((lapsed.decision, lapsed.rank)) == respond.proposition)
                 .any(|lapsed| lapsed.cap == unit.cap);
@@ -159,22 +161,22 @@ impl<L: Look> Draft<'_, L> {
     fn note_answer(&self, profile: &mut Profile, respond: &Respond, outcome: OutcomeKey, positive: bool) {
         let Some((decision, rank)) = respond.proposition else { return };
         let now = self.now();
-        let dealings = profile.dealings.get_or_insert_default();
-        if !dealings.decisions.iter().any(|record| record.decision == decision) {
-            dealings.decisions.push(DecisionRecord {
+        let interactions = profile.interactions.get_or_insert_default();
+        if !interactions.decisions.iter().any(|record| record.decision == decision) {
+            interactions.decisions.push(DecisionRecord {
                 decision,
                 at: respond.decided_at.unwrap_or(now),
                 until: respond.answerable_until.unwrap_or(now),
             });
         }
-        dealings.answers.push(Answer { decision, rank, outcome, positive });
+        interactions.answers.push(Answer { decision, rank, outcome, positive });
     }
 
     fn note_outcome(&self, profile: &mut Profile, respond: &Respond, responded: Responded) {
         let now = self.now();
-        let dealings = profile.dealings.get_or_insert_default();
+        let interactions = profile.interactions.get_or_insert_default();
         if respond.outcome != IMPRESSION || responded.repeat || responded.over_cap {
-            dealings.note_outcome(OutcomeRecord {
+            interactions.note_outcome(OutcomeRecord {
                 at: now,
                 offer: respond.offer,
                 category: respond.category,
@@ -187,12 +189,12 @@ impl<L: Look> Draft<'_, L> {
             });
         }
         if let Some(opt_out) = respond.opt_out {
-            dealings.bar(opt_out);
+            interactions.bar(opt_out);
         }
     }
 }
 
-impl Dealings {
+impl InteractionHistory {
     pub(crate) fn bar(&mut self, opt_out: OptOut) {
         if let Err(index) = self.opt_outs.binary_search(&opt_out) {
             self.opt_outs.insert(index, opt_out);
@@ -210,7 +212,7 @@ fn window_now(respond: &Respond, cap: CapKey) -> Option<Window> {
 
 fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = &'a Answer> {
     let proposition = respond.proposition;
-    let answers = profile.dealings.iter().flat_map(|dealings| &dealings.answers);
+    let answers = profile.interactions.iter().flat_map(|interactions| &interactions.answers);
     answers.filter(move |answer| Some((answer.decision, answer.rank)) == proposition)
 }
 
@@ -221,11 +223,12 @@ fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
 }
 
 fn is_forgotten(profile: &Profile, respond: &Respond) -> bool {
-    let (Some(dealings), Some((decision, _)), Some(at)) = (&profile.dealings, respond.proposition, respond.decided_at)
+    let (Some(interactions), Some((decision, _)), Some(at)) =
+        (&profile.interactions, respond.proposition, respond.decided_at)
     else {
         return false;
     };
-    at <= dealings.forgotten_until && !dealings.decisions.iter().any(|record| record.decision == decision)
+    at <= interactions.forgotten_until && !interactions.decisions.iter().any(|record| record.decision == decision)
 }
 
 fn had_good_news(profile: &Profile, respond: &Respond) -> bool {

@@ -4,7 +4,7 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::Idempotency;
 use crate::profile::draft::Draft;
@@ -29,7 +29,7 @@ fn bucket_end(until: Timestamp, now: Timestamp) -> Timestamp {
     Timestamp(until.0.saturating_add(length - 1) & !(length - 1))
 }
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     /// Returns the first answer to a call. It needs no profile, so it also works after a merge or an erasure.
     ///
     /// # Errors

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::keys::{CapKey, Micros};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, DEALINGS_PER_PROFILE, EXPOSURES_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, DecisionId, OptOut};
-use crate::profile::state::{Dealings, Exposure, OutcomeRecord, Profile, Used};
+use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 
 /// Impressions are counted together within a stretch of their age divided by this; by more only if that is not enough.
@@ -38,37 +38,37 @@ impl Profile {
         if self.exposures.len() > EXPOSURES_PER_PROFILE {
             self.crowd(now);
         }
-        let Some(dealings) = self.dealings.as_mut() else { return };
-        if dealings.older.len() > OLDER_PER_PROFILE {
-            dealings.round_older();
+        let Some(interactions) = self.interactions.as_mut() else { return };
+        if interactions.older.len() > OLDER_PER_PROFILE {
+            interactions.round_older();
         }
-        if dealings.outcomes.len() > DEALINGS_PER_PROFILE {
-            dealings.crowd_outcomes();
+        if interactions.outcomes.len() > INTERACTIONS_PER_PROFILE {
+            interactions.crowd_outcomes();
         }
-        if dealings.decisions.len() > DEALINGS_PER_PROFILE {
-            dealings.forget_oldest_decisions();
+        if interactions.decisions.len() > INTERACTIONS_PER_PROFILE {
+            interactions.forget_oldest_decisions();
         }
-        drop_oldest(&mut dealings.lapsed, ANSWERS_PER_PROFILE);
-        if dealings.answers.len() > ANSWERS_PER_PROFILE {
-            dealings.forget_oldest_answers();
+        drop_oldest(&mut interactions.lapsed, ANSWERS_PER_PROFILE);
+        if interactions.answers.len() > ANSWERS_PER_PROFILE {
+            interactions.forget_oldest_answers();
         }
-        if dealings.opt_outs.len() > DEALINGS_PER_PROFILE {
+        if interactions.opt_outs.len() > INTERACTIONS_PER_PROFILE {
             // Who wants none of so many things wants nothing.
-            dealings.opt_outs = vec![OptOut::All];
+            interactions.opt_outs = vec![OptOut::All];
         }
-        drop_oldest(&mut dealings.ghosts, DEALINGS_PER_PROFILE);
-        drop_oldest(&mut dealings.pages, DEALINGS_PER_PROFILE);
-        drop_oldest(&mut dealings.orders, DEALINGS_PER_PROFILE);
-        if dealings.answered.len() > DEALINGS_PER_PROFILE {
+        drop_oldest(&mut interactions.ghosts, INTERACTIONS_PER_PROFILE);
+        drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
+        drop_oldest(&mut interactions.orders, INTERACTIONS_PER_PROFILE);
+        if interactions.answered.len() > INTERACTIONS_PER_PROFILE {
             self.prune_answered();
         }
     }
 
     /// Counts impressions of the same thing together, until there is room.
     fn crowd(&mut self, now: Timestamp) {
-        let dealings = self.dealings.get_or_insert_default();
+        let interactions = self.interactions.get_or_insert_default();
         let mut crowds: Vec<(Exposure, u32)> = self.exposures.iter().map(|seen| (*seen, 1)).collect();
-        crowds.append(&mut dealings.crowds);
+        crowds.append(&mut interactions.crowds);
         let thing = |of: &Exposure| (of.offer, of.creative, of.channel, of.placement(), of.category());
         crowds.sort_by_key(|(last, _)| (thing(last), last.at()));
         let room = kept(EXPOSURES_PER_PROFILE);
@@ -92,10 +92,10 @@ impl Profile {
         crowds.sort_by_key(|(last, _)| last.at());
         let too_many = crowds.len().saturating_sub(room);
         for (last, times) in crowds.drain(..too_many) {
-            dealings.fold(&last, times);
+            interactions.fold(&last, times);
         }
         self.exposures = crowds.iter().map(|(last, _)| *last).collect();
-        dealings.crowds =
+        interactions.crowds =
             crowds.into_iter().filter(|(_, times)| *times > 1).map(|(last, times)| (last, times - 1)).collect();
     }
 }
@@ -109,7 +109,7 @@ fn are_together(earlier: Timestamp, later: Timestamp, grain: Option<i64>, now: T
     earlier == later || (longest > 0 && earlier.0 >> bits == later.0 >> bits)
 }
 
-impl Dealings {
+impl InteractionHistory {
     /// Counts the things that were seen least as seen equally often.
     fn round_older(&mut self) {
         let mut counts: Vec<u32> = self.older.iter().map(|(_, count)| *count).collect();
@@ -128,7 +128,7 @@ impl Dealings {
         }
         self.outcomes = seen.into_values().collect();
         self.outcomes.sort_by_key(|outcome| outcome.at);
-        drop_oldest(&mut self.outcomes, kept(DEALINGS_PER_PROFILE));
+        drop_oldest(&mut self.outcomes, kept(INTERACTIONS_PER_PROFILE));
     }
 
     /// Adds an outcome. A repeated one says no more than that it came again.
@@ -152,7 +152,7 @@ impl Dealings {
         let rank = |id: &DecisionId| (answered.contains(id), holding.contains(id));
         let mut order: Vec<_> = self.decisions.iter().map(|of| (rank(&of.decision), of.at, of.decision)).collect();
         order.sort_unstable();
-        order.truncate(self.decisions.len() - kept(DEALINGS_PER_PROFILE));
+        order.truncate(self.decisions.len() - kept(INTERACTIONS_PER_PROFILE));
         for ((was_answered, _), at, _) in &order {
             if *was_answered {
                 self.forgotten_until = self.forgotten_until.max(*at);
@@ -181,7 +181,7 @@ impl Dealings {
                 Used::Lifetime(_) | Used::Calendar(..) => 0,
             })
         };
-        (known || self.cap_uses.len() + held < DEALINGS_PER_PROFILE)
+        (known || self.cap_uses.len() + held < INTERACTIONS_PER_PROFILE)
             && match window {
                 Window::Rolling { .. } => times().sum::<usize>() + held < ROLLING_TIMES_PER_PROFILE,
                 Window::Lifetime | Window::Calendar(_) => true,
@@ -190,12 +190,12 @@ impl Dealings {
 
     /// Whether one more unit can be held.
     pub(crate) fn can_hold(&self) -> bool {
-        self.reservations.len() < DEALINGS_PER_PROFILE
+        self.reservations.len() < INTERACTIONS_PER_PROFILE
     }
 
     /// Whether one more hold of a policy can be kept.
     pub(crate) fn can_hold_for_policy(&self) -> bool {
-        self.policy_holds.len() < DEALINGS_PER_PROFILE
+        self.policy_holds.len() < INTERACTIONS_PER_PROFILE
     }
 }
 

@@ -8,7 +8,7 @@ use crate::keys::*;
 use crate::limits::{EXPOSURES_PER_PROFILE, KEPT_ANSWER_BYTES, RETENTION_MS};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded, Took, apply};
 use crate::profile::command::*;
 use crate::profile::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
@@ -77,7 +77,7 @@ impl World {
             policies: Vec::new(),
             counts: Vec::new(),
             answerable_until: self.now.plus_ms(90 * DAY_MS),
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             answer: None,
             page: None,
         }
@@ -106,7 +106,7 @@ impl World {
             value: None,
             client_time: None,
             evidence: true,
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             counts,
             opt_out: None,
             withheld: false,
@@ -212,7 +212,7 @@ fn what_is_shown_by_being_decided_is_used_at_once() {
     let implied = TakenProposition { implied_impression: true, ..proposition(1, units) };
     took(world.taking(world.take(1, vec![implied])));
     assert_eq!((world.ann().exposures.len(), world.state.account(ACCOUNT).unwrap().spent()), (1, 1));
-    assert!(world.ann().dealings.as_ref().unwrap().reservations.is_empty());
+    assert!(world.ann().interactions.as_ref().unwrap().reservations.is_empty());
     assert_eq!(world.state.evidence(&ann().tenant).unwrap().all().shown, 1);
 }
 
@@ -284,7 +284,7 @@ fn said(candidates: u32) -> Decision {
         funnel: Funnel { total_candidates: candidates, ..Funnel::default() },
         arm: None,
         ghosts: Vec::new(),
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         remarks: Remarks::default(),
         explanation: None,
     }
@@ -545,7 +545,7 @@ fn a_ghost_is_remembered_once_per_offer() {
         took(world.taking(Take { ghosts: vec![ghost], ..world.take(decision, Vec::new()) }));
         world.wait(1);
     }
-    let ghosts = &world.ann().dealings.as_ref().unwrap().ghosts;
+    let ghosts = &world.ann().interactions.as_ref().unwrap().ghosts;
     assert_eq!(ghosts.as_slice(), [(ghost, Timestamp(500 * DAY_MS))]);
 }
 
@@ -603,7 +603,7 @@ fn a_profile_with_ten_impressions_is_small() {
         let (mut own, mut all) = (0, 0);
         for (customer, profile) in state.profiles_of(&ann().tenant) {
             let id = ProfileId { tenant: ann().tenant, customer };
-            let owned = state.dealing_bytes(&id);
+            let owned = state.interaction_bytes(&id);
             own += owned;
             all +=
                 owned + size_of_val(&*profile.attributes) + size_of_val(&*profile.segments) + 80 + id.customer.0.len();

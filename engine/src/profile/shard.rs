@@ -12,7 +12,7 @@ use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::quotas::ShardTable;
-use crate::profile::access::{Cells, Due, Look, ProfileId};
+use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
 use crate::profile::evidence::{Deleted, Evidence, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{Profile, Reservation};
@@ -261,15 +261,15 @@ impl ShardState {
 
     /// Bytes a profile costs beside what the channel sends of it (id, attributes, segments and rows), its place in the
     /// table included; lists within its dealings are not followed.
-    pub fn dealing_bytes(&self, id: &ProfileId) -> usize {
+    pub fn interaction_bytes(&self, id: &ProfileId) -> usize {
         let Some(profile) = self.profile(id) else { return 0 };
         let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];
         let slot = chunk.table.allocation_size().div_ceil(chunk.table.len());
         // The tenant's number takes a whole word, by alignment; it is part of the id.
         let given = size_of_val(&profile.attributes) + size_of_val(&profile.segments) + size_of_val(&profile.rows);
         let fixed = size_of::<Entry>() - given - size_of::<Box<str>>() - size_of::<u64>();
-        let dealings = profile.dealings.as_ref().map_or(0, |dealings| size_of_val(&**dealings));
-        fixed + slot + size_of_val(&*profile.exposures) + dealings
+        let interactions = profile.interactions.as_ref().map_or(0, |interactions| size_of_val(&**interactions));
+        fixed + slot + size_of_val(&*profile.exposures) + interactions
     }
 
     pub(super) fn number_of(&mut self, tenant: &TenantId) -> u32 {
@@ -345,13 +345,14 @@ impl ShardState {
     /// Changes what every profile holds. Nothing of it may fall due at another instant than before. O(profiles).
     pub(super) fn change_reservations(&mut self, change: impl Fn(&mut Reservation)) {
         for chunk in &mut self.chunks {
-            let holds = |entry: &Entry| entry.profile.dealings.as_ref().is_some_and(|of| !of.reservations.is_empty());
+            let holds =
+                |entry: &Entry| entry.profile.interactions.as_ref().is_some_and(|of| !of.reservations.is_empty());
             if !chunk.table.iter().any(|entry| holds(entry)) {
                 continue;
             }
             let entries = Arc::make_mut(chunk).table.iter_mut();
-            let dealings = entries.filter_map(|entry| entry.profile.dealings.as_mut());
-            dealings.flat_map(|dealings| dealings.reservations.iter_mut()).for_each(&change);
+            let interactions = entries.filter_map(|entry| entry.profile.interactions.as_mut());
+            interactions.flat_map(|interactions| interactions.reservations.iter_mut()).for_each(&change);
         }
     }
 
@@ -402,7 +403,7 @@ impl Escrow {
     }
 }
 
-impl Look for ShardState {
+impl StateReader for ShardState {
     fn log_time(&self) -> Timestamp {
         self.log_time
     }
@@ -478,7 +479,7 @@ impl Look for ShardState {
     }
 }
 
-impl Cells for ShardState {
+impl StateWriter for ShardState {
     fn advance(&mut self, to: Timestamp) {
         self.log_time = self.log_time.max(to);
         if self.keys_due.is_some_and(|due| due <= to) {

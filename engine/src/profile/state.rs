@@ -39,7 +39,7 @@ pub struct Profile {
     /// Impressions, oldest first.
     pub exposures: Exposures,
     /// The rest; most profiles have none.
-    pub dealings: Option<Box<Dealings>>,
+    pub interactions: Option<Box<InteractionHistory>>,
 }
 
 /// One confirmed impression, 20 bytes: a profile keeps thousands of them.
@@ -159,7 +159,7 @@ impl Exposure {
 
 /// What a profile has beside attributes and exposures.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub struct Dealings {
+pub struct InteractionHistory {
     /// Impressions counted together with a later one of the same thing: that one, which is in the history, and how many.
     /// They count at its time, so that no limit is ever exceeded by them.
     pub crowds: Vec<(Exposure, u32)>,
@@ -323,7 +323,7 @@ pub struct Lapsed {
     pub cap: CapKey,
 }
 
-impl Dealings {
+impl InteractionHistory {
     /// Impressions of `counted` that have left the history.
     pub(crate) fn older(&self, counted: Counted) -> u32 {
         let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
@@ -336,11 +336,12 @@ impl Profile {
     pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
         let inside = |at: Timestamp| window.contains(at, now);
         let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
-        let Some(dealings) = &self.dealings else { return shown };
-        let crowds = dealings.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
+        let Some(interactions) = &self.interactions else { return shown };
+        let crowds = interactions.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
         let crowded = crowds.map(|(_, times)| u64::from(*times)).sum::<u64>();
-        let older = if inside(dealings.older_until) { u64::from(dealings.older(counted)) } else { 0 };
-        let held = dealings.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
+        let older = if inside(interactions.older_until) { u64::from(interactions.older(counted)) } else { 0 };
+        let held =
+            interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
         shown + crowded + older + held as u64
     }
 
@@ -372,7 +373,7 @@ impl Profile {
         let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
         let weight = |seen: &Exposure| libm::exp2(-(now.since_ms(seen.at()).max(0) as f64) / half_life_ms);
         let single: f64 = self.exposures.iter().filter(|seen| weighs(seen)).map(weight).sum();
-        let crowds = self.dealings.iter().flat_map(|dealings| &dealings.crowds);
+        let crowds = self.interactions.iter().flat_map(|interactions| &interactions.crowds);
         crowds
             .filter(|(last, _)| weighs(last))
             .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
@@ -380,13 +381,13 @@ impl Profile {
 
     /// Whether [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
     pub fn is_history_whole(&self) -> bool {
-        self.dealings.as_ref().is_none_or(|dealings| {
-            dealings.policy_holds.is_empty() && dealings.older.is_empty() && dealings.crowds.is_empty()
+        self.interactions.as_ref().is_none_or(|interactions| {
+            interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()
         })
     }
 
     fn answered_at(&self, offer: OfferKey) -> Option<Timestamp> {
-        let answered = &self.dealings.as_ref()?.answered;
+        let answered = &self.interactions.as_ref()?.answered;
         let index = answered.binary_search_by_key(&offer, |(offer, _)| *offer).ok()?;
         Some(answered[index].1)
     }
@@ -394,8 +395,8 @@ impl Profile {
     /// Confirmed use of profile cap `cap` in `window` at `now` plus its live reservations. A reservation takes room in every
     /// period in which it is open. O(log n), and what this cap alone has.
     pub fn cap_used(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
-        let Some(dealings) = &self.dealings else { return 0 };
-        let reserved = dealings
+        let Some(interactions) = &self.interactions else { return 0 };
+        let reserved = interactions
             .reservations
             .of(cap)
             .iter()
@@ -406,8 +407,8 @@ impl Profile {
     /// The same without reservations.
     #[inline]
     pub(crate) fn cap_confirmed(&self, cap: CapKey, window: Window, now: Timestamp) -> u64 {
-        let Some(dealings) = &self.dealings else { return 0 };
-        dealings.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
+        let Some(interactions) = &self.interactions else { return 0 };
+        interactions.cap_uses.of(cap).first().map_or(0, |use_of| match (&use_of.used, window) {
             (Used::Lifetime(count), Window::Lifetime) => *count,
             (Used::Calendar(span, count), Window::Calendar(asked)) if span.overlaps(&asked) && now < span.until => {
                 *count
@@ -421,15 +422,15 @@ impl Profile {
 
     /// Caps that this profile has used or holds units of (some twice): the only ones that can bar anything.
     pub fn caps_touched(&self) -> impl Iterator<Item = CapKey> + '_ {
-        self.dealings.iter().flat_map(|dealings| {
-            let held = dealings.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
-            dealings.cap_uses.iter().map(|use_of| use_of.cap).chain(held)
+        self.interactions.iter().flat_map(|interactions| {
+            let held = interactions.reservations.chunk_by(|one, next| one.cap == next.cap).map(|of_one| of_one[0].cap);
+            interactions.cap_uses.iter().map(|use_of| use_of.cap).chain(held)
         })
     }
 
     /// Mandatory offers already proposed in the calendar day around `now`.
     pub fn mandatory_today(&self, now: Timestamp) -> &[OfferKey] {
-        match self.dealings.as_ref().and_then(|dealings| dealings.mandatory.as_ref()) {
+        match self.interactions.as_ref().and_then(|interactions| interactions.mandatory.as_ref()) {
             Some((day, offers)) if day.contains(now) => offers,
             _ => &[],
         }
@@ -437,22 +438,22 @@ impl Profile {
 
     /// What behavioural metrics counted.
     pub fn metrics(&self) -> Option<&Metrics> {
-        self.dealings.as_ref().map(|dealings| &dealings.metrics)
+        self.interactions.as_ref().map(|interactions| &interactions.metrics)
     }
 
     /// What the customer is and did in experiments.
     pub fn trials(&self) -> Option<&Trials> {
-        self.dealings.as_ref().map(|dealings| &dealings.trials)
+        self.interactions.as_ref().map(|interactions| &interactions.trials)
     }
 
     /// What the customer opted out of.
     pub fn opt_outs(&self) -> &[OptOut] {
-        self.dealings.as_ref().map_or(&[], |dealings| &dealings.opt_outs)
+        self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs)
     }
 
     /// Outcomes other than impressions, oldest first.
     pub fn outcomes(&self) -> &[OutcomeRecord] {
-        self.dealings.as_ref().map_or(&[], |dealings| &dealings.outcomes)
+        self.interactions.as_ref().map_or(&[], |interactions| &interactions.outcomes)
     }
 
     /// The customer's row of `schema`.

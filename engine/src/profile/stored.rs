@@ -19,7 +19,7 @@ use crate::profile::metrics::{Metrics, Series};
 use crate::profile::receptions::Reception;
 use crate::profile::shard::{CHUNKS, Entry, ShardState, Tenant};
 use crate::profile::state::Profile;
-use crate::profile::strata::{Cohorts, Place};
+use crate::profile::strata::{Cohorts, StratumKey};
 use crate::profile::trials::{Participation, Trials};
 use crate::time::Timestamp;
 
@@ -76,7 +76,7 @@ enum PieceV1 {
     /// What is counted for uplift.
     Strata {
         tenant: u32,
-        counted: Vec<(Place, Cohorts)>,
+        counted: Vec<(StratumKey, Cohorts)>,
     },
     /// What is counted for online learners, each with the day on which the offer was last shown there.
     Receptions {
@@ -207,13 +207,13 @@ impl ShardState {
                             return Err(RestoreError::Broken("a profile names what has no name"));
                         }
                         if let Some(metrics) = measured.remove(&(tenant, customer.clone())) {
-                            profile.dealings.get_or_insert_default().metrics = metrics;
+                            profile.interactions.get_or_insert_default().metrics = metrics;
                         }
                         if let Some(trials) = tried.remove(&(tenant, customer.clone())) {
-                            profile.dealings.get_or_insert_default().trials = trials;
+                            profile.interactions.get_or_insert_default().trials = trials;
                         }
                         if let Some(merges) = merged.remove(&(tenant, customer.clone())) {
-                            profile.dealings.get_or_insert_default().merges = merges;
+                            profile.interactions.get_or_insert_default().merges = merges;
                         }
                         profile.tidy();
                         state.put_entry(tenant, &customer, profile);

@@ -21,7 +21,7 @@ pub struct Stratum {
 
 /// What is counted apart: ascending by model, offer, stratum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Place {
+pub struct StratumKey {
     /// Whose strata.
     pub model: Option<ModelKey>,
     /// Of which offer.
@@ -52,7 +52,7 @@ pub struct Cohorts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trialled {
     /// Where.
-    pub place: Place,
+    pub place: StratumKey,
     /// In which arm.
     pub control: bool,
     /// They came to the outcome; else: they joined.
@@ -84,17 +84,17 @@ impl Cohorts {
 /// A tenant's counters in one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Strata {
-    by_place: BTreeMap<Place, Cohorts>,
+    by_key: BTreeMap<StratumKey, Cohorts>,
     count: u64,
 }
 
 impl Strata {
     /// Counts one customer. Where there is no room for another place, nobody is counted there, in neither arm. O(log places).
     pub(super) fn observe(&mut self, seen: &Trialled) {
-        let is_room = !seen.converted && self.by_place.len() < STRATA_PER_TENANT;
+        let is_room = !seen.converted && self.by_key.len() < STRATA_PER_TENANT;
         let cohorts = match is_room {
-            true => self.by_place.entry(seen.place).or_default(),
-            false => match self.by_place.get_mut(&seen.place) {
+            true => self.by_key.entry(seen.place).or_default(),
+            false => match self.by_key.get_mut(&seen.place) {
                 Some(cohorts) => cohorts,
                 None => return,
             },
@@ -106,9 +106,9 @@ impl Strata {
     }
 
     /// Adds stored counters.
-    pub(super) fn restore(&mut self, stored: Vec<(Place, Cohorts)>) {
+    pub(super) fn restore(&mut self, stored: Vec<(StratumKey, Cohorts)>) {
         self.count = stored.iter().fold(self.count, |sum, (_, cohorts)| sum.saturating_add(cohorts.count()));
-        self.by_place.extend(stored);
+        self.by_key.extend(stored);
     }
 
     /// How many observations were counted.
@@ -117,8 +117,8 @@ impl Strata {
     }
 
     /// Counters by place.
-    pub fn iter(&self) -> impl Iterator<Item = (Place, Cohorts)> + '_ {
-        self.by_place.iter().map(|(place, cohorts)| (*place, *cohorts))
+    pub fn iter(&self) -> impl Iterator<Item = (StratumKey, Cohorts)> + '_ {
+        self.by_key.iter().map(|(place, cohorts)| (*place, *cohorts))
     }
 }
 
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn without_room_for_another_place_nobody_is_counted_there() {
         let seen = |offer: u32, converted| Trialled {
-            place: Place { model: None, offer: OfferKey(offer), stratum: 0 },
+            place: StratumKey { model: None, offer: OfferKey(offer), stratum: 0 },
             control: false,
             converted,
         };

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, OfferKey};
 use crate::limits::{
-    DEALINGS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE,
+    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAGE_MS, PROPOSITIONS_PER_TAKE,
 };
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Took};
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition};
 use crate::profile::draft::Draft;
@@ -44,7 +44,11 @@ impl Profile {
     /// # Errors
     /// If the key came with another body.
     pub fn answered(&self, key: &Idempotency) -> Result<Option<&Keyed>, Refusal> {
-        let keyed = self.dealings.iter().flat_map(|dealings| dealings.keyed.iter()).find(|keyed| keyed.key == key.key);
+        let keyed = self
+            .interactions
+            .iter()
+            .flat_map(|interactions| interactions.keyed.iter())
+            .find(|keyed| keyed.key == key.key);
         match keyed {
             Some(keyed) if keyed.body == key.body => Ok(Some(keyed)),
             Some(_) => Err(Refusal::IdempotencyConflict),
@@ -53,13 +57,13 @@ impl Profile {
     }
 
     fn has_room_for(&self, keyed: &Keyed) -> bool {
-        self.dealings.as_ref().is_none_or(|dealings| dealings.keyed.len() < DEALINGS_PER_PROFILE)
+        self.interactions.as_ref().is_none_or(|interactions| interactions.keyed.len() < INTERACTIONS_PER_PROFILE)
             && self.keyed_bytes() + keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }
 
     /// Bytes that answered keys count for. O(1).
     pub(crate) fn keyed_bytes(&self) -> u64 {
-        self.dealings.as_ref().map_or(0, |dealings| dealings.keyed.bytes())
+        self.interactions.as_ref().map_or(0, |interactions| interactions.keyed.bytes())
     }
 }
 
@@ -105,11 +109,11 @@ fn put_on_page(profile: &mut Profile, take: &Take, now: Timestamp, missing: &mut
             missing.note(offer, None);
         }
         let given = PageOffer { page, offer, decision: take.decision, rank, until: now.plus_ms(PAGE_MS) };
-        profile.dealings.get_or_insert_default().pages.push(given);
+        profile.interactions.get_or_insert_default().pages.push(given);
     }
 }
 
-impl<L: Look> Draft<'_, L> {
+impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn take(&mut self, take: &Take) -> Result<Outcome, Refusal> {
         let sizes = [take.propositions.len(), take.ghosts.len(), take.policies.len(), take.counts.len()];
         if sizes.into_iter().any(|len| len > PROPOSITIONS_PER_TAKE) {
@@ -139,14 +143,14 @@ impl<L: Look> Draft<'_, L> {
         if keyed.as_ref().is_some_and(|keyed| !profile.has_room_for(keyed)) {
             return Err(Refusal::KeyTableFull);
         }
-        let dealings = profile.dealings.get_or_insert_default();
-        if dealings.decisions.iter().any(|record| record.decision == take.decision) {
+        let interactions = profile.interactions.get_or_insert_default();
+        if interactions.decisions.iter().any(|record| record.decision == take.decision) {
             return Err(Refusal::DecisionRepeated);
         }
         if let Some(superseded) = take.supersedes {
-            dealings.release(self, superseded, &[]);
+            interactions.release(self, superseded, &[]);
         }
-        dealings.decisions.push(DecisionRecord {
+        interactions.decisions.push(DecisionRecord {
             decision: take.decision,
             at: self.now(),
             until: take.answerable_until,
@@ -156,18 +160,18 @@ impl<L: Look> Draft<'_, L> {
         if !missing.offers.is_empty() {
             return Err(Refusal::CapRefused { offers: missing.offers, caps: missing.caps });
         }
-        let dealings = profile.dealings.get_or_insert_default();
+        let interactions = profile.interactions.get_or_insert_default();
         for ghost in &take.ghosts {
-            if !dealings.ghosts.iter().any(|(known, _)| known.offer == ghost.offer) {
-                dealings.ghosts.push((*ghost, self.now()));
+            if !interactions.ghosts.iter().any(|(known, _)| known.offer == ghost.offer) {
+                interactions.ghosts.push((*ghost, self.now()));
             }
         }
         for enrolment in &std::mem::take(&mut self.enrolments) {
-            let joined = dealings.trials.enrol(enrolment, self.now());
+            let joined = interactions.trials.enrol(enrolment, self.now());
             self.writes().trialled.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
         }
         if let Some(keyed) = keyed {
-            dealings.keyed.push(keyed);
+            interactions.keyed.push(keyed);
         }
         self.store_profile(id, profile);
         Ok(Outcome::Took(Took { decision: take.decision, at: self.now(), first_answer: None }))
@@ -194,16 +198,16 @@ impl<L: Look> Draft<'_, L> {
             if proposition.implied_impression {
                 self.show(id, profile, take, rank, proposition);
             } else {
-                let dealings = profile.dealings.get_or_insert_default();
+                let interactions = profile.interactions.get_or_insert_default();
                 for policy in policies() {
-                    let room = dealings.can_hold_for_policy();
-                    let hold = dealings
+                    let room = interactions.can_hold_for_policy();
+                    let hold = interactions
                         .policy_holds
                         .iter_mut()
                         .find(|hold| (hold.decision, hold.rank, hold.counted) == (take.decision, rank, policy.counted));
                     match hold {
                         Some(hold) => hold.expires_at = hold.expires_at.max(policy.expires_at),
-                        None if room => dealings.policy_holds.push(PolicyHold {
+                        None if room => interactions.policy_holds.push(PolicyHold {
                             decision: take.decision,
                             rank,
                             counted: policy.counted,
@@ -238,7 +242,7 @@ impl<L: Look> Draft<'_, L> {
         if at_once {
             return self.use_unit(profile, unit);
         }
-        if profile.dealings.as_ref().is_some_and(|dealings| !dealings.can_hold()) {
+        if profile.interactions.as_ref().is_some_and(|interactions| !interactions.can_hold()) {
             return false;
         }
         let can = match unit.account {
@@ -248,7 +252,7 @@ impl<L: Look> Draft<'_, L> {
             }
         };
         if can {
-            profile.dealings.get_or_insert_default().reservations.insert(Reservation {
+            profile.interactions.get_or_insert_default().reservations.insert(Reservation {
                 decision: take.decision,
                 rank,
                 cap: unit.cap,
@@ -269,7 +273,7 @@ impl<L: Look> Draft<'_, L> {
             TakeAccount::Profile { limit, window } => {
                 let can = profile.has_unit(unit.cap, limit, window, now);
                 if can {
-                    profile.dealings.get_or_insert_default().count_use(unit.cap, window, now);
+                    profile.interactions.get_or_insert_default().count_use(unit.cap, window, now);
                 }
                 can
             }
@@ -287,7 +291,7 @@ impl<L: Look> Draft<'_, L> {
         missing: &mut Missing,
     ) {
         let Some((day, limit)) = take.mandatory.filter(|_| proposition.mandatory) else { return };
-        let today = &mut profile.dealings.get_or_insert_default().mandatory;
+        let today = &mut profile.interactions.get_or_insert_default().mandatory;
         if today.as_ref().is_none_or(|(known, _)| known.until <= day.from) {
             *today = Some((day, Vec::new()));
         }
@@ -307,11 +311,11 @@ impl<L: Look> Draft<'_, L> {
         let exposure = Exposure::new(self.now(), shown.offer, shown.creative, shown.channel, shown.placement);
         profile.expose(exposure.in_category(shown.category));
         self.feed(profile, Trigger::Impression(rank), None);
-        let dealings = profile.dealings.get_or_insert_default();
-        dealings.answers.push(Answer { decision: take.decision, rank, outcome: IMPRESSION, positive: false });
+        let interactions = profile.interactions.get_or_insert_default();
+        interactions.answers.push(Answer { decision: take.decision, rank, outcome: IMPRESSION, positive: false });
         if shown.evidence {
-            let (offer, category, audiences) = (shown.offer, shown.category, take.audiences.clone());
-            let seen = Observation { offer, category, audiences, at: self.now(), shown: true, positive: false };
+            let (offer, category, feature_bins) = (shown.offer, shown.category, take.feature_bins.clone());
+            let seen = Observation { offer, category, feature_bins, at: self.now(), shown: true, positive: false };
             self.writes().observed.push((id.tenant.clone(), seen));
         }
     }

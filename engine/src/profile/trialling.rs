@@ -6,16 +6,16 @@ use proptest::prelude::*;
 
 use crate::keys::*;
 use crate::learn::Tallies;
-use crate::limits::{DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, RETENTION_MS};
+use crate::limits::{EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, RETENTION_MS};
 use crate::model::settings::Sentiment;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
 use crate::profile::pending::Pending;
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
-use crate::profile::strata::{Cohort, Cohorts, Place, Stratum};
+use crate::profile::strata::{Cohort, Cohorts, Stratum, StratumKey};
 use crate::profile::trials::{Enrolment, ExperimentId, Slice, Trials};
 use crate::time::{DAY_MS, HOUR_MS, Timestamp};
 
@@ -58,7 +58,7 @@ fn taking(customer: u8, decision: u64, now: Timestamp, enrolment: Enrolment) -> 
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: now.plus_ms(DAY_MS),
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         answer: None,
         page: None,
     };
@@ -89,7 +89,7 @@ fn responding(customer: u8, key: u128, now: Timestamp, offer: u32, outcome: u16,
         value: value.map(Micros),
         client_time: None,
         evidence: false,
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         counts: Vec::new(),
         opt_out: None,
         withheld: key.is_multiple_of(3),
@@ -205,14 +205,14 @@ fn stratum(customer: u8) -> Option<Stratum> {
 
 /// What is counted for uplift as the history tells it: who begins with an offer, and the first conversion of each of them in the window. It
 /// stays when its customer is deleted.
-fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(Place, Cohorts)> {
-    let mut counted = BTreeMap::<Place, Cohorts>::new();
+fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(StratumKey, Cohorts)> {
+    let mut counted = BTreeMap::<StratumKey, Cohorts>::new();
     for (customer, asked) in (0..12).flat_map(|customer| [(customer, 0), (customer, 1)]) {
         let Some(Stratum { model, number, .. }) = stratum(customer) else { continue };
         let mut part = None::<(bool, BTreeMap<u32, (Timestamp, u16)>)>;
         for (at, _, called) in calls.iter().filter(|(_, of, _)| *of == customer) {
             let mut add = |control: bool, offer, joined: u64, converted: u64| {
-                let cohorts = counted.entry(Place { model, offer: OfferKey(offer), stratum: number }).or_default();
+                let cohorts = counted.entry(StratumKey { model, offer: OfferKey(offer), stratum: number }).or_default();
                 let cohort = if control { &mut cohorts.control } else { &mut cohorts.treated };
                 cohort.add(&Cohort { customers: joined, converted });
             };
@@ -470,7 +470,7 @@ proptest! {
 #[test]
 fn a_profile_at_its_limits_takes_part_in_no_more_and_what_it_takes_part_in_goes_on() {
     let many = |number: usize| ExperimentId(number as u64);
-    let each = DEALINGS_PER_PROFILE / EXPERIMENTS_PER_PROFILE;
+    let each = INTERACTIONS_PER_PROFILE / EXPERIMENTS_PER_PROFILE;
     let offers: Vec<u32> = (0..each as u32).collect();
     let mut decisions: Vec<_> = (0..EXPERIMENTS_PER_PROFILE).map(|number| (many(number), offers.clone(), 30)).collect();
     // One experiment too many, and one offer too many.

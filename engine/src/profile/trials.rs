@@ -12,14 +12,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::keys::{CustomerId, Micros, OfferKey, OutcomeKey, TenantId};
 use crate::limits::{
-    DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, RETENTION_MS,
+    EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, RETENTION_MS,
 };
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::primitives::challenge::Versus;
-use crate::profile::access::Look;
+use crate::profile::access::StateReader;
 use crate::profile::experiment_tally::ExperimentTally;
 use crate::profile::shard::ShardState;
-use crate::profile::strata::{Place, Stratum, Trialled};
+use crate::profile::strata::{Stratum, StratumKey, Trialled};
 use crate::time::{DAY_MS, Timestamp};
 
 /// Names an experiment within its tenant: XXH3-64 of its key, so that a profile holds 8 bytes of it.
@@ -142,7 +142,7 @@ impl Participation {
     /// What a customer adds where they count for uplift.
     fn trialled(&self, offer: OfferKey, converted: bool) -> Option<Trialled> {
         let Stratum { model, number, .. } = self.stratum?;
-        Some(Trialled { place: Place { model, offer, stratum: number }, control: self.control, converted })
+        Some(Trialled { place: StratumKey { model, offer, stratum: number }, control: self.control, converted })
     }
 
     fn hear(&mut self, heard: Reaction) {
@@ -196,7 +196,7 @@ impl Trials {
         let windows: usize = participations.iter().map(|of| of.windows.len()).sum();
         let is_sound = !participations.is_empty()
             && participations.len() <= EXPERIMENTS_PER_PROFILE
-            && windows <= DEALINGS_PER_PROFILE
+            && windows <= INTERACTIONS_PER_PROFILE
             && participations.iter().all(Participation::is_sound)
             && participations.windows(2).all(|pair| pair[0].experiment < pair[1].experiment);
         is_sound.then_some(Trials(participations))
@@ -234,7 +234,7 @@ impl Trials {
         if !takes_part && experiments >= EXPERIMENTS_PER_PROFILE {
             return 0;
         }
-        DEALINGS_PER_PROFILE.saturating_sub(windows)
+        INTERACTIONS_PER_PROFILE.saturating_sub(windows)
     }
 
     /// When the first experiment is over whose windows are all forgotten then. O(windows).
@@ -247,7 +247,7 @@ impl Trials {
     /// windows + experiments)).
     pub(crate) fn enrol(&mut self, enrolment: &Enrolment, now: Timestamp) -> Vec<Trialled> {
         let Enrolment { experiment, control, window_days: days, ref offers, stratum } = *enrolment;
-        let mut room = DEALINGS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
+        let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
         let place = match self.0.binary_search_by_key(&experiment, |of| of.experiment) {
             Ok(place) => {
                 self.0[place].moved |= self.0[place].control != control;
@@ -319,7 +319,7 @@ impl Trials {
     pub(crate) fn take_in(&mut self, other: Trials) {
         for mut part in other.0 {
             let windows = self.0.iter().map(|of| of.windows.len()).sum();
-            part.windows.truncate(DEALINGS_PER_PROFILE.saturating_sub(windows));
+            part.windows.truncate(INTERACTIONS_PER_PROFILE.saturating_sub(windows));
             match self.0.binary_search_by_key(&part.experiment, |of| of.experiment) {
                 _ if part.windows.is_empty() => {}
                 Ok(place) => self.0[place].take_in(part),
@@ -366,8 +366,8 @@ impl ShardState {
         let Some(number) = self.numbers.get(tenant) else { return tally };
         let now = self.log_time();
         for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
-            let dealings = entry.profile.dealings.as_ref();
-            let part = dealings.and_then(|dealings| dealings.trials.participation(experiment, now));
+            let interactions = entry.profile.interactions.as_ref();
+            let part = interactions.and_then(|interactions| interactions.trials.participation(experiment, now));
             match (part, versus) {
                 (Some(part), None) => tally.count(part, slice, now),
                 (Some(part), Some(versus)) if !part.control => {

@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::TenantId;
 use crate::model::quotas::{Quotas, ShardTable};
-use crate::profile::access::Look;
+use crate::profile::access::StateReader;
 use crate::profile::apply::Refusal;
 use crate::profile::command::ShardOp;
 use crate::profile::draft::Writes;
@@ -115,7 +115,7 @@ pub struct Allowance<'a> {
 
 impl Allowance<'_> {
     /// Refuses writes that add to a full table. The write that fills one passes, except for names. O(1) while there is room.
-    pub(super) fn check(&self, look: &impl Look, writes: &Writes) -> Result<(), Refusal> {
+    pub(super) fn check(&self, look: &impl StateReader, writes: &Writes) -> Result<(), Refusal> {
         let before = look.usage(self.tenant);
         if writes
             .names

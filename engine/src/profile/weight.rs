@@ -7,8 +7,8 @@
 use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, DEALINGS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MANDATORY_PER_PROFILE, MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES,
+    ANSWERS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
+    KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES,
     METRIC_SERIES_PER_PROFILE, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PIECE_BYTES, REACTIONS_PER_EXPERIMENT,
     ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
 };
@@ -20,18 +20,18 @@ use crate::profile::metrics::{Series, Tally};
 use crate::profile::orders::Order;
 use crate::profile::pages::PageOffer;
 use crate::profile::state::{
-    Answer, CapUse, Dealings, DecisionRecord, Exposure, Lapsed, Named, OutcomeRecord, PolicyHold, Profile, Reservation,
-    Used,
+    Answer, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile,
+    Reservation, Used,
 };
 use crate::profile::trials::{Opened, Participation, Reaction};
 use crate::time::Timestamp;
 use crate::value::Value;
 
 /// Most that dealings within their limits weigh.
-const DEALING_BYTES_MAX: usize = size_of::<Dealings>()
+const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + EXPOSURES_PER_PROFILE * size_of::<(Exposure, u32)>()
     + OLDER_PER_PROFILE * size_of::<(Counted, u32)>()
-    + DEALINGS_PER_PROFILE
+    + INTERACTIONS_PER_PROFILE
         * (size_of::<OutcomeRecord>()
             + size_of::<CapUse>()
             + size_of::<Reservation>()
@@ -53,7 +53,7 @@ const _: () = assert!(
     size_of::<Profile>()
         + VALUE_BYTES_PER_PROFILE
         + EXPOSURES_PER_PROFILE * size_of::<Exposure>()
-        + DEALING_BYTES_MAX
+        + INTERACTION_BYTES_MAX
         + PIECE_BYTES
         < MAX_ENCODED_BYTES
 );
@@ -70,7 +70,7 @@ const _: () = assert!(
 const _: () = assert!(
     EXPERIMENTS_PER_PROFILE
         * (size_of::<Participation>() + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
-        + DEALINGS_PER_PROFILE * size_of::<Opened>()
+        + INTERACTIONS_PER_PROFILE * size_of::<Opened>()
         + PIECE_BYTES
         < MAX_ENCODED_BYTES
 );
@@ -78,7 +78,7 @@ const _: () = assert!(
 // And what it knows of merges, where ids are no longer than an id may be.
 const _: () = assert!(
     MERGES_PER_PROFILE * (size_of::<Arrival>() + ID_BYTES)
-        + DEALINGS_PER_PROFILE * size_of::<Reservation>()
+        + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
         + PIECE_BYTES
         < MAX_ENCODED_BYTES
 );
@@ -96,24 +96,24 @@ impl Profile {
     /// Returns its bytes in memory, with the parts that are stored apart.
     pub(crate) fn bytes(&self) -> usize {
         self.weight()
-            + self.dealings.as_ref().map_or(0, |of| of.metrics.weight() + of.trials.weight() + of.merges.weight())
+            + self.interactions.as_ref().map_or(0, |of| of.metrics.weight() + of.trials.weight() + of.merges.weight())
     }
 
     /// All of it. O(values and caps).
     pub(crate) fn weight(&self) -> usize {
-        let dealings = self.dealings.as_ref().map_or(0, |dealings| dealings.weight());
-        size_of::<Profile>() + self.value_weight() + size_of_val(&*self.exposures) + dealings
+        let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.weight());
+        size_of::<Profile>() + self.value_weight() + size_of_val(&*self.exposures) + interactions
     }
 }
 
-impl Dealings {
+impl InteractionHistory {
     fn weight(&self) -> usize {
         let times = self.cap_uses.iter().map(|use_of| match &use_of.used {
             Used::Rolling(times) => size_of_val(times.as_slice()),
             Used::Lifetime(_) | Used::Calendar(..) => 0,
         });
         let mandatory = self.mandatory.as_ref().map_or(0, |(_, offers)| size_of_val(offers.as_slice()));
-        size_of::<Dealings>()
+        size_of::<InteractionHistory>()
             + size_of_val(self.crowds.as_slice())
             + size_of_val(self.older.as_slice())
             + size_of_val(self.outcomes.as_slice())

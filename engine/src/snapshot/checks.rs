@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::facts::{World, is_true};
+use super::facts::{RequestFacts, is_true};
 use crate::expr::{Condition, Program};
 use crate::keys::Slot;
 
@@ -26,7 +26,7 @@ pub enum Check {
 
 impl Check {
     /// The answer.
-    pub fn holds(&self, world: &World<'_>) -> bool {
+    pub fn holds(&self, world: &RequestFacts<'_>) -> bool {
         match self {
             Check::Condition { slot, condition } => world.meter.holds(condition, world.value(*slot), world.calendar),
             Check::Segments(segments) => segments.iter().all(|segment| world.is_in(*segment)),

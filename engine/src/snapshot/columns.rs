@@ -1,7 +1,7 @@
 //! Scores as columns: per scoring plan the log-sum that no customer changes, and per block of offers an upper bound.
 
 use super::bitset::Bits;
-use super::facts::OfferWorld;
+use super::facts::OfferFacts;
 use super::flows::{Plan, WeightSet};
 use super::segment::Segment;
 use super::slots::FACTORS_FROM;
@@ -155,7 +155,7 @@ impl Plan {
     }
 
     /// The log-sum of a formula's value: what is no positive number scores 0.
-    pub fn formula_terms(&self, program: &Program, at: &OfferWorld<'_, '_>, factors: &Prieu) -> f64 {
+    pub fn formula_terms(&self, program: &Program, at: &OfferFacts<'_, '_>, factors: &Prieu) -> f64 {
         let scored = Scored { at, factors: factors.by_name().map(Value::Number) };
         term(1.0, program.eval(&scored).as_number().unwrap_or(0.0).max(0.0))
     }
@@ -183,7 +183,7 @@ impl Plan {
 
 /// An offer with the factors of its score.
 struct Scored<'x, 'a, 'b> {
-    at: &'x OfferWorld<'a, 'b>,
+    at: &'x OfferFacts<'a, 'b>,
     factors: [Value; 5],
 }
 

@@ -77,7 +77,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         at_placement: Arc::new(at_placement(len, &contents)),
         contents,
         collections: Box::default(),
-        stocks: Box::default(),
+        inventories: Box::default(),
         rules,
         rules_of,
         rules_of_content,

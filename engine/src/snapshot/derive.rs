@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::bitset::{Bits, Members, and, put};
 use super::columns::PlanColumns;
-use super::flows::Stock;
+use super::flows::CompiledInventory;
 use super::models::tails;
 use super::rule_columns::{rule_columns, wide_columns};
 use super::schedule::Schedules;
@@ -39,11 +39,11 @@ impl Segment {
                 None => Arc::new(self.collect(catalog, &shared.collections[number].body)),
             })
             .collect();
-        let stocks = shared.parts.stocks.values().iter().map(|stock| {
-            let known = was.and_then(|was| was.parts.stocks.values().iter().position(|known| known == stock));
-            known.map_or_else(|| self.take_stock(stock), |known| Arc::clone(&self.stocks[known]))
+        let inventories = shared.parts.inventories.values().iter().map(|stock| {
+            let known = was.and_then(|was| was.parts.inventories.values().iter().position(|known| known == stock));
+            known.map_or_else(|| self.take_inventory(stock), |known| Arc::clone(&self.inventories[known]))
         });
-        self.stocks = stocks.collect();
+        self.inventories = inventories.collect();
         let plans = shared.parts.plans.values().iter().map(|plan| {
             let was = was.filter(|was| !plan.is_relative() || was.largest == shared.largest);
             match was.and_then(|was| was.parts.plans.values().iter().position(|known| known == plan)) {
@@ -114,22 +114,22 @@ impl Segment {
         all
     }
 
-    fn take_stock(&self, stock: &Stock) -> Arc<Bits> {
+    fn take_inventory(&self, stock: &CompiledInventory) -> Arc<Bits> {
         let mut bits = Bits::none(self.len);
         match stock {
-            Stock::All => return Arc::clone(&self.general),
-            Stock::Categories(categories, sub_categories) => {
+            CompiledInventory::All => return Arc::clone(&self.general),
+            CompiledInventory::Categories(categories, sub_categories) => {
                 let members = categories.iter().filter_map(|key| self.by_category.get(key));
                 let more = sub_categories.iter().filter_map(|key| self.by_sub_category.get(key));
                 members.chain(more).for_each(|members| members.or_into(&mut bits.0));
             }
-            Stock::Named(offers) => {
+            CompiledInventory::Named(offers) => {
                 let positions = offers.iter().filter_map(|key| self.position(*key));
                 positions.for_each(|position| put(&mut bits.0, position, true));
             }
-            Stock::Common(stocks) => {
+            CompiledInventory::Common(inventories) => {
                 bits = Bits::clone(&self.general);
-                stocks.iter().for_each(|stock| and(&mut bits.0, &self.take_stock(stock).0));
+                inventories.iter().for_each(|stock| and(&mut bits.0, &self.take_inventory(stock).0));
             }
         }
         and(&mut bits.0, &self.general.0);

@@ -22,7 +22,7 @@ pub static NULL: Value = Value::Null;
 
 /// The facts of one request under one flow.
 #[derive(Debug)]
-pub struct World<'a> {
+pub struct RequestFacts<'a> {
     /// By slot.
     pub(crate) facts: SmallVec<[&'a Value; 32]>,
     /// Numbers of the segments the customer is in, ascending.
@@ -45,10 +45,10 @@ pub struct World<'a> {
     pub(crate) meter: Meter,
 }
 
-impl<'a> World<'a> {
+impl<'a> RequestFacts<'a> {
     /// A world without facts: what is settled there is settled for everybody.
     pub(crate) fn of_nothing(calendar: &'a Calendar) -> Self {
-        World {
+        RequestFacts {
             facts: SmallVec::new(),
             segments: Vec::new(),
             now: Timestamp(0),
@@ -81,7 +81,7 @@ impl<'a> World<'a> {
     }
 }
 
-impl Environment for World<'_> {
+impl Environment for RequestFacts<'_> {
     fn fact(&self, slot: Slot) -> &Value {
         self.value(slot)
     }
@@ -105,8 +105,8 @@ impl Environment for World<'_> {
 
 /// A request's facts together with one offer's fields.
 #[derive(Debug)]
-pub struct OfferWorld<'a, 'b> {
-    pub(crate) world: &'b World<'a>,
+pub struct OfferFacts<'a, 'b> {
+    pub(crate) world: &'b RequestFacts<'a>,
     pub(crate) shared: &'b Shared,
     pub(crate) segment: &'b Segment,
     pub(crate) position: u32,
@@ -115,10 +115,10 @@ pub struct OfferWorld<'a, 'b> {
     known: RefCell<Vec<(u32, Value)>>,
 }
 
-impl<'a, 'b> OfferWorld<'a, 'b> {
+impl<'a, 'b> OfferFacts<'a, 'b> {
     /// The offer at `position` of `segment`. Allocates nothing until a computed field is read that others build on.
-    pub(crate) fn new(world: &'b World<'a>, shared: &'b Shared, segment: &'b Segment, position: u32) -> Self {
-        OfferWorld { world, shared, segment, position, known: RefCell::default() }
+    pub(crate) fn new(world: &'b RequestFacts<'a>, shared: &'b Shared, segment: &'b Segment, position: u32) -> Self {
+        OfferFacts { world, shared, segment, position, known: RefCell::default() }
     }
 
     /// The value of computed field number `index` of the offer's category; one of another type than declared is null. A
@@ -174,7 +174,7 @@ impl<'a, 'b> OfferWorld<'a, 'b> {
     }
 }
 
-impl Environment for OfferWorld<'_, '_> {
+impl Environment for OfferFacts<'_, '_> {
     fn fact(&self, slot: Slot) -> &Value {
         self.world.value(slot)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::checks::Check;
-use super::facts::World;
+use super::facts::RequestFacts;
 use super::references::ReferenceSource;
 use super::rules::{Selector, program};
 use super::screens::{Screen, Test};
@@ -117,7 +117,7 @@ pub struct Trial {
 
 /// Which offers take part.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Stock {
+pub enum CompiledInventory {
     /// Every general offer.
     All,
     /// Those of these.
@@ -125,7 +125,7 @@ pub enum Stock {
     /// These.
     Named(Vec<OfferKey>),
     /// What all of these have in common.
-    Common(Vec<Stock>),
+    Common(Vec<CompiledInventory>),
 }
 
 /// Method and weights for an offer.
@@ -272,7 +272,7 @@ fn find_model(catalog: &TenantCatalog, key: Option<&str>) -> Option<ModelKey> {
 #[derive(Clone, Debug, Default)]
 pub struct Parts {
     /// Inventories.
-    pub stocks: Interner<Stock>,
+    pub inventories: Interner<CompiledInventory>,
     /// Selections of rules.
     pub rules: Interner<Selector<RuleKey>>,
     /// Selections of policies.
@@ -297,7 +297,7 @@ impl Flow {
             version: 0,
             active: true,
             compact: false,
-            inventory: parts.stocks.number(Stock::All),
+            inventory: parts.inventories.number(CompiledInventory::All),
             require_creative: false,
             mode: PlacementMatchMode::Any,
             enrich: schemas
@@ -361,12 +361,12 @@ pub struct Fork {
     /// Conditions, in order.
     whens: Vec<Check>,
     /// Where each leads, and at the end where none of them does.
-    turns: Vec<Turn>,
+    turns: Vec<BranchTarget>,
 }
 
 /// Where a condition leads.
 #[derive(Clone, Debug)]
-enum Turn {
+enum BranchTarget {
     /// To the next conditions.
     Fork(Fork),
     /// To the flow as it is on this way.
@@ -375,13 +375,13 @@ enum Turn {
 
 impl Fork {
     /// The flow as it is for a request. O(conditions).
-    pub(crate) fn choose(&self, world: &World<'_>) -> &Flow {
+    pub(crate) fn choose(&self, world: &RequestFacts<'_>) -> &Flow {
         let mut fork = self;
         loop {
             let taken = fork.whens.iter().position(|when| when.holds(world)).unwrap_or(fork.whens.len());
             match &fork.turns[taken] {
-                Turn::Fork(next) => fork = next,
-                Turn::Way(flow) => return flow,
+                BranchTarget::Fork(next) => fork = next,
+                BranchTarget::Way(flow) => return flow,
             }
         }
     }
@@ -405,7 +405,7 @@ impl Compiler<'_> {
             version: published.map_or(0, |version| version.number),
             active: false,
             compact: false,
-            inventory: self.parts.stocks.number(Stock::All),
+            inventory: self.parts.inventories.number(CompiledInventory::All),
             require_creative: false,
             mode: PlacementMatchMode::Any,
             enrich: Vec::new(),
@@ -444,13 +444,13 @@ impl Compiler<'_> {
         Fork { turns: turns.collect(), whens }
     }
 
-    fn turn(&mut self, choices: &mut Vec<usize>) -> Turn {
+    fn turn(&mut self, choices: &mut Vec<usize>) -> BranchTarget {
         let catalog = self.catalog;
         match InForce::now(catalog).unroll(self.authored.key, choices) {
-            Ok(Unrolled { open: Some(conditional), .. }) => Turn::Fork(self.fork(conditional, choices)),
-            Ok(unrolled) => Turn::Way(Box::new(self.way(&unrolled))),
+            Ok(Unrolled { open: Some(conditional), .. }) => BranchTarget::Fork(self.fork(conditional, choices)),
+            Ok(unrolled) => BranchTarget::Way(Box::new(self.way(&unrolled))),
             // None is published that cannot be unrolled.
-            Err(_) => Turn::Way(Box::new(self.unpublished())),
+            Err(_) => BranchTarget::Way(Box::new(self.unpublished())),
         }
     }
 
@@ -464,12 +464,12 @@ impl Compiler<'_> {
         let mut flow = self.unpublished();
         flow.active = is_active(self.authored.key) && unrolled.called.iter().all(|called| is_active(*called));
         let (names, parts) = (&mut *self.names, &mut *self.parts);
-        let (mut stocks, mut rules, mut policies) = (Vec::new(), None, None);
+        let (mut inventories, mut rules, mut policies) = (Vec::new(), None, None);
         let (mut score, mut formula) = (None::<&Score>, None::<&ExpressionScore>);
         let mut objectives = None::<&Objectives>;
         for step in &unrolled.steps {
             match step.node {
-                Node::Inventory(inventory) => stocks.push(stock(catalog, inventory)),
+                Node::Inventory(inventory) => inventories.push(stock(catalog, inventory)),
                 Node::MatchCreatives(config) => {
                     flow.require_creative = config.require_creative;
                     flow.mode = config.placement_match_mode;
@@ -516,11 +516,11 @@ impl Compiler<'_> {
         flow.channel_plans = named.map(|channel| (channel, number(Some(channel)))).collect();
         let of_score = score.map(Score::model_keys).into_iter().flatten();
         flow.learners = learners(catalog, of_score.chain(formula.and_then(|formula| formula.model_key.as_deref())));
-        stocks.retain(|stock| *stock != Stock::All);
-        flow.inventory = parts.stocks.number(match stocks.len() {
-            0 => Stock::All,
-            1 => stocks.remove(0),
-            _ => Stock::Common(stocks),
+        inventories.retain(|stock| *stock != CompiledInventory::All);
+        flow.inventory = parts.inventories.number(match inventories.len() {
+            0 => CompiledInventory::All,
+            1 => inventories.remove(0),
+            _ => CompiledInventory::Common(inventories),
         });
         flow.rules = rules.map(|selector| parts.rules.number(selector));
         flow.policies = policies.map(|selector| parts.policies.number(selector));
@@ -556,16 +556,16 @@ fn load(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts, source: &
     })
 }
 
-fn stock(catalog: &TenantCatalog, inventory: &Inventory) -> Stock {
+fn stock(catalog: &TenantCatalog, inventory: &Inventory) -> CompiledInventory {
     match inventory.scope {
-        InventoryScope::All => Stock::All,
-        InventoryScope::Category => Stock::Categories(
+        InventoryScope::All => CompiledInventory::All,
+        InventoryScope::Category => CompiledInventory::Categories(
             inventory.category_ids.iter().filter_map(|id| catalog.categories().key_of(&id.0)).collect(),
             inventory.sub_category_ids.iter().filter_map(|id| catalog.sub_categories().key_of(&id.0)).collect(),
         ),
-        InventoryScope::Manual => {
-            Stock::Named(inventory.offer_ids.iter().filter_map(|id| catalog.offers().key_of(&id.0)).collect())
-        }
+        InventoryScope::Manual => CompiledInventory::Named(
+            inventory.offer_ids.iter().filter_map(|id| catalog.offers().key_of(&id.0)).collect(),
+        ),
     }
 }
 

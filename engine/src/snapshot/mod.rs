@@ -122,7 +122,7 @@ struct Compiled {
 
 /// An offer's place in a snapshot: number of the part and position in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct OfferPosition {
     pub(crate) part: usize,
     pub(crate) position: u32,
 }
@@ -234,10 +234,10 @@ impl Snapshot {
     }
 
     /// Where an offer is.
-    pub(crate) fn place(&self, offer: OfferKey) -> Option<Place> {
+    pub(crate) fn place(&self, offer: OfferKey) -> Option<OfferPosition> {
         self.parts.iter().enumerate().rev().find_map(|(part, of)| {
             let position = of.segment.position(offer)?;
-            of.present.has(position).then_some(Place { part, position })
+            of.present.has(position).then_some(OfferPosition { part, position })
         })
     }
 

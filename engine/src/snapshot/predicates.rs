@@ -12,7 +12,7 @@ use multiversion::multiversion;
 
 use super::bitset::{self, Bits, Members};
 use super::checks::Check;
-use super::facts::World;
+use super::facts::RequestFacts;
 use crate::calendar::IsoDate;
 use crate::expr::Condition;
 use crate::expr::operator::{OnMissing, Operator};
@@ -249,7 +249,7 @@ impl PredicateIndex {
     }
 
     /// Sets the bit of every position with a test that fails in `world`. `spare` is scratch.
-    pub fn fail_into(&self, world: &World<'_>, into: &mut [u64], spare: &mut Vec<u64>) {
+    pub fn fail_into(&self, world: &RequestFacts<'_>, into: &mut [u64], spare: &mut Vec<u64>) {
         if let Some(failing) = &self.failing {
             bitset::or(into, &failing.0);
         }
@@ -474,10 +474,10 @@ mod tests {
             let words = bitset::words_for(len as usize);
             let mut spare = vec![0; words];
             for (facts, segments) in worlds {
-                let world = World {
+                let world = RequestFacts {
                     facts: facts.iter().collect(),
                     segments: segments.into_iter().collect(),
-                    ..World::of_nothing(&UTC)
+                    ..RequestFacts::of_nothing(&UTC)
                 };
                 let mut failing = vec![0; words];
                 index.fail_into(&world, &mut failing, &mut spare);
@@ -508,7 +508,11 @@ mod tests {
         let mut spare = vec![0; bitset::words_for(len)];
         for value in [-1, 0, 63, 64, 777, 4_998, 4_999, 6_000] {
             let fact = Value::Number(f64::from(value));
-            let world = World { facts: smallvec::smallvec![&fact], segments: Vec::new(), ..World::of_nothing(&UTC) };
+            let world = RequestFacts {
+                facts: smallvec::smallvec![&fact],
+                segments: Vec::new(),
+                ..RequestFacts::of_nothing(&UTC)
+            };
             let mut failing = vec![0; bitset::words_for(len)];
             index.fail_into(&world, &mut failing, &mut spare);
             let passing = (0..len as u32).filter(|position| !bitset::has(&failing, *position)).count() as i32;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::bitset::{self, Bits, put};
 use super::checks::Check;
 use super::columns::BOUND_SLACK;
-use super::facts::{OfferWorld, World};
+use super::facts::{OfferFacts, RequestFacts};
 use super::predicates::{Builder, PredicateIndex};
 use super::rules::{Effect, Question, Rule, Scopes, Selector};
 use super::segment::Segment;
@@ -222,8 +222,8 @@ impl WideColumn {
 
 /// The answer for an offer, if its stored fields alone decide it.
 fn settle(segment: &Segment, shared: &Shared, question: &Question, position: u32) -> Option<bool> {
-    let world = World::of_nothing(&shared.calendar);
-    question.settled(&OfferWorld::new(&world, shared, segment, position))
+    let world = RequestFacts::of_nothing(&shared.calendar);
+    question.settled(&OfferFacts::new(&world, shared, segment, position))
 }
 
 fn raise(boost: f64) -> f64 {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::checks::Check;
-use super::facts::{OfferWorld, is_true};
+use super::facts::{OfferFacts, is_true};
 use super::slots::{Field, Names};
 use crate::calendar::UTC;
 use crate::catalog::TenantCatalog;
@@ -61,7 +61,7 @@ pub enum Question {
 
 impl Question {
     /// The answer for one offer.
-    pub(crate) fn holds(&self, at: &OfferWorld<'_, '_>, profile: Option<&Profile>) -> bool {
+    pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>, profile: Option<&Profile>) -> bool {
         match self {
             Question::Request(check) => check.holds(at.world),
             Question::Program(program) => is_true(&program.eval(at)),
@@ -94,7 +94,7 @@ impl Question {
     }
 
     /// The answer, if offer `at` alone decides it: no fact, time or history is read.
-    pub(crate) fn settled(&self, at: &OfferWorld<'_, '_>) -> Option<bool> {
+    pub(crate) fn settled(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         let reads_only_stored =
             |fields: &[u16]| fields.iter().all(|field| at.segment.fields[usize::from(*field)].is_stored(at.position));
         let settled = match self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::bitset::{Bits, put};
 use super::checks::Check;
-use super::facts::{OfferWorld, World};
+use super::facts::{OfferFacts, RequestFacts};
 use super::rules::{Question, compare_name};
 use super::segment::Segment;
 use super::shared::Shared;
@@ -88,7 +88,7 @@ impl Test {
     }
 
     /// The answer for one offer.
-    pub(crate) fn holds(&self, at: &OfferWorld<'_, '_>) -> bool {
+    pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>) -> bool {
         match self {
             Test::Ask(question) => question.holds(at, None),
             Test::Matches { source, pattern } => match source {
@@ -111,7 +111,7 @@ impl Test {
     }
 
     /// The answer for every offer, of a test that looks at none.
-    pub(crate) fn holds_for_all(&self, world: &World<'_>) -> bool {
+    pub(crate) fn holds_for_all(&self, world: &RequestFacts<'_>) -> bool {
         match self {
             Test::Ask(Question::Request(check)) => check.holds(world),
             Test::Ask(
@@ -138,7 +138,7 @@ impl Test {
     }
 
     /// The answer, if offer `at` alone decides it.
-    pub(super) fn settled(&self, at: &OfferWorld<'_, '_>) -> Option<bool> {
+    pub(super) fn settled(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         match self {
             Test::Ask(question) => question.settled(at),
             Test::Matches { source, pattern } => match source {
@@ -179,10 +179,10 @@ pub struct TestColumn {
 
 impl TestColumn {
     fn new(segment: &Segment, shared: &Shared, test: &Test) -> Self {
-        let world = World::of_nothing(&shared.calendar);
+        let world = RequestFacts::of_nothing(&shared.calendar);
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in 0..segment.len as u32 {
-            match test.settled(&OfferWorld::new(&world, shared, segment, position)) {
+            match test.settled(&OfferFacts::new(&world, shared, segment, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),

@@ -282,7 +282,7 @@ pub struct Segment {
     /// By number of the collection.
     pub(crate) collections: Box<[Arc<Bits>]>,
     /// By number of the inventory.
-    pub(crate) stocks: Box<[Arc<Bits>]>,
+    pub(crate) inventories: Box<[Arc<Bits>]>,
     /// Compiled rules that name offers or creatives.
     pub(crate) rules: Arc<[Rule]>,
     /// Their numbers by position, in order of application.

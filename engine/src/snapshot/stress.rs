@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::facts::{OfferWorld, World};
+use super::facts::{OfferFacts, RequestFacts};
 use super::flows::Flow;
 use super::models::Models;
 use super::rules::Question;
@@ -20,11 +20,11 @@ impl Snapshot {
         let words = (0..LIST_ITEMS_MAX).map(|number| Value::text(format!("item-{number}")));
         let nobody = CustomerId::new("");
         [Value::text("x".repeat(REQUEST_TEXT_BYTES_MAX)), Value::list(words)].iter().any(|fact| {
-            let world = World {
+            let world = RequestFacts {
                 facts: SmallVec::from_elem(fact, self.names.fact_count()),
                 meter: Meter::new(self.shared.decision_steps),
                 models: Models::new(&self.shared, 0, (&self.tenant, &nobody)),
-                ..World::of_nothing(&self.shared.calendar)
+                ..RequestFacts::of_nothing(&self.shared.calendar)
             };
             Stress { snapshot: self, world: &world }.spend(spender);
             world.meter.is_exceeded()
@@ -35,7 +35,7 @@ impl Snapshot {
 #[derive(Clone, Copy)]
 struct Stress<'w, 'a> {
     snapshot: &'w Snapshot,
-    world: &'w World<'a>,
+    world: &'w RequestFacts<'a>,
 }
 
 impl<'w, 'a> Stress<'w, 'a> {
@@ -98,11 +98,11 @@ impl<'w, 'a> Stress<'w, 'a> {
     }
 
     /// Returns the active offers, until the budget is exceeded.
-    fn offers(self) -> impl Iterator<Item = OfferWorld<'a, 'w>> {
+    fn offers(self) -> impl Iterator<Item = OfferFacts<'a, 'w>> {
         let Stress { snapshot, world } = self;
         let all = snapshot.parts.iter().flat_map(move |part| {
             bitset::ones(&part.live.0)
-                .map(move |position| OfferWorld::new(world, &snapshot.shared, &part.segment, position))
+                .map(move |position| OfferFacts::new(world, &snapshot.shared, &part.segment, position))
         });
         all.take_while(|_| !world.meter.is_exceeded())
     }

@@ -85,7 +85,7 @@ fn kept(before: &Segment, after: &Segment) -> Vec<(&'static str, bool)> {
         ("hours", Arc::ptr_eq(&before.hours, &after.hours) && Arc::ptr_eq(&before.schedules, &after.schedules)),
         ("fatigue", Arc::ptr_eq(&before.fatigue, &after.fatigue)),
         ("collections", same::<Bits>(&before.collections, &after.collections)),
-        ("stocks", same::<Bits>(&before.stocks, &after.stocks)),
+        ("stocks", same::<Bits>(&before.inventories, &after.inventories)),
         ("plans", same::<PlanColumns>(&before.plans, &after.plans)),
         ("fields", same(&before.fields, &after.fields)),
         ("wide", same(&wide(before), &wide(after))),

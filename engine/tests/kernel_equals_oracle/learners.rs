@@ -6,7 +6,7 @@ use proffer_engine::keys::ModelKey;
 use proffer_engine::limits::LEARNERS_PER_FLOW;
 use proffer_engine::profile::decision::{PropensitySource, RemovalReason};
 use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::receptions::{Audience, Groups, Reception};
+use proffer_engine::profile::receptions::{FeatureBins, Groups, Reception};
 use proffer_engine::value::Value;
 
 use super::scene::{Members, Scene, number, text};
@@ -72,13 +72,13 @@ fn each_offer_is_as_likely_as_it_was_among_customers_like_this_one() {
     assert_eq!(scene.likely(), expected);
     scene.has("age", number(20.0));
     assert_eq!(scene.likely(), expected, "what is known of gold and of young customers holds for who is both");
-    let audiences = scene.decide(&scene.request()).audiences;
-    assert_eq!(audiences, [Audience { model, groups: Groups::of([0, 0]) }]);
+    let feature_bins = scene.decide(&scene.request()).feature_bins;
+    assert_eq!(feature_bins, [FeatureBins { model, groups: Groups::of([0, 0]) }]);
 
     let patch = map(&[("status", text("paused"))]);
     scene.made.apply(Op::Update { kind: EntityKind::Model, id: "who".to_owned(), patch, expected: None });
     let decision = scene.decide(&scene.request());
-    assert!(decision.remarks.degraded && decision.audiences.is_empty(), "it neither says nor learns anything");
+    assert!(decision.remarks.degraded && decision.feature_bins.is_empty(), "it neither says nor learns anything");
     assert!(scene.likely().iter().all(|(_, p, by_model)| *p == 0.5 && !by_model));
 }
 
@@ -93,7 +93,7 @@ fn a_threshold_compares_with_what_is_learned_of_customers_like_this_one() {
     assert_eq!(scene.why(&scene.request(), "a"), Some(RemovalReason::Eligibility));
     scene.has("tier", text("gold"));
     assert_eq!(scene.proposed(&scene.request()), ["a", "b"]);
-    assert!(scene.decide(&scene.request()).audiences.is_empty(), "a flow teaches what it scores by");
+    assert!(scene.decide(&scene.request()).feature_bins.is_empty(), "a flow teaches what it scores by");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_flow_teaches_the_learners_that_it_scores_by_or_leaves_it_to_but_not_of_who_
         map(&[("modelKey", text("both")), ("overrides", overrides)])
     };
     let taught = |scene: &Scene| -> Vec<ModelKey> {
-        scene.decide(&scene.request()).audiences.iter().map(|audience| audience.model).collect()
+        scene.decide(&scene.request()).feature_bins.iter().map(|feature_bins| feature_bins.model).collect()
     };
     scene.flow(map(&[]), &[("score", 2.0, score(&["l2"]))]);
     assert_eq!(taught(&scene), [learners[0], learners[2], learners[4]]);

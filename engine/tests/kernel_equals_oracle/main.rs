@@ -145,8 +145,11 @@ impl Kernel {
         decision: &Decision,
         (idempotency, enrols): (Option<Idempotency>, bool),
     ) -> Option<Take> {
-        let earlier =
-            world.profile.iter().flat_map(|profile| &profile.dealings).map(|dealings| dealings.decisions.len());
+        let earlier = world
+            .profile
+            .iter()
+            .flat_map(|profile| &profile.interactions)
+            .map(|interactions| interactions.decisions.len());
         let decision_id = DecisionId(0xda7e + earlier.sum::<usize>() as u64);
         let taking =
             Taking { decision: decision_id, idempotency, supersedes: None, contended: false, enrols, page: None };

@@ -3,7 +3,7 @@
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ChannelKey, CustomerId, Revision};
-use proffer_engine::profile::access::{Cells, Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::apply::apply;
 use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand, ShardCommandV1};
 use proffer_engine::profile::measuring::{EventRequest, measure_event};

@@ -3,7 +3,7 @@
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CategoryKey, ChannelKey, CreativeKey, OutcomeKey, PlacementKey};
 use proffer_engine::profile::decision::RemovalReason;
-use proffer_engine::profile::state::{Dealings, Exposure, OutcomeRecord};
+use proffer_engine::profile::state::{Exposure, InteractionHistory, OutcomeRecord};
 use proffer_engine::time::{DAY_MS, HOUR_MS};
 use proffer_engine::value::Value;
 
@@ -36,9 +36,9 @@ fn scene() -> Scene {
         times: 1,
     };
     assert_ne!(dismissed.outcome, OutcomeKey(0));
-    let mut dealings = Dealings::default();
-    dealings.outcomes.push(dismissed);
-    scene.profile.dealings = Some(Box::new(dealings));
+    let mut interactions = InteractionHistory::default();
+    interactions.outcomes.push(dismissed);
+    scene.profile.interactions = Some(Box::new(interactions));
     scene
 }
 

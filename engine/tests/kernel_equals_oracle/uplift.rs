@@ -4,7 +4,7 @@
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ModelKey, OutcomeKey};
 use proffer_engine::profile::decision::{Arm, RemovalReason};
-use proffer_engine::profile::strata::{Cohort, Cohorts, Place, Stratum};
+use proffer_engine::profile::strata::{Cohort, Cohorts, Stratum, StratumKey};
 use proffer_engine::value::Value;
 
 use super::scene::{Members, Scene, number, text};
@@ -21,7 +21,7 @@ fn changes(tau: f64) -> Cohorts {
 
 impl Scene {
     fn counted(&mut self, model: Option<ModelKey>, offer: &str, stratum: u8, cohorts: Cohorts) -> &mut Self {
-        let place = Place { model, offer: self.key(offer), stratum };
+        let place = StratumKey { model, offer: self.key(offer), stratum };
         self.tallies.strata.push((place, cohorts));
         self.tallies.strata.sort_by_key(|(place, _)| *place);
         self

@@ -18,7 +18,7 @@ use proffer_engine::model::algorithm::{AlgorithmModel, ModelConfig, ModelType};
 use proffer_engine::model::flow::Arbitration;
 use proffer_engine::model::offer::{CapPer, CapScope, CapWindow, Enforcement};
 use proffer_engine::primitives::counting::Window;
-use proffer_engine::profile::access::{Cells, Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
 use proffer_engine::profile::bucketing::BucketingId;
 use proffer_engine::profile::command::{
@@ -31,9 +31,9 @@ use proffer_engine::profile::metrics::Metrics;
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::{
-    CapUse, Dealings, Exposure, Exposures, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
+    CapUse, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
 };
-use proffer_engine::profile::strata::{Cohort, Cohorts, Place};
+use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::profile::symbols::Symbols;
 use proffer_engine::profile::view::{EscrowView, Free, Instant};
 use proffer_engine::time::{DAY_MS, HOUR_MS, Period, Span, Timestamp};
@@ -155,7 +155,7 @@ fn tallies(catalog: &TenantCatalog, dice: &mut Dice) -> Tallies {
 }
 
 /// What experiments told, or nothing: of everybody and of strata, of few customers and of many, of offers that help and that do harm.
-fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(Place, Cohorts)> {
+fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(StratumKey, Cohorts)> {
     if dice.chance(40) {
         return Vec::new();
     }
@@ -175,7 +175,7 @@ fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(Place, Cohorts)> {
                     Cohort { customers, converted: customers * dice.pick(&[0, 5, 10, 20, 90]) / 100 }
                 };
                 let cohorts = Cohorts { treated: cohort(), control: cohort() };
-                counted.push((Place { model, offer, stratum: *stratum }, cohorts));
+                counted.push((StratumKey { model, offer, stratum: *stratum }, cohorts));
             }
         }
     }
@@ -273,20 +273,20 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
         segments: segments.into(),
         rows,
         exposures: Exposures::default(),
-        dealings: None,
+        interactions: None,
     };
-    let mut dealings = Dealings::default();
+    let mut interactions = InteractionHistory::default();
     for seed in history {
-        happen(catalog, at, &mut profile, &mut dealings, &mut Dice(*seed));
+        happen(catalog, at, &mut profile, &mut interactions, &mut Dice(*seed));
     }
     profile.exposures.sort_by_key(Exposure::at);
-    dealings.outcomes.sort_by_key(|record| record.at);
-    dealings.opt_outs.sort_unstable();
-    dealings.opt_outs.dedup();
-    dealings.answered.sort_unstable();
-    dealings.answered.reverse();
-    dealings.answered.sort_by_key(|(offer, _)| *offer);
-    dealings.answered.dedup_by_key(|(offer, _)| *offer);
+    interactions.outcomes.sort_by_key(|record| record.at);
+    interactions.opt_outs.sort_unstable();
+    interactions.opt_outs.dedup();
+    interactions.answered.sort_unstable();
+    interactions.answered.reverse();
+    interactions.answered.sort_by_key(|(offer, _)| *offer);
+    interactions.answered.dedup_by_key(|(offer, _)| *offer);
     // An offer's impressions all count for its latest category.
     let latest: BTreeMap<OfferKey, Option<CategoryKey>> =
         profile.exposures.iter().map(|seen| (seen.offer, seen.category())).collect();
@@ -294,11 +294,11 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
         *seen = seen.in_category(latest[&seen.offer]);
     }
     if dice.chance(20) {
-        dealings.bucketing_ids.push(BucketingId { experiment: None, id: CustomerId::new("visitor") });
+        interactions.bucketing_ids.push(BucketingId { experiment: None, id: CustomerId::new("visitor") });
     }
-    dealings.metrics = measured(catalog, at, dice);
-    if dealings != Dealings::default() {
-        profile.dealings = Some(Box::new(dealings));
+    interactions.metrics = measured(catalog, at, dice);
+    if interactions != InteractionHistory::default() {
+        profile.interactions = Some(Box::new(interactions));
     }
     profile
 }
@@ -353,7 +353,13 @@ fn ago(at: &Instant, dice: &mut Dice) -> Timestamp {
 }
 
 /// Adds one event to a profile's past.
-fn happen(catalog: &TenantCatalog, at: &Instant, profile: &mut Profile, dealings: &mut Dealings, dice: &mut Dice) {
+fn happen(
+    catalog: &TenantCatalog,
+    at: &Instant,
+    profile: &mut Profile,
+    interactions: &mut InteractionHistory,
+    dice: &mut Dice,
+) {
     let all = offers(catalog);
     let offer = dice.pick(&all);
     let category_now = |offer: OfferKey| {
@@ -371,7 +377,7 @@ fn happen(catalog: &TenantCatalog, at: &Instant, profile: &mut Profile, dealings
             let seen = Exposure::new(ago(at, dice), offer, creative, channel, placement);
             profile.exposures.push(seen.in_category(category));
         }
-        10 | 11 => dealings.outcomes.push(OutcomeRecord {
+        10 | 11 => interactions.outcomes.push(OutcomeRecord {
             at: ago(at, dice),
             offer,
             category,
@@ -382,8 +388,8 @@ fn happen(catalog: &TenantCatalog, at: &Instant, profile: &mut Profile, dealings
             repeat: false,
             times: 1,
         }),
-        12..=14 => use_cap(catalog, at, dealings, offer, dice),
-        15 => dealings.policy_holds.push(PolicyHold {
+        12..=14 => use_cap(catalog, at, interactions, offer, dice),
+        15 => interactions.policy_holds.push(PolicyHold {
             decision: DecisionId(1),
             rank: 1,
             counted: dice.pick(&[
@@ -394,14 +400,14 @@ fn happen(catalog: &TenantCatalog, at: &Instant, profile: &mut Profile, dealings
             ]),
             expires_at: at.now.plus_ms(dice.pick(&[0, 1, HOUR_MS])),
         }),
-        16 => dealings.opt_outs.push(match dice.below(8) {
+        16 => interactions.opt_outs.push(match dice.below(8) {
             0 => OptOut::All,
             1 => OptOut::Channel(ChannelKey(dice.below(3) as u16)),
             2 | 3 => OptOut::Category(CategoryKey(dice.below(3) as u32)),
             _ => OptOut::Offer(offer),
         }),
         17 => {
-            let today = dealings.mandatory.get_or_insert_with(|| {
+            let today = interactions.mandatory.get_or_insert_with(|| {
                 let now = if dice.chance(80) { at.frame.day } else { at.frame.week };
                 (now, Vec::new())
             });
@@ -409,17 +415,23 @@ fn happen(catalog: &TenantCatalog, at: &Instant, profile: &mut Profile, dealings
                 today.1.push(offer);
             }
         }
-        18 => dealings.answered.push((offer, ago(at, dice))),
+        18 => interactions.answered.push((offer, ago(at, dice))),
         _ => {
             let counted = dice.pick(&[Counted::All, Counted::Offer(offer), Counted::Channel(ChannelKey(0))]);
-            if !dealings.older.iter().any(|(known, _)| *known == counted) {
-                dealings.older.push((counted, dice.pick(&[1, 2])));
+            if !interactions.older.iter().any(|(known, _)| *known == counted) {
+                interactions.older.push((counted, dice.pick(&[1, 2])));
             }
         }
     }
 }
 
-fn use_cap(catalog: &TenantCatalog, at: &Instant, dealings: &mut Dealings, offer: OfferKey, dice: &mut Dice) {
+fn use_cap(
+    catalog: &TenantCatalog,
+    at: &Instant,
+    interactions: &mut InteractionHistory,
+    offer: OfferKey,
+    dice: &mut Dice,
+) {
     let caps: Vec<_> = catalog
         .offers()
         .iter()
@@ -438,7 +450,7 @@ fn use_cap(catalog: &TenantCatalog, at: &Instant, dealings: &mut Dealings, offer
         CapPer::Month => Some(Period::Month),
         CapPer::Lifetime | CapPer::Hours(_) => None,
     };
-    if dice.chance(60) && dealings.cap_uses.of(cap.cap).is_empty() {
+    if dice.chance(60) && interactions.cap_uses.of(cap.cap).is_empty() {
         let count = 1 + dice.below(2) as u64;
         let used = match (cap.per, cap.window, period) {
             (CapPer::Lifetime, _, _) => Used::Lifetime(count),
@@ -452,7 +464,7 @@ fn use_cap(catalog: &TenantCatalog, at: &Instant, dealings: &mut Dealings, offer
                 Used::Rolling(times)
             }
         };
-        dealings.cap_uses.insert(CapUse { cap: cap.cap, used });
+        interactions.cap_uses.insert(CapUse { cap: cap.cap, used });
         return;
     }
     let window = match (cap.window, period) {
@@ -460,7 +472,7 @@ fn use_cap(catalog: &TenantCatalog, at: &Instant, dealings: &mut Dealings, offer
         (CapWindow::Calendar, None) => Window::Lifetime,
         (CapWindow::Rolling, _) => Window::Rolling { ms: DAY_MS },
     };
-    dealings.reservations.insert(Reservation {
+    interactions.reservations.insert(Reservation {
         placement: cap.placement.unwrap_or(PlacementKey::NONE),
         decision: DecisionId(1),
         rank: 1,

@@ -59,7 +59,7 @@ mod tests {
 
     use proffer_cluster::ports::entropy::SeededEntropy;
     use proffer_cluster::ports::network_conformance::network_conformance;
-    use proffer_cluster::transport::{Class, Gatekeeper, Hello, Peers, PeersConfig, Request, Service};
+    use proffer_cluster::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -76,7 +76,7 @@ mod tests {
 
     struct Open;
 
-    impl Gatekeeper for Open {
+    impl PeerAdmission for Open {
         fn about(&self) -> Vec<u8> {
             Vec::new()
         }

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use proffer_cluster::ports::offload::{Lane, Offload, Running, Step};
+use proffer_cluster::ports::offload::{Offload, Pool, Running, Step};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
@@ -82,18 +82,18 @@ impl Offload for Threads {
         std::thread::sleep(time);
     }
 
-    fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {
+    fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
         let (done, ended) = oneshot::channel();
         let job = Job { steps, done };
         match lane {
-            Lane::Log => {
+            Pool::Log => {
                 // If the thread is gone the job is dropped unrun, which ends the wait below.
                 let _gone = self.log.send(job);
             }
-            Lane::Background => {
+            Pool::Background => {
                 self.background().spawn_blocking(|| job.run());
             }
-            Lane::Bulk => {
+            Pool::Bulk => {
                 self.bulk.spawn_blocking(|| job.run());
             }
         }
@@ -119,7 +119,7 @@ mod tests {
     #[tokio::test]
     async fn a_panic_ends_its_job_and_no_other() {
         let threads = Threads::start(tokio::runtime::Handle::current()).unwrap();
-        for lane in [Lane::Log, Lane::Bulk] {
+        for lane in [Pool::Log, Pool::Bulk] {
             let panicked: Result<(), Lost> = call(&threads, lane, || panic!("on purpose")).await;
             assert_eq!(panicked, Err(Lost));
             assert_eq!(call(&threads, lane, || 7).await, Ok(7));

@@ -5,7 +5,7 @@
 //!
 //! Map: here is which calls are followed and how one node continues what another began, [`telling`] the way to the collector.
 
-pub mod telling;
+pub mod exporter;
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use opentelemetry::trace::{Status, TraceContextExt, Tracer};
 use opentelemetry_http::{HeaderExtractor, HeaderInjector};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use proffer_api::spans::Spans;
-use proffer_api::wire::forwarded::Came;
+use proffer_api::wire::forwarded::ForwardedFrom;
 use proffer_cluster::ports::entropy::Entropy;
 use tracing::field::Empty;
 use tracing::level_filters::LevelFilter;
@@ -33,7 +33,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::adapters::entropy::SystemEntropy;
 use crate::log::{self, LogFormat};
-use crate::spans::telling::Telling;
+use crate::spans::exporter::OtlpExporter;
 
 /// Options of a node whose calls are followed.
 #[derive(Debug, clap::Args)]
@@ -72,8 +72,8 @@ fn share(text: &str) -> Result<f64, String> {
 ///
 /// # Panics
 /// If something logs already.
-pub fn start(format: LogFormat, traces: &Uri) -> anyhow::Result<Telling> {
-    let (tracer, telling) = telling::start(traces)?;
+pub fn start(format: LogFormat, traces: &Uri) -> anyhow::Result<OtlpExporter> {
+    let (tracer, telling) = exporter::start(traces)?;
     log::start_with(format, layer(tracer));
     Ok(telling)
 }
@@ -138,7 +138,7 @@ impl Following {
         let is_followed = match before.span().span_context() {
             known if known.is_valid() => known.is_sampled(),
             // The node that the client asked has drawn for it.
-            _ => request.extensions().get::<Came>().is_none() && self.draw(),
+            _ => request.extensions().get::<ForwardedFrom>().is_none() && self.draw(),
         };
         // Anything can be sent as a path or a method: only what a route takes is repeated.
         let method = request.method();

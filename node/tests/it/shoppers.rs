@@ -26,14 +26,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub const LIMIT: u64 = 10_000_000;
 
 /// A node as its clients see it.
-struct Door {
+struct Endpoint {
     client: Client,
     /// It was told to stop: connections to it may break.
     is_leaving: AtomicBool,
 }
 
 /// The nodes that run, as far as clients have heard.
-type Doors = Arc<RwLock<BTreeMap<usize, Arc<Door>>>>;
+type Endpoints = Arc<RwLock<BTreeMap<usize, Arc<Endpoint>>>>;
 
 /// What a client has seen.
 #[derive(Default)]
@@ -48,7 +48,7 @@ struct Seen {
 
 /// One who calls through all nodes in turn.
 struct Caller {
-    doors: Doors,
+    endpoints: Endpoints,
     turn: usize,
     seen: Seen,
 }
@@ -60,10 +60,10 @@ impl Caller {
         let mut refused = String::from("no answer");
         self.seen.calls += 1;
         while begun.elapsed() < DEADLINE {
-            let door = self.next().await;
+            let endpoint = self.next().await;
             let headers: Vec<_> = key.map(|key| ("Idempotency-Key", key)).into_iter().collect();
             let bytes = if body.is_null() { Vec::new() } else { serde_json::to_vec(body).expect("it is JSON") };
-            let answer = door.client.send(method.clone(), path, "application/json", bytes, &headers);
+            let answer = endpoint.client.send(method.clone(), path, "application/json", bytes, &headers);
             match timeout_at(begun + DEADLINE, answer).await {
                 Ok(Ok(answer)) => {
                     self.seen.longest = self.seen.longest.max(begun.elapsed());
@@ -76,7 +76,7 @@ impl Caller {
                             let later = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS];
                             (later.contains(status), refused.clone())
                         }
-                        None => (door.is_leaving.load(Ordering::SeqCst), "its node was stopped".to_owned()),
+                        None => (endpoint.is_leaving.load(Ordering::SeqCst), "its node was stopped".to_owned()),
                     };
                     if !may_be_repeated {
                         break;
@@ -84,18 +84,18 @@ impl Caller {
                     *self.seen.again.entry(why).or_default() += 1;
                     sleep(PAUSE).await;
                 }
-                Err(_) => refused = format!("{} did not answer in time", door.client.target().url),
+                Err(_) => refused = format!("{} did not answer in time", endpoint.client.target().url),
             }
         }
         self.seen.failures.push(format!("{method} {path} {body}, after {:?}: {refused}", begun.elapsed()));
         None
     }
 
-    async fn next(&mut self) -> Arc<Door> {
+    async fn next(&mut self) -> Arc<Endpoint> {
         self.turn += 1;
-        let doors = self.doors.read().await;
-        let door = doors.values().nth(self.turn % doors.len()).expect("a node runs");
-        Arc::clone(door)
+        let endpoints = self.endpoints.read().await;
+        let endpoint = endpoints.values().nth(self.turn % endpoints.len()).expect("a node runs");
+        Arc::clone(endpoint)
     }
 }
 
@@ -171,7 +171,7 @@ async fn ask_again(mut caller: Caller, acknowledged: Acknowledged) -> (Seen, usi
 
 /// All clients, and what they buy.
 pub struct Shoppers {
-    doors: Doors,
+    endpoints: Endpoints,
     stop: Arc<AtomicBool>,
     running: Vec<JoinHandle<(Caller, Acknowledged)>>,
     offer: String,
@@ -188,13 +188,13 @@ impl Shoppers {
         insist(async || first.post("/import?wait=all", &import).await).await;
         let offers = insist(async || first.get("/offers").await).await;
         let offer = offers["items"][0]["id"].as_str().expect("an offer has an id").to_owned();
-        let (doors, stop) = (Doors::default(), Arc::new(AtomicBool::new(false)));
-        let mut shoppers = Shoppers { doors, stop, running: Vec::new(), offer };
+        let (endpoints, stop) = (Endpoints::default(), Arc::new(AtomicBool::new(false)));
+        let mut shoppers = Shoppers { endpoints, stop, running: Vec::new(), offer };
         for number in nodes.running() {
             shoppers.hear_of(nodes, number).await;
         }
         for worker in 0..CLIENTS {
-            let caller = Caller { doors: Arc::clone(&shoppers.doors), turn: worker, seen: Seen::default() };
+            let caller = Caller { endpoints: Arc::clone(&shoppers.endpoints), turn: worker, seen: Seen::default() };
             shoppers.running.push(tokio::spawn(shop(caller, worker, Arc::clone(&shoppers.stop))));
         }
         shoppers
@@ -202,18 +202,18 @@ impl Shoppers {
 
     /// A node serves, from now on.
     pub async fn hear_of(&self, nodes: &Nodes, number: usize) {
-        let door = Door { client: nodes.client(number), is_leaving: AtomicBool::new(false) };
-        self.doors.write().await.insert(number, Arc::new(door));
+        let endpoint = Endpoint { client: nodes.client(number), is_leaving: AtomicBool::new(false) };
+        self.endpoints.write().await.insert(number, Arc::new(endpoint));
     }
 
     /// A node is about to stop. They go on calling it: connections to it may break from now on.
     pub async fn warn_of(&self, number: usize) {
-        self.doors.read().await[&number].is_leaving.store(true, Ordering::SeqCst);
+        self.endpoints.read().await[&number].is_leaving.store(true, Ordering::SeqCst);
     }
 
     /// A node has gone for good.
     pub async fn forget(&self, number: usize) {
-        self.doors.write().await.remove(&number);
+        self.endpoints.write().await.remove(&number);
     }
 
     /// Ends them, and asks for everything again: no call may have failed, and nothing may be lost that was acknowledged, or counted twice. What

@@ -8,7 +8,7 @@ use super::creatives::CreativeRow;
 use super::scoring::Scored;
 use super::slots::Slot;
 use super::stages::{Standing, depth};
-use proffer_engine::decide::assignment::{CHOSEN_MAX, Candidate, Place, assign};
+use proffer_engine::decide::assignment::{CHOSEN_MAX, Candidate, RankedSlot, assign};
 use proffer_engine::decide::holdout::is_held_out;
 use proffer_engine::decide::request::{Duplicates, Explain};
 use proffer_engine::keys::{CreativeKey, OfferKey};
@@ -96,7 +96,7 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         .flat_map(|filling| filling.picks.iter().map(|pick| proposition(case, &filling.slot, pick)))
         .collect();
     let is_evidence = !control && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let audiences = if is_evidence { case.audiences() } else { Vec::new() };
+    let feature_bins = if is_evidence { case.feature_bins() } else { Vec::new() };
     let explanation = match case.request.explain {
         Explain::Off => None,
         Explain::Full { limit } => {
@@ -127,7 +127,7 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         funnel,
         arm,
         ghosts,
-        audiences,
+        feature_bins,
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     }
@@ -264,7 +264,7 @@ fn share(choosing: &mut Choosing<'_, '_>, fillings: &mut [Filling]) {
     let room = |filling: &Filling| filling.slot.limit - filling.picks.len();
     let open: usize = fillings.iter().filter(|filling| filling.slot.is_active).map(room).sum();
     let most = open.min(choosing.most - choosing.filled).min(CHOSEN_MAX);
-    let places = fillings.iter().zip(&rankings).zip(0u16..).map(|((filling, ranking), slot)| Place {
+    let places = fillings.iter().zip(&rankings).zip(0u16..).map(|((filling, ranking), slot)| RankedSlot {
         slot,
         room: room(filling),
         candidates: ranking
@@ -278,7 +278,7 @@ fn share(choosing: &mut Choosing<'_, '_>, fillings: &mut [Filling]) {
             })
             .collect(),
     });
-    let places: Vec<Place> = places.collect();
+    let places: Vec<RankedSlot> = places.collect();
     let assigned = assign(&places, most);
     for ((filling, ranking), assigned) in fillings.iter_mut().zip(&rankings).zip(&assigned) {
         for index in assigned {

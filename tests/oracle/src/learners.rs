@@ -7,12 +7,12 @@ use proffer_engine::limits::LEARNERS_PER_FLOW;
 use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::{ModelConfig, StratumFeature};
 use proffer_engine::profile::decision::PropensitySource;
-use proffer_engine::profile::receptions::{Audience, Groups};
+use proffer_engine::profile::receptions::{FeatureBins, Groups};
 
 impl Case<'_> {
     /// P of an offer by what came of it among customers like this one; `None` if `model` is no learner, is not in force, or knows nothing of the offer.
     pub(super) fn learned_of_alike(&self, model: &ModelRow, offer: &OfferRow) -> Option<Propensity> {
-        let groups = self.audience(model)?.groups;
+        let groups = self.bins_of(model)?.groups;
         let of_model = self.tallies.receptions.iter().filter(|(place, _)| place.model == model.key);
         let counted: Vec<_> = of_model.filter(|(place, _)| place.offer == offer.key).copied().collect();
         if counted.is_empty() {
@@ -24,7 +24,7 @@ impl Case<'_> {
     }
 
     /// The customer as a learner in force sees them.
-    fn audience(&self, model: &ModelRow) -> Option<Audience> {
+    fn bins_of(&self, model: &ModelRow) -> Option<FeatureBins> {
         let Some(ModelConfig::OnlineLearner(config)) = model.body.typed() else { return None };
         let group = |feature: &StratumFeature| {
             let value = self.evaluate_for_everybody(&feature.expression);
@@ -32,11 +32,11 @@ impl Case<'_> {
             bin.unwrap_or(feature.bins.len()) as u8
         };
         let groups = Groups::of(config.features.iter().map(group));
-        (model.body.status == Status::Active).then_some(Audience { model: model.key, groups })
+        (model.body.status == Status::Active).then_some(FeatureBins { model: model.key, groups })
     }
 
     /// The customer as the learners see them that the flow scores by, or leaves it to.
-    pub(super) fn audiences(&self) -> Vec<Audience> {
+    pub(super) fn feature_bins(&self) -> Vec<FeatureBins> {
         let mut named: Vec<String> = match &self.flow.formula {
             Some(formula) => formula.model_key.iter().cloned().collect(),
             None => self.flow.score.model_keys().map(str::to_owned).collect(),
@@ -50,6 +50,6 @@ impl Case<'_> {
         let mut learners: Vec<&ModelRow> = named.iter().filter_map(|key| self.row(key)).filter(is_learner).collect();
         learners.sort_by_key(|model| model.key);
         learners.dedup_by_key(|model| model.key);
-        learners.into_iter().take(LEARNERS_PER_FLOW).filter_map(|model| self.audience(model)).collect()
+        learners.into_iter().take(LEARNERS_PER_FLOW).filter_map(|model| self.bins_of(model)).collect()
     }
 }

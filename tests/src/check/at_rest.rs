@@ -7,7 +7,7 @@ use std::rc::Rc;
 use proffer_cluster::catalogue::state::MetaState;
 use proffer_cluster::types::group::Group;
 use proffer_engine::keys::ShardId;
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::shard::ShardState;
 
 use super::{Seen, State};

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use proffer_cluster::ports::offload::{Lane, Offload, Running, Step};
+use proffer_cluster::ports::offload::{Offload, Pool, Running, Step};
 use tokio::sync::{Notify, oneshot};
 
 use super::seed::Draws;
@@ -47,7 +47,7 @@ impl SimOffload {
             loop {
                 let job = own.log.lock().expect("no holder panics").pop_front();
                 match job {
-                    Some(job) => own.run(Lane::Log, job).await,
+                    Some(job) => own.run(Pool::Log, job).await,
                     None => own.more.notified().await,
                 }
             }
@@ -58,17 +58,17 @@ impl SimOffload {
 
 impl Shared {
     /// One step in two is done before the next millisecond.
-    fn delay_ms(&self, lane: Lane) -> u64 {
+    fn delay_ms(&self, lane: Pool) -> u64 {
         let slow = match lane {
-            Lane::Log => &self.pace.log_ms,
-            Lane::Bulk | Lane::Background => &self.pace.bulk_ms,
+            Pool::Log => &self.pace.log_ms,
+            Pool::Bulk | Pool::Background => &self.pace.bulk_ms,
         };
         let slow = slow.load(Ordering::SeqCst);
         let slow = if slow == 0 { 0 } else { self.draws.heavy(slow, slow * 8) };
         slow + [0, 0, 0, 0, 0, 1, 1, 1, 1, 3][usize::try_from(self.draws.below(10)).unwrap_or(0)]
     }
 
-    async fn run(&self, lane: Lane, job: Job) {
+    async fn run(&self, lane: Pool, job: Job) {
         for step in job.steps {
             let delay = self.delay_ms(lane);
             if delay > 0 {
@@ -84,18 +84,18 @@ impl Shared {
 }
 
 impl Offload for SimOffload {
-    fn run(&self, lane: Lane, steps: Vec<Step>) -> Running {
+    fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
         let (done, ended) = oneshot::channel();
         let job = Job { steps, done };
         match lane {
-            Lane::Log => {
+            Pool::Log => {
                 self.0.log.lock().expect("no holder panics").push_back(job);
                 self.0.more.notify_one();
             }
-            Lane::Bulk | Lane::Background => {
+            Pool::Bulk | Pool::Background => {
                 let shared = Arc::clone(&self.0);
                 let run: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> =
-                    Box::pin(async move { shared.run(Lane::Bulk, job).await });
+                    Box::pin(async move { shared.run(Pool::Bulk, job).await });
                 tokio::spawn(run);
             }
         }

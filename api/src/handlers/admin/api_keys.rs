@@ -14,8 +14,8 @@ use proffer_engine::value::Value;
 
 use crate::auth::access::{MONITOR, allows};
 use crate::auth::key::KeyText;
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::limits::OVERLAP_SECONDS_MAX;
 use crate::problem::Problem;
 use crate::response::{at_revision, json, no_content};
@@ -90,92 +90,92 @@ fn end(until: Timestamp) -> Option<String> {
 }
 
 /// `GET /api/v1/api-keys`.
-pub async fn list(asked: Arc<Asked>) -> Answered {
-    let catalog = authored(&asked, asked.tenant())?;
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = authored(&ctx, ctx.tenant())?;
     Ok(json(StatusCode::OK, &List { items: catalog.api_keys().map(Listed::from).collect() }))
 }
 
 /// `GET /api/v1/api-keys/{id}`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let catalog = authored(&asked, asked.tenant())?;
-    Ok(json(StatusCode::OK, &Listed::from(known(&asked, &catalog)?)))
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = authored(&ctx, ctx.tenant())?;
+    Ok(json(StatusCode::OK, &Listed::from(known(&ctx, &catalog)?)))
 }
 
 /// `POST /api/v1/api-keys`.
-pub async fn create(asked: Arc<Asked>) -> Answered {
-    create_for(&asked, asked.tenant(), Role::ALL).await
+pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
+    create_for(&ctx, ctx.tenant(), Role::ALL).await
 }
 
 /// Makes a key of a tenant, with some of these roles.
-pub async fn create_for(asked: &Asked, tenant: &TenantId, allowed: &[Role]) -> Answered {
-    let body: Create = typed(&asked.json()?)?;
-    check_rights(asked, &body.roles)?;
+pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role]) -> HandlerResult {
+    let body: Create = typed(&ctx.json()?)?;
+    check_rights(ctx, &body.roles)?;
     if let Some(role) = body.roles.iter().find(|role| !allowed.contains(role)) {
         let message =
             format!("the tenant {tenant} has an administrator, who makes its keys with the role {}", role.as_str());
         return Err(Problem::Forbidden(message).into());
     }
-    let key = KeyText::draw(asked.now(), &*asked.app.config.entropy);
+    let key = KeyText::draw(ctx.now(), &*ctx.app.config.entropy);
     let op = Op::CreateApiKey(NewApiKey {
         id: key.id().to_owned(),
         name: body.name,
         roles: body.roles,
-        mac: asked.app.pepper.mac(key.as_str().as_bytes()),
-        expires_at: body.expires_at.map_or(Timestamp::FOREVER, |moment| instant(asked, &moment)),
+        mac: ctx.app.pepper.mac(key.as_str().as_bytes()),
+        expires_at: body.expires_at.map_or(Timestamp::FOREVER, |moment| instant(ctx, &moment)),
         is_from_file: false,
     });
-    let changed = asked.handle().change(asked.command_for(tenant, op), asked.deadline).await?;
+    let changed = ctx.handle().change(ctx.command_for(tenant, op), ctx.deadline).await?;
     Ok(tell(StatusCode::CREATED, &key, changed.revision))
 }
 
 /// `POST /api/v1/api-keys/{id}/rotate`: another secret, and an end to those before.
-pub async fn rotate(asked: Arc<Asked>) -> Answered {
-    let body = if asked.body.is_empty() { Value::Map(Arc::default()) } else { asked.json()? };
+pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body = if ctx.body.is_empty() { Value::Map(Arc::default()) } else { ctx.json()? };
     let body: Rotate = typed(&body)?;
     if body.overlap_seconds > OVERLAP_SECONDS_MAX {
         return Err(Problem::invalid("/overlapSeconds", format!("must be at most {OVERLAP_SECONDS_MAX}")).into());
     }
-    let id = changeable(&asked)?;
-    let key = KeyText::draw_for(&id, &*asked.app.config.entropy);
+    let id = changeable(&ctx)?;
+    let key = KeyText::draw_for(&id, &*ctx.app.config.entropy);
     let op = Op::RotateApiKey {
         id,
-        mac: asked.app.pepper.mac(key.as_str().as_bytes()),
-        expires_at: body.expires_at.map(|moment| instant(&asked, &moment)),
-        earlier_until: asked.handle().time()?.plus_ms(i64::from(body.overlap_seconds) * SECOND_MS),
+        mac: ctx.app.pepper.mac(key.as_str().as_bytes()),
+        expires_at: body.expires_at.map(|moment| instant(&ctx, &moment)),
+        earlier_until: ctx.handle().time()?.plus_ms(i64::from(body.overlap_seconds) * SECOND_MS),
     };
-    let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
+    let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     Ok(tell(StatusCode::OK, &key, changed.revision))
 }
 
 /// `DELETE /api/v1/api-keys/{id}`: answered when it lets nobody in any more, at any node.
-pub async fn revoke(asked: Arc<Asked>) -> Answered {
-    let op = Op::RevokeApiKey { id: changeable(&asked)? };
-    let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
+pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
+    let op = Op::RevokeApiKey { id: changeable(&ctx)? };
+    let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
 
 /// Where a tenant's keys are: they are in force at once, whatever decides.
-pub(super) fn authored(asked: &Asked, tenant: &TenantId) -> Result<Arc<TenantCatalog>, Problem> {
-    asked.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))
+pub(super) fn authored(ctx: &RequestContext, tenant: &TenantId) -> Result<Arc<TenantCatalog>, Problem> {
+    ctx.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))
 }
 
 /// The key that the path names.
-fn known<'a>(asked: &Asked, catalog: &'a TenantCatalog) -> Result<&'a ApiKey, Problem> {
-    let id = asked.param("id");
+fn known<'a>(ctx: &RequestContext, catalog: &'a TenantCatalog) -> Result<&'a ApiKey, Problem> {
+    let id = ctx.param("id");
     catalog.api_key(id).ok_or_else(|| Problem::not_found(format!("API key {id:?}")))
 }
 
 /// The same for who wants to change it.
-fn changeable(asked: &Asked) -> Result<String, Problem> {
-    let catalog = authored(asked, asked.tenant())?;
-    let key = known(asked, &catalog)?;
-    check_rights(asked, &key.roles)?;
+fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
+    let catalog = authored(ctx, ctx.tenant())?;
+    let key = known(ctx, &catalog)?;
+    check_rights(ctx, &key.roles)?;
     Ok(key.id.clone())
 }
 
 /// Operators have power over all tenants: who is one is not for the administrators of a tenant to say.
-fn check_rights(asked: &Asked, roles: &[Role]) -> Result<(), Problem> {
-    if allows(MONITOR, roles) && !asked.identity.roles.contains(&Role::Operator) {
+fn check_rights(ctx: &RequestContext, roles: &[Role]) -> Result<(), Problem> {
+    if allows(MONITOR, roles) && !ctx.identity.roles.contains(&Role::Operator) {
         return Err(Problem::Forbidden(
             "only an operator makes and ends keys with the role operator or monitor".to_owned(),
         ));
@@ -183,8 +183,8 @@ fn check_rights(asked: &Asked, roles: &[Role]) -> Result<(), Problem> {
     Ok(())
 }
 
-fn instant(asked: &Asked, moment: &Moment) -> Timestamp {
-    Calendar::of(asked.view.catalog.settings()).resolve_end(moment)
+fn instant(ctx: &RequestContext, moment: &Moment) -> Timestamp {
+    Calendar::of(ctx.view.catalog.settings()).resolve_end(moment)
 }
 
 fn tell(status: StatusCode, key: &KeyText, revision: Revision) -> Response {

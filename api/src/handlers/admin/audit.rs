@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_engine::fields::record::Field;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::admin::api_keys::authored;
 use crate::limits::AUDIT_PAGE_MAX;
 use crate::problem::Problem;
@@ -15,8 +15,8 @@ use crate::wire::audit::{AuditEntry, AuditPage, HeadSigner};
 use crate::wire::value::Json;
 
 /// `GET /api/v1/audit?limit&cursor`: oldest first.
-pub async fn list(asked: Arc<Asked>) -> Answered {
-    let number = |member: &str, least: u64, most: u64| match asked.query.get(member).map(str::parse) {
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let number = |member: &str, least: u64, most: u64| match ctx.query.get(member).map(str::parse) {
         None => Ok(None),
         Some(Ok(number)) if (least..=most).contains(&number) => Ok(Some(number)),
         Some(_) => {
@@ -25,7 +25,7 @@ pub async fn list(asked: Arc<Asked>) -> Answered {
     };
     let limit = number("limit", 1, AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_MAX);
     let after = number("cursor", 0, u64::MAX)?.unwrap_or(0);
-    let catalog = authored(&asked, asked.tenant())?;
+    let catalog = authored(&ctx, ctx.tenant())?;
     let entries: Vec<_> = catalog.trail().after(after).take(limit as usize).collect();
     let last = entries.last().map(|entry| entry.number).filter(|last| *last < catalog.trail().head().0);
     let items = entries.into_iter().map(|entry| AuditEntry::from(&**entry)).collect();
@@ -34,9 +34,9 @@ pub async fn list(asked: Arc<Asked>) -> Answered {
 }
 
 /// `GET /api/v1/audit/head`: the last entry, signed.
-pub async fn head(asked: Arc<Asked>) -> Answered {
-    let catalog = authored(&asked, asked.tenant())?;
-    let signer = HeadSigner::of_cluster(&asked.handle().secret());
-    let head = signer.sign(asked.tenant(), catalog.trail().head(), asked.handle().time()?);
+pub async fn head(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = authored(&ctx, ctx.tenant())?;
+    let signer = HeadSigner::of_cluster(&ctx.handle().secret());
+    let head = signer.sign(ctx.tenant(), catalog.trail().head(), ctx.handle().time()?);
     Ok(json(StatusCode::OK, &Json(&head.write())))
 }

@@ -6,18 +6,18 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use proffer_cluster::maintenance::backup::Backup;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::admin::cluster::caller;
 use crate::handlers::lines::{Lines, stream_as};
 use crate::response::json;
 use crate::wire::erasures::Erasures;
 
 /// `GET /cluster/backup`. It is whole if it ends as it says: `proffer backup verify` tells.
-pub async fn take(asked: Arc<Asked>) -> Answered {
-    let place = asked.app.fairness.admit_backup()?;
-    let backup = asked.handle().back_up().await?;
-    tracing::warn!(by = caller(&asked), "a copy of everything is taken");
+pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
+    let place = ctx.app.fairness.admit_backup()?;
+    let backup = ctx.handle().back_up().await?;
+    tracing::warn!(by = caller(&ctx), "a copy of everything is taken");
     Ok(stream_as("application/octet-stream", File(backup), place))
 }
 
@@ -36,8 +36,8 @@ impl Lines for File {
 }
 
 /// `GET /cluster/erasures`.
-pub async fn erasures(asked: Arc<Asked>) -> Answered {
-    let listed_at = asked.handle().time()?;
-    let erasures = asked.handle().erasures(asked.deadline).await?;
+pub async fn erasures(ctx: Arc<RequestContext>) -> HandlerResult {
+    let listed_at = ctx.handle().time()?;
+    let erasures = ctx.handle().erasures(ctx.deadline).await?;
     Ok(json(StatusCode::OK, &Erasures::new(&erasures, listed_at)))
 }

@@ -16,8 +16,8 @@ use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::record;
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::looks_like;
@@ -225,8 +225,8 @@ record! {
 }
 
 /// `GET /cluster/status`.
-pub async fn status(asked: Arc<Asked>) -> Answered {
-    let (report, health) = (asked.handle().report(), asked.handle().status());
+pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (report, health) = (ctx.handle().report(), ctx.handle().status());
     let answer = Status {
         cluster: format!("{:032x}", report.cluster),
         node: NodeName(report.node),
@@ -242,17 +242,17 @@ pub async fn status(asked: Arc<Asked>) -> Answered {
 }
 
 /// `GET /cluster/shards`.
-pub async fn shards(asked: Arc<Asked>) -> Answered {
-    let shards = asked.handle().report().groups.into_iter().map(Shard::from).collect();
+pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
+    let shards = ctx.handle().report().groups.into_iter().map(Shard::from).collect();
     Ok(json(StatusCode::OK, &Shards { shards }))
 }
 
 /// `GET /cluster/locate?customerId=`: of the caller's tenant.
-pub async fn locate(asked: Arc<Asked>) -> Answered {
-    let customer_id = asked.query.get("customerId");
+pub async fn locate(ctx: Arc<RequestContext>) -> HandlerResult {
+    let customer_id = ctx.query.get("customerId");
     let customer_id = customer_id.ok_or_else(|| Problem::invalid("/query/customerId", "is required"))?;
-    let shard = asked.handle().shard_number(asked.tenant(), &CustomerId::new(customer_id));
-    let ClusterReport { groups, nodes, .. } = asked.handle().report();
+    let shard = ctx.handle().shard_number(ctx.tenant(), &CustomerId::new(customer_id));
+    let ClusterReport { groups, nodes, .. } = ctx.handle().report();
     let leader = groups.into_iter().find(|group| group.shard == Some(shard)).and_then(|group| group.leader);
     let address = nodes.into_iter().find(|node| Some(node.node) == leader).map(|node| node.http_address);
     let location = Location { customer_id, shard: shard.0, leader: leader.map(NodeName), http_address: address };
@@ -260,66 +260,66 @@ pub async fn locate(asked: Arc<Asked>) -> Answered {
 }
 
 /// `POST /cluster/nodes/{node}/drain`.
-pub async fn drain(asked: Arc<Asked>) -> Answered {
-    let node = node(&asked)?;
-    operate(&asked, Operation::Drain { node }).await
+pub async fn drain(ctx: Arc<RequestContext>) -> HandlerResult {
+    let node = node(&ctx)?;
+    operate(&ctx, Operation::Drain { node }).await
 }
 
 /// `POST /cluster/nodes/{node}/undrain`.
-pub async fn undrain(asked: Arc<Asked>) -> Answered {
-    let node = node(&asked)?;
-    operate(&asked, Operation::Undrain { node }).await
+pub async fn undrain(ctx: Arc<RequestContext>) -> HandlerResult {
+    let node = node(&ctx)?;
+    operate(&ctx, Operation::Undrain { node }).await
 }
 
 /// `POST /cluster/nodes/{node}/remove {"reduceRedundancy": …}`.
-pub async fn remove(asked: Arc<Asked>) -> Answered {
-    let node = node(&asked)?;
-    let reduce_redundancy = !asked.body.is_empty() && typed::<Remove>(&asked.json()?)?.reduce_redundancy;
-    operate(&asked, Operation::Remove { node, reduce_redundancy }).await
+pub async fn remove(ctx: Arc<RequestContext>) -> HandlerResult {
+    let node = node(&ctx)?;
+    let reduce_redundancy = !ctx.body.is_empty() && typed::<Remove>(&ctx.json()?)?.reduce_redundancy;
+    operate(&ctx, Operation::Remove { node, reduce_redundancy }).await
 }
 
 /// `POST /cluster/shards/{shard}/transfer {"node": "n2"}`.
-pub async fn transfer(asked: Arc<Asked>) -> Answered {
-    let name = asked.param("shard");
+pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
+    let name = ctx.param("shard");
     let group = match (name, name.parse()) {
         (META, _) => Group::Meta,
         (_, Ok(shard)) => Group::Shard(ShardId(shard)),
         (_, Err(_)) => return Err(Problem::invalid("/path/shard", "must be a shard's number, or meta").into()),
     };
-    let body: Transfer = typed(&asked.json()?)?;
-    operate(&asked, Operation::Transfer { group, node: body.node.0 }).await
+    let body: Transfer = typed(&ctx.json()?)?;
+    operate(&ctx, Operation::Transfer { group, node: body.node.0 }).await
 }
 
 /// `POST /cluster/shards/{shard}/recover {"acceptLoss": true}`: begins a shard anew whose majority is lost for good.
-pub async fn recover(asked: Arc<Asked>) -> Answered {
-    let shard = asked.param("shard").parse().map(ShardId);
+pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
+    let shard = ctx.param("shard").parse().map(ShardId);
     let shard = shard.map_err(|_| Problem::invalid("/path/shard", "must be a shard's number"))?;
-    let accept_loss = !asked.body.is_empty() && typed::<Recover>(&asked.json()?)?.accept_loss;
-    told(asked.handle().recover(shard, accept_loss, caller(&asked), asked.deadline).await?)
+    let accept_loss = !ctx.body.is_empty() && typed::<Recover>(&ctx.json()?)?.accept_loss;
+    told(ctx.handle().recover(shard, accept_loss, caller(&ctx), ctx.deadline).await?)
 }
 
 /// `POST /cluster/rebalance`.
-pub async fn rebalance(asked: Arc<Asked>) -> Answered {
-    operate(&asked, Operation::Rebalance).await
+pub async fn rebalance(ctx: Arc<RequestContext>) -> HandlerResult {
+    operate(&ctx, Operation::Rebalance).await
 }
 
-fn node(asked: &Asked) -> Result<u64, Problem> {
-    NodeName::parse(asked.param("node")).map(|name| name.0).ok_or_else(|| Problem::invalid("/path/node", NO_NODE))
+fn node(ctx: &RequestContext) -> Result<u64, Problem> {
+    NodeName::parse(ctx.param("node")).map(|name| name.0).ok_or_else(|| Problem::invalid("/path/node", NO_NODE))
 }
 
 /// Who asks, as logs name them.
-pub fn caller(asked: &Asked) -> String {
-    let Identity { tenant, key, name, .. } = &*asked.identity;
+pub fn caller(ctx: &RequestContext) -> String {
+    let Identity { tenant, key, name, .. } = &*ctx.identity;
     format!("{} of {tenant}", key.as_ref().unwrap_or(name))
 }
 
-async fn operate(asked: &Asked, operation: Operation) -> Answered {
-    tracing::warn!(by = caller(asked), ?operation, "an operator changes the cluster");
-    told(asked.handle().operate(operation, asked.deadline).await?)
+async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
+    tracing::warn!(by = caller(ctx), ?operation, "an operator changes the cluster");
+    told(ctx.handle().operate(operation, ctx.deadline).await?)
 }
 
 /// What was done, or why it was not.
-fn told(done: Result<String, String>) -> Answered {
+fn told(done: Result<String, String>) -> HandlerResult {
     match done {
         Ok(message) => Ok(json(StatusCode::OK, &Done { message })),
         Err(message) => Err(Problem::Conflict { message, faults: Vec::new() }.into()),

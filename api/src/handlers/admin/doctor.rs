@@ -7,8 +7,8 @@ use proffer_cluster::maintenance::doctor::Comparison;
 use proffer_cluster::routing::message::Condition;
 use proffer_cluster::types::group::Group;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::admin::cluster::{NodeName, ShardName};
 use crate::limits::LAST_WORD;
 use crate::response::json;
@@ -83,9 +83,9 @@ impl From<Comparison> for Shard {
 }
 
 /// `GET /cluster/doctor`. One at a time is enough for anybody, and is what bulk requests are limited to: each node encodes all it holds.
-pub async fn diagnose(asked: Arc<Asked>) -> Answered {
-    let deadline = asked.deadline.checked_sub(LAST_WORD).unwrap_or(asked.deadline);
-    let diagnosis = asked.handle().diagnose(deadline).await;
+pub async fn diagnose(ctx: Arc<RequestContext>) -> HandlerResult {
+    let deadline = ctx.deadline.checked_sub(LAST_WORD).unwrap_or(ctx.deadline);
+    let diagnosis = ctx.handle().diagnose(deadline).await;
     let answer = Diagnosis {
         findings: diagnosis.findings(),
         nodes: diagnosis.nodes.into_iter().map(Node::from).collect(),

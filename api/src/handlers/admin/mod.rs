@@ -13,7 +13,7 @@ use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{ADMIN, Access, Content, MONITOR, OPERATE, Takes, bulk, route, write};
 use crate::gate::Routes;
-use crate::response::looks;
+use crate::response::schema_of;
 use crate::wire::audit::{AuditPage, SignedHead};
 use crate::wire::erasures::Erasures;
 
@@ -24,7 +24,7 @@ pub(crate) fn probe_routes(routes: Routes) -> Routes {
         open("/readyz")
             .says("Whether the node decides")
             .query(&["verbose"])
-            .answers(&[200, 503], Content::Json(looks::<probes::Health>)),
+            .answers(&[200, 503], Content::Json(schema_of::<probes::Health>)),
         probes::ready,
     )
 }
@@ -40,7 +40,7 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
             write("POST", "/api/v1/api-keys", ADMIN)
                 .says("Makes an API key and tells it, once")
                 .takes(Takes::Whole(api_keys::Create::shape))
-                .answers(&[201], Content::Json(looks::<api_keys::Told<'_>>)),
+                .answers(&[201], Content::Json(schema_of::<api_keys::Told<'_>>)),
             api_keys::create,
         )
         .on(
@@ -130,14 +130,14 @@ pub(crate) fn cluster_routes(routes: Routes) -> Routes {
             write("POST", "/cluster/tenants", OPERATE)
                 .says("Makes a tenant")
                 .takes(Takes::Whole(tenants::Create::shape))
-                .answers(&[201], Content::Json(looks::<tenants::Created<'_>>)),
+                .answers(&[201], Content::Json(schema_of::<tenants::Created<'_>>)),
             tenants::create,
         )
 .on(
             write("POST", "/cluster/tenants/{tenant}/api-keys", OPERATE)
                 .says("Makes an operator's key, or the first administrator's of a tenant, and tells it, once")
                 .takes(Takes::Whole(api_keys::Create::shape))
-                .answers(&[201], Content::Json(looks::<api_keys::Told<'_>>)),
+                .answers(&[201], Content::Json(schema_of::<api_keys::Told<'_>>)),
             tenants::create_key,
         );
     quotas::serve(routes)

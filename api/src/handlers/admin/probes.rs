@@ -7,7 +7,7 @@ use axum::response::Response;
 use proffer_cluster::requests::Status;
 
 use crate::context::app::App;
-use crate::context::request::Queried;
+use crate::context::request::QueryParams;
 use crate::problem::Problem;
 use crate::response::json;
 
@@ -51,12 +51,12 @@ pub fn alive() -> Response {
 }
 
 /// The process answers.
-pub async fn live(_: Arc<App>, _: Queried) -> Result<Response, Problem> {
+pub async fn live(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     Ok(alive())
 }
 
 /// The node decides: 200, else 503. `?verbose` says why not.
-pub async fn ready(app: Arc<App>, query: Queried) -> Result<Response, Problem> {
+pub async fn ready(app: Arc<App>, query: QueryParams) -> Result<Response, Problem> {
     let status = app.handle.status();
     let (code, word) = match status.ready {
         true => (StatusCode::OK, "ready"),

@@ -10,8 +10,8 @@ use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::{Quotas, TableUse};
 
 use crate::auth::access::{Content, MONITOR, OPERATE, TENANT, Takes, route, write};
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::gate::Routes;
 use crate::problem::Problem;
 use crate::response::{at_revision, json};
@@ -52,25 +52,25 @@ struct UsedTable {
 }
 
 /// Returns the tenant of the path, else the caller's.
-fn tenant(asked: &Asked) -> Result<Arc<TenantView>, Problem> {
-    let Some((_, name)) = asked.path.first() else { return Ok(Arc::clone(&asked.view)) };
-    asked.handle().tenant(&TenantId::new(name)).ok_or_else(|| Problem::not_found(format!("tenant {name:?}")))
+fn tenant(ctx: &RequestContext) -> Result<Arc<TenantView>, Problem> {
+    let Some((_, name)) = ctx.path.first() else { return Ok(Arc::clone(&ctx.view)) };
+    ctx.handle().tenant(&TenantId::new(name)).ok_or_else(|| Problem::not_found(format!("tenant {name:?}")))
 }
 
-async fn get(asked: Arc<Asked>) -> Answered {
-    Ok(json(StatusCode::OK, &Json(&tenant(&asked)?.catalog.quotas().write())))
+async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    Ok(json(StatusCode::OK, &Json(&tenant(&ctx)?.catalog.quotas().write())))
 }
 
-async fn put(asked: Arc<Asked>) -> Answered {
-    let command = asked.command_for(&tenant(&asked)?.tenant, Op::UpdateQuotas { patch: asked.json()? });
-    let changed = asked.handle().change(command, asked.deadline).await?;
-    Ok(at_revision(get(asked).await?, changed.revision))
+async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
+    let command = ctx.command_for(&tenant(&ctx)?.tenant, Op::UpdateQuotas { patch: ctx.json()? });
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
+    Ok(at_revision(get(ctx).await?, changed.revision))
 }
 
-async fn usage(asked: Arc<Asked>) -> Answered {
-    let view = tenant(&asked)?;
-    let mut tables = asked.handle().usage(&view, asked.deadline).await?;
-    tables.extend(asked.app.usage(&view.tenant));
+async fn usage(ctx: Arc<RequestContext>) -> HandlerResult {
+    let view = tenant(&ctx)?;
+    let mut tables = ctx.handle().usage(&view, ctx.deadline).await?;
+    tables.extend(ctx.app.usage(&view.tenant));
     let items = tables.into_iter().map(|TableUse { table, used, limit }| UsedTable { table, used, limit }).collect();
     Ok(json(StatusCode::OK, &Usage { items }))
 }

@@ -8,8 +8,8 @@ use proffer_engine::catalog::{Op, Role};
 use proffer_engine::keys::TenantId;
 use proffer_engine::record;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::handlers::admin::api_keys::{authored, create_for};
 use crate::response::{at_revision, json};
 
@@ -42,8 +42,8 @@ pub(super) struct Created<'a> {
 }
 
 /// `GET /cluster/tenants`.
-pub async fn list(asked: Arc<Asked>) -> Answered {
-    let views = asked.handle().tenants().into_iter().filter_map(|tenant| asked.handle().tenant(&tenant));
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let views = ctx.handle().tenants().into_iter().filter_map(|tenant| ctx.handle().tenant(&tenant));
     let items = views.map(|view| Listed {
         tenant: view.tenant.to_string(),
         created_at: iso(view.catalog.created_at()),
@@ -53,17 +53,17 @@ pub async fn list(asked: Arc<Asked>) -> Answered {
 }
 
 /// `POST /cluster/tenants`.
-pub async fn create(asked: Arc<Asked>) -> Answered {
-    let Create { tenant } = typed(&asked.json()?)?;
-    let command = asked.command_for(&TenantId::new(&tenant), Op::CreateTenant);
-    let changed = asked.handle().change(command, asked.deadline).await?;
+pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
+    let Create { tenant } = typed(&ctx.json()?)?;
+    let command = ctx.command_for(&TenantId::new(&tenant), Op::CreateTenant);
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
     Ok(at_revision(json(StatusCode::CREATED, &Created { tenant: &tenant }), changed.revision))
 }
 
 /// `POST /cluster/tenants/{tenant}/api-keys`: other operators' keys, and those of a tenant that has no administrator yet, or lost all.
-pub async fn create_key(asked: Arc<Asked>) -> Answered {
-    let tenant = TenantId::new(asked.param("tenant"));
-    let now = asked.handle().time()?;
-    let is_administered = authored(&asked, &tenant)?.api_keys().any(|key| key.lets_an_admin_in(now));
-    create_for(&asked, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
+pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
+    let tenant = TenantId::new(ctx.param("tenant"));
+    let now = ctx.handle().time()?;
+    let is_administered = authored(&ctx, &tenant)?.api_keys().any(|key| key.lets_an_admin_in(now));
+    create_for(&ctx, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
 }

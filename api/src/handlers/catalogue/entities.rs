@@ -11,8 +11,8 @@ use proffer_engine::model::Status;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::gate::Routes;
 use crate::handlers::pages::limit;
 use crate::handlers::warnings;
@@ -25,15 +25,15 @@ use crate::wire::value::Json;
 /// The seven routes of a kind.
 pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static str) -> Routes {
     routes
-        .on(listed(route("GET", all, READ), kind).query(&LISTED), move |asked| list(asked, kind))
-        .on(created(write("POST", all, WRITE), kind), move |asked| create(asked, kind))
-        .on(updated(access::update(all), kind), move |asked| update(asked, kind))
-        .on(deleted(write("DELETE", all, WRITE)).query(&["id", "force"]).needs(&["id"]), move |asked| {
-            delete_named(asked, kind)
+        .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
+        .on(created(write("POST", all, WRITE), kind), move |ctx| create(ctx, kind))
+        .on(updated(access::update(all), kind), move |ctx| update(ctx, kind))
+        .on(deleted(write("DELETE", all, WRITE)).query(&["id", "force"]).needs(&["id"]), move |ctx| {
+            delete_named(ctx, kind)
         })
-        .on(found(route("GET", one, READ), kind), move |asked| get(asked, kind))
-        .on(updated(access::update(one), kind), move |asked| update(asked, kind))
-        .on(deleted(write("DELETE", one, WRITE)), move |asked| delete(asked, kind))
+        .on(found(route("GET", one, READ), kind), move |ctx| get(ctx, kind))
+        .on(updated(access::update(one), kind), move |ctx| update(ctx, kind))
+        .on(deleted(write("DELETE", one, WRITE)), move |ctx| delete(ctx, kind))
 }
 
 const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
@@ -69,72 +69,72 @@ pub const fn deleted(route: Route) -> Route {
     route.says("Removes one").query(&["force"])
 }
 
-async fn create(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    let body = asked.json()?;
-    let id = entity_id(kind.id_prefix(), asked.now(), &*asked.app.config.entropy);
-    change(&asked, kind, StatusCode::CREATED, Op::Create { kind, id, body }).await
+async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let body = ctx.json()?;
+    let id = entity_id(kind.id_prefix(), ctx.now(), &*ctx.app.config.entropy);
+    change(&ctx, kind, StatusCode::CREATED, Op::Create { kind, id, body }).await
 }
 
-async fn update(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    let patch = asked.json()?;
-    let id = id_of(&asked.view.catalog, kind, &id_of_write(asked.param("id"), &patch)?)?;
-    let expected = if_match(&asked.headers)?;
-    change(&asked, kind, StatusCode::OK, Op::Update { kind, id, patch, expected }).await
+async fn update(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let patch = ctx.json()?;
+    let id = id_of(&ctx.view.catalog, kind, &id_of_write(ctx.param("id"), &patch)?)?;
+    let expected = if_match(&ctx.headers)?;
+    change(&ctx, kind, StatusCode::OK, Op::Update { kind, id, patch, expected }).await
 }
 
-async fn get(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    let id = asked.param("id");
-    let entity = asked.view.catalog.get(kind, id).ok_or_else(|| unknown(kind, id))?;
+async fn get(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let id = ctx.param("id");
+    let entity = ctx.view.catalog.get(kind, id).ok_or_else(|| unknown(kind, id))?;
     Ok(entity_response(StatusCode::OK, &entity))
 }
 
-async fn delete_named(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    let id = asked.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?;
-    delete_one(&asked, kind, id_of(&asked.view.catalog, kind, id)?).await
+async fn delete_named(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let id = ctx.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?;
+    delete_one(&ctx, kind, id_of(&ctx.view.catalog, kind, id)?).await
 }
 
-async fn delete(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    let id = asked.param("id").to_owned();
-    delete_one(&asked, kind, id).await
+async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    let id = ctx.param("id").to_owned();
+    delete_one(&ctx, kind, id).await
 }
 
 /// Deletes; whether an offer has history is asked of all shards first.
-pub async fn delete_one(asked: &Asked, kind: EntityKind, id: String) -> Answered {
-    let force = asked.query.flag("force")?;
-    let offer = asked.view.catalog.offers().key_of(&id);
+pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
+    let force = ctx.query.flag("force")?;
+    let offer = ctx.view.catalog.offers().key_of(&id);
     let has_history = match offer {
         Some(offer) if kind == EntityKind::Offer && !force => {
-            asked.handle().has_history(asked.tenant(), offer, asked.deadline).await?
+            ctx.handle().has_history(ctx.tenant(), offer, ctx.deadline).await?
         }
         Some(_) | None => false,
     };
-    let command = asked.command(Op::Delete { kind, id, force, has_history });
-    let changed = asked.handle().change(command, asked.deadline).await?;
+    let command = ctx.command(Op::Delete { kind, id, force, has_history });
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
 
-async fn list(asked: Arc<Asked>, kind: EntityKind) -> Answered {
-    page(&asked, kind, asked.query.get("categoryId"))
+async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
+    page(&ctx, kind, ctx.query.get("categoryId"))
 }
 
 /// A page of a list.
-pub fn page(asked: &Asked, kind: EntityKind, category: Option<&str>) -> Answered {
-    let status = match asked.query.get("status") {
+pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> HandlerResult {
+    let status = match ctx.query.get("status") {
         None => None,
         Some(word) => Some(Status::parse(word).ok_or_else(|| {
             let words = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(" ");
             Problem::invalid("/query/status", format!("must be one of {words}"))
         })?),
     };
-    let tags = asked.query.get("tags").into_iter().flat_map(|tags| tags.split(',')).map(str::trim);
+    let tags = ctx.query.get("tags").into_iter().flat_map(|tags| tags.split(',')).map(str::trim);
     let filter = Filter {
         status,
         category_id: category.map(str::to_owned),
         tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
-        limit: Some(limit(asked)?),
-        cursor: asked.query.get("cursor").map(str::to_owned),
+        limit: Some(limit(ctx)?),
+        cursor: ctx.query.get("cursor").map(str::to_owned),
     };
-    let page = asked.view.catalog.list(kind, &filter);
+    let page = ctx.view.catalog.list(kind, &filter);
     let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
     let answer = List { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
     Ok(json(StatusCode::OK, &answer))
@@ -148,15 +148,15 @@ struct List<'a> {
 }
 
 /// Makes a change and answers with the entity as it is then.
-pub async fn change(asked: &Asked, kind: EntityKind, status: StatusCode, op: Op) -> Answered {
-    let changed = asked.handle().change(asked.command(op), asked.deadline).await?;
-    let in_force = asked.handle().revision();
-    let view = asked.handle().tenant(asked.tenant());
+pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
+    let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
+    let in_force = ctx.handle().revision();
+    let view = ctx.handle().tenant(ctx.tenant());
     let mut entity = None;
     if let Some(view) = view {
         let mut found = Vec::from_iter(view.catalog.warning(kind, &changed.id));
-        found.extend(warnings::of_names(asked, view.catalog.attributes_read(kind, &changed.id)).await);
-        found.extend(warnings::of_work(asked, kind, std::slice::from_ref(&changed.id)).await);
+        found.extend(warnings::of_names(ctx, view.catalog.attributes_read(kind, &changed.id)).await);
+        found.extend(warnings::of_work(ctx, kind, std::slice::from_ref(&changed.id)).await);
         entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
     }
     Ok(describe_changed(&changed, in_force, entity, status))

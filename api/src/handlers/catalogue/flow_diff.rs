@@ -8,8 +8,8 @@ use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::FlowKey;
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::catalogue::entities;
 use crate::problem::Problem;
 use crate::response::json;
@@ -35,14 +35,14 @@ struct Change<'a> {
 }
 
 /// `GET /decision-flows/{id}/diff?from&to`: each a version's number or `draft`.
-pub async fn diff(asked: Arc<Asked>) -> Answered {
-    let catalog = &*asked.view.catalog;
-    let id = asked.param("id");
+pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = &*ctx.view.catalog;
+    let id = ctx.param("id");
     let flow = catalog.find(EntityKind::Flow, id).and_then(|id| catalog.flows().key_of(&id));
     let flow = flow.ok_or_else(|| entities::unknown(EntityKind::Flow, id))?;
     let side = |name: &'static str| {
         let pointer = format!("/query/{name}");
-        let which = asked.query.get(name).ok_or_else(|| Problem::invalid(&pointer, "is required"))?;
+        let which = ctx.query.get(name).ok_or_else(|| Problem::invalid(&pointer, "is required"))?;
         let found = config(catalog, flow, which);
         let why = || Problem::invalid(&pointer, format!("is neither a version of the flow nor draft: {which:?}"));
         found.map(|found| (which, found)).ok_or_else(why)

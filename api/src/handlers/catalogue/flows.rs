@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::record;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::handlers::catalogue::entities;
 use crate::response::json;
 use crate::wire::field::Name;
@@ -31,23 +31,23 @@ record! {
 }
 
 /// `POST /decision-flows/publish {id}`.
-pub async fn publish_named(asked: Arc<Asked>) -> Answered {
-    let body: Publish = typed(&asked.json()?)?;
-    let id = id_of(&asked.view.catalog, EntityKind::Flow, &body.id.0)?;
-    entities::change(&asked, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
+pub async fn publish_named(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body: Publish = typed(&ctx.json()?)?;
+    let id = id_of(&ctx.view.catalog, EntityKind::Flow, &body.id.0)?;
+    entities::change(&ctx, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
 }
 
 /// `POST /decision-flows/{id}/publish`.
-pub async fn publish(asked: Arc<Asked>) -> Answered {
-    let id = asked.param("id").to_owned();
-    entities::change(&asked, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
+pub async fn publish(ctx: Arc<RequestContext>) -> HandlerResult {
+    let id = ctx.param("id").to_owned();
+    entities::change(&ctx, EntityKind::Flow, StatusCode::OK, Op::PublishFlow { id }).await
 }
 
 /// `POST /decision-flows/{id}/rollback {version}`: appends that version as the newest.
-pub async fn roll_back(asked: Arc<Asked>) -> Answered {
-    let body: RollBack = typed(&asked.json()?)?;
-    let op = Op::RollbackFlow { id: asked.param("id").to_owned(), version: body.version };
-    entities::change(&asked, EntityKind::Flow, StatusCode::OK, op).await
+pub async fn roll_back(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body: RollBack = typed(&ctx.json()?)?;
+    let op = Op::RollbackFlow { id: ctx.param("id").to_owned(), version: body.version };
+    entities::change(&ctx, EntityKind::Flow, StatusCode::OK, op).await
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -58,9 +58,9 @@ pub(super) struct Versions<'a> {
 }
 
 /// `GET /decision-flows/{id}/versions`: oldest first; by id or key.
-pub async fn versions(asked: Arc<Asked>) -> Answered {
-    let catalog = &*asked.view.catalog;
-    let id = asked.param("id");
+pub async fn versions(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = &*ctx.view.catalog;
+    let id = ctx.param("id");
     let flow = catalog.find(EntityKind::Flow, id);
     let versions = flow.and_then(|id| catalog.versions_value(&id));
     let versions = versions.ok_or_else(|| entities::unknown(EntityKind::Flow, id))?;

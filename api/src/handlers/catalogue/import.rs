@@ -15,8 +15,8 @@ use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, allows};
-use crate::context::handler_error::Answered;
-use crate::context::request::{Accepted, Asked};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{Accepted, RequestContext};
 use crate::handlers::catalogue::matching::{Spellings, existing};
 use crate::handlers::catalogue::rows;
 use crate::handlers::customers::preferences;
@@ -127,39 +127,39 @@ pub(super) struct ImportedCatalogue {
 }
 
 /// `POST /api/v1/import/{kind}?dryRun=`: NDJSON of one kind.
-pub async fn import(asked: Arc<Asked>) -> Answered {
-    let dry_run = asked.query.flag("dryRun")?;
-    let name = asked.param("kind").to_owned();
+pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
+    let dry_run = ctx.query.flag("dryRun")?;
+    let name = ctx.param("kind").to_owned();
     let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("kind {name:?}")))?;
-    check_role(&asked, std::slice::from_ref(&kind))?;
-    let plan = run_paced(&asked, move |asked, pace| {
+    check_role(&ctx, std::slice::from_ref(&kind))?;
+    let plan = run_paced(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
-        let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad, pace);
-        Plan::of(asked, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
+        let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
+        Plan::of(ctx, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
     })
     .await?;
-    let (mut imported, revision) = plan.carry_out(&asked).await?;
+    let (mut imported, revision) = plan.carry_out(&ctx).await?;
     let imported = imported.pop().expect("one batch has one result");
     Ok(at_revision(json(StatusCode::OK, &imported), revision))
 }
 
 /// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
-pub async fn import_catalogue(asked: Arc<Asked>) -> Answered {
-    let dry_run = asked.query.flag("dryRun")?;
-    let plan = run_paced(&asked, move |asked, pace| {
+pub async fn import_catalogue(ctx: Arc<RequestContext>) -> HandlerResult {
+    let dry_run = ctx.query.flag("dryRun")?;
+    let plan = run_paced(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
-        let batches = read_catalogue(asked.bytes(Accepted::Json)?, &mut bad)?;
-        check_role(asked, batches.iter().map(|batch| &batch.kind))?;
-        Plan::of(asked, batches, Naming::KindsAndLines, bad, dry_run, pace)
+        let batches = read_catalogue(ctx.bytes(Accepted::Json)?, &mut bad)?;
+        check_role(ctx, batches.iter().map(|batch| &batch.kind))?;
+        Plan::of(ctx, batches, Naming::KindsAndLines, bad, dry_run, pace)
     })
     .await?;
-    let (kinds, revision) = plan.carry_out(&asked).await?;
+    let (kinds, revision) = plan.carry_out(&ctx).await?;
     Ok(at_revision(json(StatusCode::OK, &ImportedCatalogue { dry_run, kinds }), revision))
 }
 
-fn check_role<'a>(asked: &Asked, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
+fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
     let is_authored = |kind: &Kind| matches!(kind, Kind::Entity(_));
-    if kinds.into_iter().any(is_authored) && !allows(AUTHORS, &asked.identity.roles) {
+    if kinds.into_iter().any(is_authored) && !allows(AUTHORS, &ctx.identity.roles) {
         return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
     }
     Ok(())
@@ -237,15 +237,14 @@ struct Plan {
 impl Plan {
     /// Tries all of it.
     fn of(
-        asked: &Asked,
+        ctx: &RequestContext,
         batches: Vec<Batch>,
         naming: Naming,
         mut bad: BadLines,
         dry_run: bool,
         pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
-        let mut trial =
-            Trial::of(asked, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, asked.query.flag("replace")?, pace);
+        let mut trial = Trial::of(ctx, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, ctx.query.flag("replace")?, pace);
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
         for mut batch in batches {
             if naming == Naming::KindsAndLines {
@@ -278,20 +277,20 @@ impl Plan {
     }
 
     /// Writes it, unless it was only to be tried.
-    async fn carry_out(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
-        let (mut imported, revision) = self.write(asked).await?;
+    async fn carry_out(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
+        let (mut imported, revision) = self.write(ctx).await?;
         for kind in &mut imported {
             if let Some(written) = EntityKind::parse(&kind.kind).filter(|_| !kind.dry_run) {
-                kind.warnings.extend(warnings::of_work(asked, written, &kind.ids).await);
+                kind.warnings.extend(warnings::of_work(ctx, written, &kind.ids).await);
             }
-            kind.warnings.extend(warnings::of_names(asked, std::mem::take(&mut kind.reads)).await);
+            kind.warnings.extend(warnings::of_names(ctx, std::mem::take(&mut kind.reads)).await);
         }
         Ok((imported, revision))
     }
 
-    async fn write(self, asked: &Asked) -> Result<(Vec<Imported>, Revision), Problem> {
+    async fn write(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
         let Plan { batches, imported, naming, dry_run } = self;
-        let mut revision = asked.handle().revision();
+        let mut revision = ctx.handle().revision();
         if dry_run {
             return Ok((imported, revision));
         }
@@ -300,13 +299,13 @@ impl Plan {
         for (Batch { name, lines, .. }, writes) in batches {
             let kind = (naming == Naming::KindsAndLines).then_some(name.as_str());
             let written = match writes {
-                Writes::Entities(commands) => write_entities(asked, commands, kind, &lines, &mut revision).await,
+                Writes::Entities(commands) => write_entities(ctx, commands, kind, &lines, &mut revision).await,
                 Writes::Profiles(writes) => {
-                    let written = asked.handle().patch_profiles(asked.tenant(), writes, asked.deadline).await;
+                    let written = ctx.handle().patch_profiles(ctx.tenant(), writes, ctx.deadline).await;
                     written.map_err(|error| part_written(error, kind, &lines))
                 }
-                Writes::OptOuts => write_opt_outs(asked, kind, &lines).await,
-                Writes::Rows(schema) => write_rows(asked, &schema, kind, &lines).await,
+                Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await,
+                Writes::Rows(schema) => write_rows(ctx, &schema, kind, &lines).await,
             };
             match written {
                 Ok(count) => applied += count,
@@ -326,7 +325,7 @@ impl Plan {
 
 /// Writes what was tried. Somebody else may have written in between: then a line may be refused, and those after it are not.
 async fn write_entities(
-    asked: &Asked,
+    ctx: &RequestContext,
     commands: Vec<Command>,
     kind: Option<&str>,
     lines: &[Line],
@@ -335,7 +334,7 @@ async fn write_entities(
     let asked_for = commands.len();
     let mut applied = 0;
     let (mut refused, mut cause) = (Vec::new(), None);
-    for (index, change) in asked.handle().change_many(commands, asked.deadline).await?.into_iter().enumerate() {
+    for (index, change) in ctx.handle().change_many(commands, ctx.deadline).await?.into_iter().enumerate() {
         match change {
             Ok(changed) => {
                 applied += 1;
@@ -359,11 +358,11 @@ async fn write_entities(
     }
 }
 
-async fn write_opt_outs(asked: &Asked, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     let mut bad = BadLines::default();
-    let mut patches = plan_opt_outs(asked, &asked.renewed()?.view.catalog, lines, &mut bad, &|| ());
+    let mut patches = plan_opt_outs(ctx, &ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
     bad.into_result()?;
-    let write = |patches| asked.handle().patch_profiles(asked.tenant(), patches, asked.deadline);
+    let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
     let mut written = write(patches.clone()).await;
     // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
     if let Err(proffer_cluster::Error::Partial { refused, .. }) = &written {
@@ -377,14 +376,14 @@ async fn write_opt_outs(asked: &Asked, kind: Option<&str>, lines: &[Line]) -> Re
     written.map_err(|error| part_written(error, kind, lines))
 }
 
-async fn write_rows(asked: &Asked, schema: &str, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
-    let view = asked.handle().tenant(asked.tenant());
-    let catalog = &view.as_ref().unwrap_or(&asked.view).catalog;
-    let schema = rows::schema(asked, catalog, schema)?;
+async fn write_rows(ctx: &RequestContext, schema: &str, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+    let view = ctx.handle().tenant(ctx.tenant());
+    let catalog = &view.as_ref().unwrap_or(&ctx.view).catalog;
+    let schema = rows::schema(ctx, catalog, schema)?;
     let mut bad = BadLines::default();
-    let rows = rows::check(catalog, &schema, lines, asked.query.flag("replace")?, &mut bad, &|| ())?;
+    let rows = rows::check(catalog, &schema, lines, ctx.query.flag("replace")?, &mut bad, &|| ())?;
     bad.into_result()?;
-    rows::write(asked, rows, kind, lines).await
+    rows::write(ctx, rows, kind, lines).await
 }
 
 /// What is said of a bulk write that failed, with the lines that were refused.
@@ -407,7 +406,7 @@ pub fn whole(message: &str) -> Fault {
 
 /// A copy of the tenant's catalogue that takes every line first: what refers to an earlier line finds it there.
 struct Trial<'a> {
-    asked: &'a Asked,
+    ctx: &'a RequestContext,
     catalog: Catalog,
     revision: Revision,
     /// So many changes of a kind are told.
@@ -418,14 +417,14 @@ struct Trial<'a> {
 }
 
 impl<'a> Trial<'a> {
-    fn of(asked: &'a Asked, told: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
-        let view = &asked.view;
+    fn of(ctx: &'a RequestContext, told: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
+        let view = &ctx.view;
         let catalog = Catalog::trial(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        Trial { asked, catalog, revision: Revision(view.revision.0 + 1), told, replace, pace }
+        Trial { ctx, catalog, revision: Revision(view.revision.0 + 1), told, replace, pace }
     }
 
     fn tenant(&self) -> &TenantCatalog {
-        self.catalog.tenant(self.asked.tenant()).expect("the trial is of this tenant")
+        self.catalog.tenant(self.ctx.tenant()).expect("the trial is of this tenant")
     }
 
     /// Whether a line is of a model that names others: it comes after them.
@@ -447,18 +446,18 @@ impl<'a> Trial<'a> {
                 (Writes::Entities(commands), tried)
             }
             Kind::Profiles => (
-                Writes::Profiles(plan_profiles(self.asked, &batch.lines, self.replace, bad, self.pace)),
+                Writes::Profiles(plan_profiles(self.ctx, &batch.lines, self.replace, bad, self.pace)),
                 Tried::default(),
             ),
             Kind::OptOuts if self.replace => {
                 return Err(Problem::invalid("/query/replace", "is not for opt-outs: lift one with optedOut false"));
             }
             Kind::OptOuts => {
-                plan_opt_outs(self.asked, self.tenant(), &batch.lines, bad, self.pace);
+                plan_opt_outs(self.ctx, self.tenant(), &batch.lines, bad, self.pace);
                 (Writes::OptOuts, Tried::default())
             }
             Kind::Rows(schema) => {
-                let found = rows::schema(self.asked, self.tenant(), schema)?;
+                let found = rows::schema(self.ctx, self.tenant(), schema)?;
                 rows::check(self.tenant(), &found, &batch.lines, self.replace, bad, self.pace)?;
                 (Writes::Rows(schema.clone()), Tried::default())
             }
@@ -518,11 +517,11 @@ impl<'a> Trial<'a> {
                 Some(id) => Op::Update { kind, patch: self.patch_of(kind, &id, &line), id, expected: None },
                 None => {
                     tried.created += 1;
-                    let fresh = || entity_id(kind.id_prefix(), self.asked.now(), &*self.asked.app.config.entropy);
+                    let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);
                     Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
                 }
             };
-            let command = self.asked.command(op);
+            let command = self.ctx.command(op);
             match self.catalog.apply(self.revision, &command) {
                 Ok(changed) => {
                     tried.warnings.extend(self.tenant().warning(kind, &changed.id));
@@ -562,7 +561,7 @@ fn tells_news(members: &Value) -> bool {
 }
 
 fn plan_profiles(
-    asked: &Asked,
+    ctx: &RequestContext,
     lines: &[Line],
     replace: bool,
     bad: &mut BadLines,
@@ -573,14 +572,14 @@ fn plan_profiles(
         if line.members().get("customerId").is_none_or(Value::is_null) {
             faults.add_at("customerId", "is required");
         }
-        let (customer, patch) = profiles::read_patch(asked, &line.value, replaces, faults)?;
+        let (customer, patch) = profiles::read_patch(ctx, &line.value, replaces, faults)?;
         Some((customer?, patch))
     };
     lines.iter().inspect(|_| pace()).filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
 }
 
 fn plan_opt_outs(
-    asked: &Asked,
+    ctx: &RequestContext,
     catalog: &TenantCatalog,
     lines: &[Line],
     bad: &mut BadLines,
@@ -589,6 +588,6 @@ fn plan_opt_outs(
     lines
         .iter()
         .inspect(|_| pace())
-        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(asked, catalog, &line.value, faults)))
+        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(ctx, catalog, &line.value, faults)))
         .collect()
 }

@@ -116,7 +116,7 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
 pub(crate) fn import_routes(routes: Routes) -> Routes {
     routes
         .on(
-            Route { authors: true, ..bulk("POST", "/api/v1/import", LOAD) }
+            Route { writes_catalogue: true, ..bulk("POST", "/api/v1/import", LOAD) }
                 .says("Writes entities of several kinds, all or none")
                 .query(&["dryRun", "replace"])
                 .takes(Takes::Catalogue)
@@ -124,7 +124,7 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
             import::import_catalogue,
         )
         .on(
-            Route { authors: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
+            Route { writes_catalogue: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
                 .says("Writes entities of a kind, profiles or opt-outs, all or none")
                 .query(&["dryRun", "replace"])
                 .takes(Takes::Lines)

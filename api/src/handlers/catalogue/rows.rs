@@ -14,8 +14,8 @@ use proffer_engine::profile::apply::are_values_storable;
 use proffer_engine::value::{Members, Value};
 
 use crate::auth::access::{Access, allows};
-use crate::context::handler_error::Answered;
-use crate::context::request::{Accepted, Asked};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{Accepted, RequestContext};
 use crate::gate::wait_everywhere;
 use crate::handlers::catalogue::entities;
 use crate::handlers::catalogue::import::{part_written, whole};
@@ -54,26 +54,26 @@ pub struct SharedRows {
 }
 
 /// `POST /api/v1/schemas/{id}/rows?dryRun&replace`. A line changes the columns that it gives; visible to the next decision on any node once answered.
-pub async fn put(asked: Arc<Asked>) -> Answered {
-    let dry_run = asked.query.flag("dryRun")?;
-    let schema = schema(&asked, &asked.view.catalog, asked.param("id"))?;
-    let (lines, rows) = run_paced(&asked, move |asked, pace| {
+pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
+    let dry_run = ctx.query.flag("dryRun")?;
+    let schema = schema(&ctx, &ctx.view.catalog, ctx.param("id"))?;
+    let (lines, rows) = run_paced(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
-        let lines = lines::read(asked.bytes(Accepted::Lines)?, &mut bad, pace);
-        let rows = check(&asked.view.catalog, &schema, &lines, asked.query.flag("replace")?, &mut bad, pace)?;
+        let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
+        let rows = check(&ctx.view.catalog, &schema, &lines, ctx.query.flag("replace")?, &mut bad, pace)?;
         bad.into_result().map(|()| (lines, rows))
     })
     .await?;
     if !dry_run {
-        write(&asked, rows, None, &lines).await?;
+        write(&ctx, rows, None, &lines).await?;
     }
     Ok(json(StatusCode::OK, &Stored { rows: lines.len(), dry_run }))
 }
 
 /// `GET /api/v1/schemas/{id}/rows/{name}`: a reference row by the value of its unique field.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let (id, name) = (asked.param("id"), asked.param("name"));
-    let catalog = &asked.view.catalog;
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (id, name) = (ctx.param("id"), ctx.param("name"));
+    let catalog = &ctx.view.catalog;
     let schema = find(catalog, id)?;
     let row = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name));
     let row = row.ok_or_else(|| Problem::not_found(format!("row {name:?} of a reference schema {id:?}")))?;
@@ -82,21 +82,21 @@ pub async fn get(asked: Arc<Asked>) -> Answered {
 }
 
 /// `DELETE /api/v1/schemas/{id}/rows/{name}`: no decision reads the row once answered.
-pub async fn delete(asked: Arc<Asked>) -> Answered {
-    let name = asked.param("name").to_owned();
-    delete_rows(&asked, Some(name)).await
+pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
+    let name = ctx.param("name").to_owned();
+    delete_rows(&ctx, Some(name)).await
 }
 
 /// `DELETE /api/v1/schemas/{id}/rows`: all rows of a reference schema.
-pub async fn delete_all(asked: Arc<Asked>) -> Answered {
-    delete_rows(&asked, None).await
+pub async fn delete_all(ctx: Arc<RequestContext>) -> HandlerResult {
+    delete_rows(&ctx, None).await
 }
 
-async fn delete_rows(asked: &Asked, name: Option<String>) -> Answered {
-    let schema = find(&asked.view.catalog, asked.param("id"))?.id.clone();
-    let command = asked.command(Op::DeleteRows { schema, name });
-    let changed = asked.handle().change(command, asked.deadline).await?;
-    wait_everywhere(&asked.app, changed.revision, asked.deadline).await?;
+async fn delete_rows(ctx: &RequestContext, name: Option<String>) -> HandlerResult {
+    let schema = find(&ctx.view.catalog, ctx.param("id"))?.id.clone();
+    let command = ctx.command(Op::DeleteRows { schema, name });
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
+    wait_everywhere(&ctx.app, changed.revision, ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
 
@@ -106,9 +106,13 @@ fn find(catalog: &TenantCatalog, id: &str) -> Result<Arc<Entity<SchemaKey, Schem
 }
 
 /// The schema of this id or name, if the caller may write its rows.
-pub fn schema(asked: &Asked, catalog: &TenantCatalog, id: &str) -> Result<Arc<Entity<SchemaKey, Schema>>, Problem> {
+pub fn schema(
+    ctx: &RequestContext,
+    catalog: &TenantCatalog,
+    id: &str,
+) -> Result<Arc<Entity<SchemaKey, Schema>>, Problem> {
     let schema = find(catalog, id)?;
-    if schema.body.entity_type == SchemaEntity::Reference && !allows(AUTHORS, &asked.identity.roles) {
+    if schema.body.entity_type == SchemaEntity::Reference && !allows(AUTHORS, &ctx.identity.roles) {
         return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
     }
     Ok(schema)
@@ -183,18 +187,18 @@ fn completed<'l>(
 }
 
 /// Writes what was found good on `lines`, and waits until the next decision on any node reads it. How many.
-pub async fn write(asked: &Asked, rows: Rows, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
+pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     match rows {
         Rows::OfCustomers(schema, rows) => {
-            let written = asked.handle().put_rows(asked.tenant(), schema, rows, asked.deadline).await;
+            let written = ctx.handle().put_rows(ctx.tenant(), schema, rows, ctx.deadline).await;
             written.map_err(|error| part_written(error, kind, lines))
         }
         Rows::Shared(SharedRows { schema, columns, rows }) => {
             let count = rows.len();
-            let command = |op| asked.command(op);
-            let written = asked.handle().put_reference_rows(command, &schema, &columns, rows, asked.deadline).await;
+            let command = |op| ctx.command(op);
+            let written = ctx.handle().put_reference_rows(command, &schema, &columns, rows, ctx.deadline).await;
             let revision = written.map_err(|error| part_written(error, kind, lines))?;
-            wait_everywhere(&asked.app, revision, asked.deadline).await?;
+            wait_everywhere(&ctx.app, revision, ctx.deadline).await?;
             Ok(count)
         }
     }

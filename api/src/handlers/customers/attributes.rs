@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::response::json;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -24,9 +24,9 @@ struct Attribute {
 }
 
 /// Lists a page of attributes by name. It reads every profile.
-pub async fn list(asked: Arc<Asked>) -> Answered {
-    let after = asked.query.get("cursor").unwrap_or_default();
-    let (counts, has_more) = asked.handle().attributes(asked.tenant(), after, asked.deadline).await?;
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let after = ctx.query.get("cursor").unwrap_or_default();
+    let (counts, has_more) = ctx.handle().attributes(ctx.tenant(), after, ctx.deadline).await?;
     let next_cursor = counts.keys().next_back().filter(|_| has_more).cloned();
     let items = counts.into_iter().map(|(name, types)| Attribute {
         name,

@@ -7,7 +7,7 @@ pub(super) mod profiles;
 
 use proffer_engine::fields::record::Field;
 
-use crate::auth::access::{CHANNEL, CUSTOMERS, Repeat, Route, TENANT, Takes, bulk, customer, route};
+use crate::auth::access::{CHANNEL, CUSTOMERS, RetryPolicy, Route, TENANT, Takes, bulk, customer, route};
 use crate::gate::Routes;
 use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPreferences, PutProfile};
 
@@ -15,20 +15,20 @@ use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPref
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(
-            customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS, Repeat::Read)
+            customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS, RetryPolicy::Read)
                 .says("What is known of a customer")
                 .tells::<profiles::Profile<'_>>(),
             profiles::get,
         )
         .on(
-            customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Harmless)
+            customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL, RetryPolicy::Harmless)
                 .says("Replaces the parts given of what is known")
                 .takes(Takes::Whole(PutProfile::shape))
                 .tells::<profiles::Profile<'_>>(),
             profiles::put,
         )
         .on(
-            customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Harmless)
+            customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL, RetryPolicy::Harmless)
                 .says("Changes the attributes and segments given, as a JSON Merge Patch")
                 .keyed()
                 .takes(Takes::Whole(PatchProfile::shape))
@@ -36,18 +36,18 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             profiles::patch,
         )
         .on(
-            Route { access: CUSTOMERS, ..preferences::route("GET", Repeat::Read) }.says("A customer's opt-outs"),
+            Route { access: CUSTOMERS, ..preferences::route("GET", RetryPolicy::Read) }.says("A customer's opt-outs"),
             preferences::get,
         )
         .on(
-            preferences::route("PUT", Repeat::Harmless)
+            preferences::route("PUT", RetryPolicy::Harmless)
                 .says("Replaces a customer's opt-outs")
                 .keyed()
                 .takes(Takes::Whole(PutPreferences::shape)),
             preferences::put,
         )
         .on(
-            preferences::route("PATCH", Repeat::Harmless)
+            preferences::route("PATCH", RetryPolicy::Harmless)
                 .says("Adds some opt-outs and lifts others")
                 .keyed()
                 .takes(Takes::Whole(PatchPreferences::shape)),
@@ -61,11 +61,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             attributes::list,
         )
         .on(
-            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL, Repeat::Harmless).says("Forgets a customer"),
+            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL, RetryPolicy::Harmless)
+                .says("Forgets a customer"),
             profiles::delete,
         )
         .on(
-            customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL, Repeat::Harmless)
+            customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL, RetryPolicy::Harmless)
                 .says("Forgets what a customer opted out of"),
             preferences::clear,
         )
@@ -74,13 +75,13 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             profiles::forget_traces,
         )
         .on(
-            customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS, Repeat::Read)
+            customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS, RetryPolicy::Read)
                 .says("Everything that is stored of a customer")
                 .tells::<export::Export<'_>>(),
             export::export,
         )
         .on(
-            customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL, Repeat::Harmless)
+            customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL, RetryPolicy::Harmless)
                 .says("Makes two profiles of one person one")
                 .takes(Takes::Whole(MergeProfile::shape))
                 .tells::<profiles::Profile<'_>>(),

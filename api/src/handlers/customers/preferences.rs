@@ -13,9 +13,9 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 use proffer_engine::value::Value;
 
-use crate::auth::access::{self, CHANNEL, Repeat, Route};
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::auth::access::{self, CHANNEL, RetryPolicy, Route};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_out, patch_and_read};
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
@@ -30,46 +30,45 @@ struct Preferences<'a> {
 }
 
 /// The route of one method.
-pub const fn route(method: &'static str, repeat: Repeat) -> Route {
+pub const fn route(method: &'static str, repeat: RetryPolicy) -> Route {
     access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL, repeat)
         .tells::<Preferences<'static>>()
 }
 
 /// `GET`. An unknown customer has opted out of nothing.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let profile = asked.handle().get_profile(asked.tenant(), &customer(&asked)?, asked.deadline).await?;
-    Ok(describe(&asked, &profile.unwrap_or_default()))
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let profile = ctx.handle().get_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
+    Ok(describe(&ctx, &profile.unwrap_or_default()))
 }
 
 /// `PUT`.
-pub async fn put(asked: Arc<Asked>) -> Answered {
-    let [add] = read_lists::<PutPreferences, 1>(&asked, ["optOuts"])?;
-    write(&asked, SetPatch { clear: true, remove: Vec::new(), add }).await
+pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
+    let [add] = read_lists::<PutPreferences, 1>(&ctx, ["optOuts"])?;
+    write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
 /// `PATCH`.
-pub async fn patch(asked: Arc<Asked>) -> Answered {
-    let [add, remove] = read_lists::<PatchPreferences, 2>(&asked, ["optOut", "optIn"])?;
-    write(&asked, SetPatch { clear: false, remove, add }).await
+pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
+    let [add, remove] = read_lists::<PatchPreferences, 2>(&ctx, ["optOut", "optIn"])?;
+    write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 
 /// `DELETE …/opt-outs`: lifts all of them.
-pub async fn clear(asked: Arc<Asked>) -> Answered {
+pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
-    asked.handle().patch_profile(asked.tenant(), &customer(&asked)?, patch, asked.deadline).await?;
+    ctx.handle().patch_profile(ctx.tenant(), &customer(&ctx)?, patch, ctx.deadline).await?;
     Ok(no_content())
 }
 
-async fn write(asked: &Asked, opt_outs: SetPatch<OptOut>) -> Answered {
-    let profile =
-        patch_and_read(asked, &customer(asked)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
-    Ok(describe(asked, &profile))
+async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResult {
+    let profile = patch_and_read(ctx, &customer(ctx)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
+    Ok(describe(ctx, &profile))
 }
 
 /// Leaves out opt-outs of what was deleted, so that the answer can be sent back.
-fn describe(asked: &Asked, profile: &ProfileView) -> Response {
-    let stored = profile.dealings.iter().flat_map(|dealings| &dealings.opt_outs);
-    let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &asked.view.catalog));
+fn describe(ctx: &RequestContext, profile: &ProfileView) -> Response {
+    let stored = profile.interactions.iter().flat_map(|interactions| &interactions.opt_outs);
+    let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &ctx.view.catalog));
     json(
         StatusCode::OK,
         &Preferences { opt_outs: entries.filter(|entry| entry.scope == "all" || entry.id.is_some()).collect() },
@@ -77,8 +76,8 @@ fn describe(asked: &Asked, profile: &ProfileView) -> Response {
 }
 
 /// Checks the body as a `T`, and resolves its lists `members`. Unknown names are reported together with all other faults.
-fn read_lists<T: Field, const N: usize>(asked: &Asked, members: [&str; N]) -> Result<[Vec<OptOut>; N], Problem> {
-    let (body, mut faults) = (asked.json()?, Faults::new());
+fn read_lists<T: Field, const N: usize>(ctx: &RequestContext, members: [&str; N]) -> Result<[Vec<OptOut>; N], Problem> {
+    let (body, mut faults) = (ctx.json()?, Faults::new());
     T::read(&body, &mut faults);
     let lists = members.map(|member| {
         faults.within(member, |faults| {
@@ -87,7 +86,7 @@ fn read_lists<T: Field, const N: usize>(asked: &Asked, members: [&str; N]) -> Re
                 faults.add(format!("must have at most {EXCLUDES_MAX} items"));
             }
             let one = |(index, item): (usize, &Value)| {
-                faults.within(&index.to_string(), |faults| resolve(&asked.view.catalog, &typed(item).ok()?, faults))
+                faults.within(&index.to_string(), |faults| resolve(&ctx.view.catalog, &typed(item).ok()?, faults))
             };
             items.iter().enumerate().filter_map(one).collect()
         })
@@ -115,13 +114,13 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
 
 /// Reads one line of an import of opt-outs.
 pub fn read_line(
-    asked: &Asked,
+    ctx: &RequestContext,
     catalog: &TenantCatalog,
     line: &Value,
     faults: &mut Faults,
 ) -> Option<(CustomerId, ProfilePatch)> {
     let OptOutLine { customer_id, scope, id, opted_out } = Field::read(line, faults)?;
-    if !opted_out && !asked.may_write_profiles() {
+    if !opted_out && !ctx.may_write_profiles() {
         faults.add_at("optedOut", "lifting an opt-out needs the role channel or admin");
     }
     let mut patch = ProfilePatch::default();

@@ -24,8 +24,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-use crate::context::handler_error::{Answered, Unanswered};
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::{HandlerError, HandlerResult};
+use crate::context::request::{RequestContext, typed};
 use crate::forwarding::tell;
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, FORGET_TIMEOUT, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
 use crate::problem::Problem;
@@ -36,32 +36,32 @@ use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
 use crate::wire::value::{Json, looks_like};
 
 /// The customer of the path, if their shard is led here.
-pub(super) fn customer(asked: &Asked) -> Result<CustomerId, Unanswered> {
-    let id = asked.param("customerId");
+pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, HandlerError> {
+    let id = ctx.param("customerId");
     if !(1..=CUSTOMER_ID_BYTES_MAX).contains(&id.len()) {
         let message = format!("must be 1 to {CUSTOMER_ID_BYTES_MAX} bytes long");
         return Err(Problem::invalid("/path/customerId", message).into());
     }
-    asked.at_home(&CustomerId::new(id))
+    ctx.require_leader(&CustomerId::new(id))
 }
 
 /// `PUT`: the parts given are replaced whole.
-pub async fn put(asked: Arc<Asked>) -> Answered {
-    let customer = customer(&asked)?;
-    let value = asked.json()?;
+pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
+    let customer = customer(&ctx)?;
+    let value = ctx.json()?;
     let body: PutProfile = typed(&value)?;
-    if body.customer_id.as_ref().is_some_and(|given| *given.0 != *asked.param("customerId")) {
+    if body.customer_id.as_ref().is_some_and(|given| *given.0 != *ctx.param("customerId")) {
         return Err(Problem::invalid("/customerId", "differs from the path's").into());
     }
-    let write = profile_write(&asked, customer, &value, body)?;
-    asked.handle().put_profile(write.clone(), asked.deadline).await?;
+    let write = profile_write(&ctx, customer, &value, body)?;
+    ctx.handle().put_profile(write.clone(), ctx.deadline).await?;
     // It is written: that it cannot be read now (a full shard, a deadline) makes that no failure.
-    let patience = Instant::now() + READ_BACK_TIMEOUT.min(asked.deadline.saturating_duration_since(Instant::now()) / 2);
-    let read = asked.handle().get_profile(asked.tenant(), &write.customer, patience).await;
+    let patience = Instant::now() + READ_BACK_TIMEOUT.min(ctx.deadline.saturating_duration_since(Instant::now()) / 2);
+    let read = ctx.handle().get_profile(ctx.tenant(), &write.customer, patience).await;
     Ok(match read {
-        Ok(Some(profile)) => json(StatusCode::OK, &describe(&asked, &write.customer, &profile)),
+        Ok(Some(profile)) => json(StatusCode::OK, &describe(&ctx, &write.customer, &profile)),
         // Nothing is stored of a customer of whom nothing is known, or it has been deleted since.
-        Ok(None) => json(StatusCode::OK, &describe(&asked, &write.customer, &alone(&write))),
+        Ok(None) => json(StatusCode::OK, &describe(&ctx, &write.customer, &alone(&write))),
         Err(_) => json(StatusCode::OK, &Given::of(&write)),
     })
 }
@@ -74,7 +74,7 @@ fn alone(write: &ProfileWrite) -> ProfileView {
         segments: write.segments.iter().flatten().map(|name| Arc::from(name.as_str())).collect(),
         rows: Vec::new(),
         exposures: Vec::new(),
-        dealings: None,
+        interactions: None,
     }
 }
 
@@ -102,7 +102,7 @@ impl<'a> Given<'a> {
 
 /// A member that is null empties its part; one that is absent leaves it alone.
 fn profile_write(
-    asked: &Asked,
+    ctx: &RequestContext,
     customer: CustomerId,
     value: &Value,
     body: PutProfile,
@@ -114,24 +114,24 @@ fn profile_write(
     let attributes: Option<Vec<_>> =
         given("attributes").then(|| attributes.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
     let segments: Option<Vec<_>> = given("segments").then(|| segments.iter().map(ToString::to_string).collect());
-    check_parts(asked, attributes.as_deref().unwrap_or_default(), segments.as_deref().unwrap_or_default(), &mut faults);
+    check_parts(ctx, attributes.as_deref().unwrap_or_default(), segments.as_deref().unwrap_or_default(), &mut faults);
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()));
     }
-    Ok(ProfileWrite { tenant: asked.tenant().clone(), customer, attributes, segments })
+    Ok(ProfileWrite { tenant: ctx.tenant().clone(), customer, attributes, segments })
 }
 
 /// Checks the sizes of what is written, and the customer's time zone.
-fn check_parts(asked: &Asked, attributes: &[(String, Value)], segments: &[String], faults: &mut Faults) {
+fn check_parts(ctx: &RequestContext, attributes: &[(String, Value)], segments: &[String], faults: &mut Faults) {
     if !are_values_storable(attributes) {
         faults.add_at("attributes", TOO_LARGE);
     }
     if !are_segments_storable(segments) {
         faults.add_at("segments", TOO_LARGE);
     }
-    if let Some(name) = asked.view.catalog.settings().zone_attribute()
+    if let Some(name) = ctx.view.catalog.settings().zone_attribute()
         && let Some((_, zone)) = attributes.iter().find(|(known, zone)| *known == name && !zone.is_missing())
-        && zone.as_text().and_then(|zone| asked.view.snapshot.calendar().in_zone(zone)).is_none()
+        && zone.as_text().and_then(|zone| ctx.view.snapshot.calendar().in_zone(zone)).is_none()
     {
         let message = "must be an IANA time zone such as Europe/Berlin: settings.customerTimeZoneAttribute names it";
         faults.within("attributes", |faults| faults.add_at(&name, message));
@@ -139,39 +139,38 @@ fn check_parts(asked: &Asked, attributes: &[(String, Value)], segments: &[String
 }
 
 /// `PATCH`.
-pub async fn patch(asked: Arc<Asked>) -> Answered {
-    let (customer, mut faults) = (customer(&asked)?, Faults::new());
-    let (named, patch) = read_patch(&asked, &asked.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
-    if named.is_some_and(|named| *named.0 != *asked.param("customerId")) {
+pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (customer, mut faults) = (customer(&ctx)?, Faults::new());
+    let (named, patch) = read_patch(&ctx, &ctx.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
+    if named.is_some_and(|named| *named.0 != *ctx.param("customerId")) {
         faults.add_at("customerId", "differs from the path's");
     }
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()).into());
     }
-    let profile = patch_and_read(&asked, &customer, patch).await?;
-    Ok(json(StatusCode::OK, &describe(&asked, &customer, &profile)))
+    let profile = patch_and_read(&ctx, &customer, patch).await?;
+    Ok(json(StatusCode::OK, &describe(&ctx, &customer, &profile)))
 }
 
 /// Applies a patch, once for each idempotency key, and returns the profile.
 pub(super) async fn patch_and_read(
-    asked: &Asked,
+    ctx: &RequestContext,
     customer: &CustomerId,
     mut patch: ProfilePatch,
-) -> Result<ProfileView, Unanswered> {
-    if let Some(key) = idempotency::header(&asked.headers)? {
-        let call = idempotency::call_key("patch", key, &asked.json()?);
-        let CallKey { key, body } = asked.table_key_of(&CustomerId::new(asked.param("customerId")), call);
+) -> Result<ProfileView, HandlerError> {
+    if let Some(key) = idempotency::header(&ctx.headers)? {
+        let call = idempotency::call_key("patch", key, &ctx.json()?);
+        let CallKey { key, body } = ctx.table_key_of(&CustomerId::new(ctx.param("customerId")), call);
         patch.idempotency =
-            Some(Idempotency { key, body, until: asked.now().plus_ms(asked.view.catalog.quotas().outcome_key_ms()) });
+            Some(Idempotency { key, body, until: ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms()) });
     }
-    asked.handle().patch_profile(asked.tenant(), customer, patch, asked.deadline).await?;
-    let read = asked.handle().get_profile(asked.tenant(), customer, asked.deadline).await.map_err(|error| {
-        Problem::Unavailable {
+    ctx.handle().patch_profile(ctx.tenant(), customer, patch, ctx.deadline).await?;
+    let read =
+        ctx.handle().get_profile(ctx.tenant(), customer, ctx.deadline).await.map_err(|error| Problem::Unavailable {
             message: format!("the change is written, and the profile cannot be read now: {error}"),
             retry_after_ms: LOST_RETRY_AFTER_MS,
             outcome: Outcome::Applied,
-        }
-    });
+        });
     Ok(read?.unwrap_or_default())
 }
 
@@ -188,7 +187,7 @@ pub enum Replaces {
 
 /// Reads the body of a `PATCH`, or a line of an import.
 pub fn read_patch(
-    asked: &Asked,
+    ctx: &RequestContext,
     value: &Value,
     replaces: Replaces,
     faults: &mut Faults,
@@ -214,7 +213,7 @@ pub fn read_patch(
         },
         opt_outs: SetPatch::default(),
     };
-    check_parts(asked, &patch.attributes, &patch.segments.add, faults);
+    check_parts(ctx, &patch.attributes, &patch.segments.add, faults);
     if !are_segments_storable(&patch.segments.remove) {
         faults.add_at("removeSegments", TOO_LARGE);
     }
@@ -226,36 +225,35 @@ pub const TOO_LARGE: &str = "is larger than 64 KiB as stored";
 const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so");
 
 /// `GET`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    read(&asked).await
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    read(&ctx).await
 }
 
-async fn read(asked: &Asked) -> Answered {
-    let customer = customer(asked)?;
-    let profile = asked.handle().get_profile(asked.tenant(), &customer, asked.deadline).await?;
+async fn read(ctx: &RequestContext) -> HandlerResult {
+    let customer = customer(ctx)?;
+    let profile = ctx.handle().get_profile(ctx.tenant(), &customer, ctx.deadline).await?;
     let profile = profile.ok_or_else(|| Problem::not_found(format!("profile {:?}", customer.0)))?;
-    Ok(json(StatusCode::OK, &describe(asked, &customer, &profile)))
+    Ok(json(StatusCode::OK, &describe(ctx, &customer, &profile)))
 }
 
 /// `DELETE`: the profile with everything it owns. Harmless when repeated.
-pub async fn delete(asked: Arc<Asked>) -> Answered {
-    let customer = customer(&asked)?;
-    let mut ids = asked.handle().delete_profile(asked.tenant(), &customer, asked.deadline).await?;
+pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
+    let customer = customer(&ctx)?;
+    let mut ids = ctx.handle().delete_profile(ctx.tenant(), &customer, ctx.deadline).await?;
     ids.push(customer);
-    ids.iter().for_each(|id| asked.app.traces.forget(asked.tenant(), id));
+    ids.iter().for_each(|id| ctx.app.traces.forget(ctx.tenant(), id));
     // Whoever led the shard before may keep some too.
-    let patience = asked.deadline.min(Instant::now() + FORGET_TIMEOUT);
-    let others = asked.app.ways.others();
-    let told = others
-        .iter()
-        .flat_map(|node| ids.iter().map(|id| tell(&asked, *node, Method::DELETE, traces_of(id), patience)));
+    let patience = ctx.deadline.min(Instant::now() + FORGET_TIMEOUT);
+    let others = ctx.app.leaders.others();
+    let told =
+        others.iter().flat_map(|node| ids.iter().map(|id| tell(&ctx, *node, Method::DELETE, traces_of(id), patience)));
     join_all(told).await;
     Ok(no_content())
 }
 
 /// `DELETE …/traces`: those of the customer that the asked node keeps.
-pub async fn forget_traces(asked: Arc<Asked>) -> Answered {
-    asked.app.traces.forget(asked.tenant(), &CustomerId::new(asked.param("customerId")));
+pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
+    ctx.app.traces.forget(ctx.tenant(), &CustomerId::new(ctx.param("customerId")));
     Ok(no_content())
 }
 
@@ -270,17 +268,16 @@ fn traces_of(customer: &CustomerId) -> Uri {
 }
 
 /// `POST …/merge`: what is known of the customer `from` is this one's from now on.
-pub async fn merge(asked: Arc<Asked>) -> Answered {
-    let customer = customer(&asked)?;
-    let body: MergeProfile = typed(&asked.json()?)?;
-    let merged =
-        asked.handle().merge_profiles(asked.tenant(), &customer, &CustomerId(body.from.0), asked.deadline).await;
+pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
+    let customer = customer(&ctx)?;
+    let body: MergeProfile = typed(&ctx.json()?)?;
+    let merged = ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), ctx.deadline).await;
     if let Err(moved @ Error::Moved { .. }) = merged {
         // Whoever merges has to know what is whose.
         return Err(Problem::from(moved).into());
     }
     merged?;
-    read(&asked).await
+    read(&ctx).await
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -395,9 +392,9 @@ pub(super) fn rows<'a>(catalog: &'a TenantCatalog, profile: &'a ProfileView) -> 
     Rows(profile.rows.iter().filter_map(named).collect())
 }
 
-fn describe<'a>(asked: &'a Asked, customer: &'a CustomerId, profile: &'a ProfileView) -> Profile<'a> {
-    let catalog = &*asked.view.catalog;
-    let opt_outs = profile.dealings.as_ref().map_or(&[][..], |dealings| &dealings.opt_outs);
+fn describe<'a>(ctx: &'a RequestContext, customer: &'a CustomerId, profile: &'a ProfileView) -> Profile<'a> {
+    let catalog = &*ctx.view.catalog;
+    let opt_outs = profile.interactions.as_ref().map_or(&[][..], |interactions| &interactions.opt_outs);
     Profile {
         customer_id: &customer.0,
         attributes: Values(&profile.attributes),
@@ -410,8 +407,8 @@ fn describe<'a>(asked: &'a Asked, customer: &'a CustomerId, profile: &'a Profile
         },
         metrics: Metrics {
             catalog,
-            counted: profile.dealings.as_ref().map(|dealings| &dealings.metrics),
-            now: asked.now(),
+            counted: profile.interactions.as_ref().map(|interactions| &interactions.metrics),
+            now: ctx.now(),
         },
     }
 }

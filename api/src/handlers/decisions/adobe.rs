@@ -13,8 +13,8 @@ use proffer_engine::keys::{ChannelKey, CustomerId};
 use proffer_engine::model::Entity;
 use proffer_engine::profile::decision::{Proposition, PropositionKind};
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::decisions::recommend::{REPLAYED, is_sampled, keep, seal};
 use crate::limits::PROPOSITIONS_MAX;
 use crate::problem::Problem;
@@ -28,8 +28,8 @@ use crate::wire::answer::Words;
 use crate::wire::value::{Json, Number, round_score};
 
 /// `POST /api/v1/adobe/decisions`.
-pub async fn decisions(asked: Arc<Asked>) -> Answered {
-    let value = asked.json()?;
+pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
+    let value = ctx.json()?;
     let mut faults = Faults::new();
     let body = AdobeRequest::read(&value, &mut faults);
     body.iter().for_each(|body| body.check(&mut faults));
@@ -37,24 +37,24 @@ pub async fn decisions(asked: Arc<Asked>) -> Answered {
     let [profile] = &body.profiles[..] else { unreachable!("one profile was checked for") };
     let customer = profile.customer().expect("an identity was checked for");
     let customer = CustomerId(Arc::clone(&customer.0));
-    let named = idempotency::header(&asked.headers)?.or(profile.decision_request_id.as_ref().map(|id| &*id.0));
+    let named = idempotency::header(&ctx.headers)?.or(profile.decision_request_id.as_ref().map(|id| &*id.0));
     let idempotency = named.filter(|_| !body.dry_run).map(|key| {
         // The id names the request, it is not a part of it.
         let unnamed = AdobeProfile { decision_request_id: None, ..profile.clone() };
         idempotency::call_key("adobe", key, &AdobeRequest { profiles: vec![unnamed], ..body.clone() }.write())
     });
     if idempotency.is_some() {
-        asked.note_key();
+        ctx.note_key();
     }
-    let request = request(&asked, &body, asked.at_home(&customer)?)?;
-    let idempotency = idempotency.map(|key| asked.key_of(&customer, key));
-    let sampled = !body.dry_run && is_sampled(&asked);
-    let call = Call { idempotency, dry_run: body.dry_run, trace: sampled, ..Call::until(asked.deadline) };
-    let (slots, home) = (request.slots.clone(), request.customer.clone());
-    let decided = asked.handle().decide(request, call).await?;
+    let request = request(&ctx, &body, ctx.require_leader(&customer)?)?;
+    let idempotency = idempotency.map(|key| ctx.key_of(&customer, key));
+    let sampled = !body.dry_run && is_sampled(&ctx);
+    let call = Call { idempotency, dry_run: body.dry_run, trace: sampled, ..Call::until(ctx.deadline) };
+    let (slots, affinity) = (request.slots.clone(), request.customer.clone());
+    let decided = ctx.handle().decide(request, call).await?;
     // This shape has no place for a trace.
-    keep(&asked, &decided, home, (false, sampled));
-    let id = (!body.dry_run).then(|| seal(&asked, &decided, &customer));
+    keep(&ctx, &decided, affinity, (false, sampled));
+    let id = (!body.dry_run).then(|| seal(&ctx, &decided, &customer));
     let answer = AdobeAnswer {
         proposition_id: id.as_deref(),
         propositions: propositions(&body, &decided, &slots),
@@ -70,16 +70,16 @@ pub async fn decisions(asked: Arc<Asked>) -> Answered {
 }
 
 /// The decision that is asked for.
-fn request(asked: &Asked, body: &AdobeRequest, customer: CustomerId) -> Result<Request, Problem> {
+fn request(ctx: &RequestContext, body: &AdobeRequest, customer: CustomerId) -> Result<Request, Problem> {
     let mut faults = Faults::new();
-    let slots = faults.within("xdm:propositionRequests", |faults| slots(&asked.view.catalog, body, faults));
+    let slots = faults.within("xdm:propositionRequests", |faults| slots(&ctx.view.catalog, body, faults));
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()));
     }
     let context = body.profiles.iter().flat_map(|profile| profile.context());
-    let channels: BTreeSet<_> = slots.iter().filter_map(|slot| channel_of(&asked.view.catalog, slot.target)).collect();
+    let channels: BTreeSet<_> = slots.iter().filter_map(|slot| channel_of(&ctx.view.catalog, slot.target)).collect();
     Ok(Request {
-        tenant: asked.view.tenant.clone(),
+        tenant: ctx.view.tenant.clone(),
         customer,
         // What is asked of the request's channel is asked of the slots', if they have one together.
         channel: channels.first().copied().filter(|_| channels.len() == 1),
@@ -109,27 +109,27 @@ fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> V
     if body.proposition_requests.len() > most {
         faults.add(format!("must have at most {most} items"));
     }
-    let asked: u32 = body.proposition_requests.iter().map(|asked| asked.item_count.0).sum();
-    if asked > PROPOSITIONS_MAX {
-        faults.add(format!("ask for {asked} propositions, at most {PROPOSITIONS_MAX} fit an answer"));
+    let total: u32 = body.proposition_requests.iter().map(|slot| slot.item_count.0).sum();
+    if total > PROPOSITIONS_MAX {
+        faults.add(format!("ask for {total} propositions, at most {PROPOSITIONS_MAX} fit an answer"));
     }
     let mut slots = Vec::with_capacity(body.proposition_requests.len());
-    for (index, asked) in body.proposition_requests.iter().enumerate() {
+    for (index, wanted) in body.proposition_requests.iter().enumerate() {
         faults.within(&index.to_string(), |faults| {
-            let Some(activity) = catalog.activity(&asked.activity_id.0) else {
-                return faults.add_at("xdm:activityId", format!("activity {:?} does not exist", asked.activity_id.0));
+            let Some(activity) = catalog.activity(&wanted.activity_id.0) else {
+                return faults.add_at("xdm:activityId", format!("activity {:?} does not exist", wanted.activity_id.0));
             };
             let placement = catalog.placements().by_id(&activity.body.placement_id.0);
             let is_its = placement.is_some_and(|placement| {
-                *placement.id == *asked.placement_id.0
-                    || *placement.body.name == *asked.placement_id.0
-                    || placement.body.key.as_deref() == Some(&asked.placement_id.0)
+                *placement.id == *wanted.placement_id.0
+                    || *placement.body.name == *wanted.placement_id.0
+                    || placement.body.key.as_deref() == Some(&wanted.placement_id.0)
             });
             if !is_its {
                 let its = &activity.body.placement_id.0;
                 return faults.add_at("xdm:placementId", format!("must be {its:?}, the activity's placement"));
             }
-            slots.push(SlotRequest { target: SlotTarget::Activity(activity.key), limit: asked.item_count.0 });
+            slots.push(SlotRequest { target: SlotTarget::Activity(activity.key), limit: wanted.item_count.0 });
         });
     }
     slots

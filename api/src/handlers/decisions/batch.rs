@@ -8,26 +8,26 @@ use axum::response::IntoResponse;
 use schemars::{Schema, SchemaGenerator};
 use tokio::time::Instant;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
-use crate::handlers::decisions::batch_run::{Crowd, Progress, Step, Walk, Wanted};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
+use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Progress, Step, Wanted};
 use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
 use crate::limits::BATCH_LINES_PROGRESS;
 use crate::tokens::idempotency;
 use crate::wire::batch::{BatchDecisions, Word};
 
 /// `POST /api/v1/batch-decisions`.
-pub async fn decide(asked: Arc<Asked>) -> Answered {
-    let value = asked.json()?;
-    let place = asked.app.fairness.admit_batch(asked.tenant())?;
+pub async fn decide(ctx: Arc<RequestContext>) -> HandlerResult {
+    let value = ctx.json()?;
+    let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let body: BatchDecisions = typed(&value)?;
-    let id = match idempotency::header(&asked.headers)? {
+    let id = match idempotency::header(&ctx.headers)? {
         Some(key) => key.to_owned(),
-        None => format!("{:016x}{:016x}", asked.app.config.entropy.u64(), asked.app.config.entropy.u64()),
+        None => format!("{:016x}{:016x}", ctx.app.config.entropy.u64(), ctx.app.config.entropy.u64()),
     };
     let wanted = Wanted { request: &body.request, pointer: "/request", dry_run: body.dry_run };
-    let crowd = Crowd::new(&asked, id.clone(), body.segment.map(|segment| segment.0), &wanted)?;
-    Ok(stream(Batch { id, walk: Walk::new(crowd, BATCH_LINES_PROGRESS), begun: None }, place))
+    let spec = BatchSpec::new(&ctx, id.clone(), body.segment.map(|segment| segment.0), &wanted)?;
+    Ok(stream(Batch { id, batch_run: BatchRun::new(spec, BATCH_LINES_PROGRESS), begun: None }, place))
 }
 
 /// How its lines look.
@@ -39,7 +39,7 @@ pub(super) fn look(generator: &mut SchemaGenerator) -> Schema {
 /// A batch under way.
 struct Batch {
     id: String,
-    walk: Walk,
+    batch_run: BatchRun,
     begun: Option<Instant>,
 }
 
@@ -49,7 +49,7 @@ impl Lines for Batch {
             self.begun = Some(Instant::now());
             return Some(line(&Word::Begin { batch_id: &self.id }));
         };
-        Some(match self.walk.next().await? {
+        Some(match self.batch_run.next().await? {
             Step::Progress(progress) => line(&Word::from(progress)),
             Step::Decided(customer, answer) => line_with("decision", Some(&customer), "answer", &answer),
             Step::Failed(customer, problem) => line_with("problem", customer.as_ref(), "problem", &problem),

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::auth::access::{self, Route};
-use crate::context::request::{Asked, Queried, tenant_view};
+use crate::context::request::{QueryParams, RequestContext, tenant_view};
 use crate::forwarding;
 use crate::gate::admit;
 use crate::handlers::decisions::recommend;
@@ -28,8 +28,8 @@ use crate::wire::resolve::{Slots, resolve};
 use crate::wire::value::Json;
 
 /// Whom it is decided for, and what is asked for each.
-pub(super) struct Crowd {
-    asked: Arc<Asked>,
+pub(super) struct BatchSpec {
+    ctx: Arc<RequestContext>,
     /// Tells the calls of one crowd from those of another.
     id: String,
     segment: Option<Arc<str>>,
@@ -53,13 +53,13 @@ pub(super) struct Wanted<'a> {
     pub(super) dry_run: bool,
 }
 
-impl Crowd {
+impl BatchSpec {
     /// Everybody, or those in a segment, if what is wanted of them can be answered.
     ///
     /// # Errors
     /// It cannot, or the caller may not ask for it.
     pub(super) fn new(
-        asked: &Asked,
+        ctx: &RequestContext,
         id: String,
         segment: Option<Arc<str>>,
         wanted: &Wanted<'_>,
@@ -79,20 +79,20 @@ impl Crowd {
             (false, true) => (&recommend::DECISIONS, Slots::Activities),
             (false, false) => (&recommend::RECOMMEND, Slots::Placements),
         };
-        if !access::allows(route.access, &asked.identity.roles) {
+        if !access::allows(route.access, &ctx.identity.roles) {
             let message = format!("the key may not call {}, which this does for each customer", route.path);
             return Err(Problem::Forbidden(message));
         }
         let copies = dry_run || request.get("explain") == Some(&Value::Bool(true));
         let in_flight = if copies { BATCH_COPIES_IN_FLIGHT } else { BATCH_IN_FLIGHT };
         // The places of the call and its body are not held for as long as this takes.
-        let asked = Arc::new(Asked { body: Bytes::new(), ticket: None, ..asked.clone() });
-        let crowd = Crowd { id, segment, request: (**request).clone(), route, slots, in_flight, asked, most: None };
-        let value = crowd.body_for(&CustomerId::new("-"));
-        let readable = recommend::read(&value, slots, &crowd.asked);
-        let resolved = readable.and_then(|body| resolve(&body, slots, &crowd.asked.view));
+        let ctx = Arc::new(RequestContext { body: Bytes::new(), ticket: None, ..ctx.clone() });
+        let spec = BatchSpec { id, segment, request: (**request).clone(), route, slots, in_flight, ctx, most: None };
+        let value = spec.body_for(&CustomerId::new("-"));
+        let readable = recommend::read(&value, slots, &spec.ctx);
+        let resolved = readable.and_then(|body| resolve(&body, slots, &spec.ctx.view));
         resolved.map_err(|problem| within(pointer, problem))?;
-        Ok(crowd)
+        Ok(spec)
     }
 
     /// At most so many of them, who are as good as drawn, and the same each time; each decision with its trace.
@@ -109,28 +109,28 @@ impl Crowd {
     }
 
     /// The call that decides for one customer. Who asked may have lost the right to since it began.
-    fn call(&self, customer: &CustomerId) -> Result<Asked, Problem> {
+    fn call(&self, customer: &CustomerId) -> Result<RequestContext, Problem> {
         let key = xxh3_128(format!("{}\0{}", self.id, customer.0).as_bytes());
         let key = HeaderValue::try_from(format!("batch-{key:032x}")).expect("it is hexadecimal");
-        let mut headers = self.asked.headers.clone();
+        let mut headers = self.ctx.headers.clone();
         headers.insert("idempotency-key", key);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let identity = admit(&self.asked.app, self.route, &headers)?;
+        let identity = admit(&self.ctx.app, self.route, &headers)?;
         let body = serde_json::to_vec(&Json(&self.body_for(customer))).expect("values can be written");
-        Ok(Asked {
-            view: tenant_view(&self.asked.app, &identity)?,
+        Ok(RequestContext {
+            view: tenant_view(&self.ctx.app, &identity)?,
             identity,
-            deadline: Instant::now() + self.asked.app.config.request_timeout,
-            query: Queried::default(),
+            deadline: Instant::now() + self.ctx.app.config.request_timeout,
+            query: QueryParams::default(),
             headers,
             body: Bytes::from(body),
             uri: Uri::from_static(self.route.path),
             about: OnceLock::new(),
-            ..(*self.asked).clone()
+            ..(*self.ctx).clone()
         })
     }
 
-    async fn answer(&self, call: Asked) -> Result<Response, Problem> {
+    async fn answer(&self, call: RequestContext) -> Result<Response, Problem> {
         let deadline = call.deadline;
         let answered = async {
             match self.slots {
@@ -144,7 +144,7 @@ impl Crowd {
 
     /// Decides for one customer; again, if that may help.
     async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
-        let _permit = self.asked.handle().throttle(self.asked.tenant()).acquire(Work::Batch).await;
+        let _permit = self.ctx.handle().throttle(self.ctx.tenant()).acquire(Work::Batch).await;
         let mut tries = 1;
         loop {
             let call = match self.call(&customer) {
@@ -177,8 +177,8 @@ impl Crowd {
     async fn list(&self, at: Listing) -> Result<(Vec<CustomerId>, Option<Listing>), Problem> {
         let mut tries = 1;
         loop {
-            let deadline = Instant::now() + self.asked.app.config.request_timeout;
-            let listed = self.asked.handle().customers(self.asked.tenant(), self.segment.as_deref(), at, deadline);
+            let deadline = Instant::now() + self.ctx.app.config.request_timeout;
+            let listed = self.ctx.handle().customers(self.ctx.tenant(), self.segment.as_deref(), at, deadline);
             match listed.await.map_err(Problem::from) {
                 Err(problem) if problem.retryable() && tries < BATCH_TRIES => {
                     sleep(BATCH_RETRY * tries).await;
@@ -236,8 +236,8 @@ pub(super) enum Step {
 }
 
 /// The way through a crowd. What is under way ends when it is dropped.
-pub(super) struct Walk {
-    crowd: Arc<Crowd>,
+pub(super) struct BatchRun {
+    spec: Arc<BatchSpec>,
     /// Where the listings go on, a shard after the other in turn: none has more to do than the others.
     listings: VecDeque<Listing>,
     shards: usize,
@@ -255,12 +255,12 @@ pub(super) struct Walk {
     is_over: bool,
 }
 
-impl Walk {
+impl BatchRun {
     /// Not begun yet.
-    pub(super) fn new(crowd: Crowd, stride: u64) -> Self {
-        let listings = VecDeque::from(crowd.asked.handle().listings());
-        Walk {
-            crowd: Arc::new(crowd),
+    pub(super) fn new(spec: BatchSpec, stride: u64) -> Self {
+        let listings = VecDeque::from(spec.ctx.handle().listings());
+        BatchRun {
+            spec: Arc::new(spec),
             shards: listings.len(),
             listings,
             waiting: VecDeque::new(),
@@ -284,14 +284,14 @@ impl Walk {
             self.told = self.decided + self.failed;
             return Some(Step::Progress(self.progress()));
         }
-        let most = self.crowd.most.unwrap_or(u64::MAX);
+        let most = self.spec.most.unwrap_or(u64::MAX);
         while self.waiting.is_empty()
             && self.begun < most
             && let Some(at) = self.listings.pop_front()
         {
-            match self.crowd.list(at).await {
+            match self.spec.list(at).await {
                 Ok((mut customers, next)) => {
-                    if self.crowd.most.is_some() {
+                    if self.spec.most.is_some() {
                         // Each part of a shard is listed by id: its first ones are the oldest customers, or all of one kind.
                         customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
                     }
@@ -301,22 +301,21 @@ impl Walk {
                 Err(problem) => return Some(self.break_off(problem)),
             }
         }
-        let asked = &self.crowd.asked;
-        let in_flight =
-            if asked.handle().activity().is_contended(asked.view.number) { 1 } else { self.crowd.in_flight };
+        let ctx = &self.spec.ctx;
+        let in_flight = if ctx.handle().activity().is_contended(ctx.view.number) { 1 } else { self.spec.in_flight };
         while self.deciding.len() < in_flight
             && self.begun < most
             && let Some(customer) = self.waiting.pop_front()
         {
             self.begun += 1;
-            self.deciding.spawn(Arc::clone(&self.crowd).decide(customer));
+            self.deciding.spawn(Arc::clone(&self.spec).decide(customer));
         }
         let Some(joined) = self.deciding.join_next().await else {
             self.is_over = true;
             return Some(Step::Done(Progress { share: 1.0, ..self.progress() }));
         };
         let Ok((customer, fate)) = joined else {
-            self.crowd.asked.app.meters.panics.add(1);
+            self.spec.ctx.app.meters.panics.add(1);
             self.failed += 1;
             return Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await));
         };
@@ -342,10 +341,10 @@ impl Walk {
     }
 
     fn progress(&self) -> Progress {
-        let Walk { decided, failed, .. } = *self;
+        let BatchRun { decided, failed, .. } = *self;
         let under_way: f64 = self.listings.iter().map(|at| at.share()).sum();
         let listed = ((self.shards - self.listings.len()) as f64 + under_way) / self.shards as f64;
-        let sampled = self.crowd.most.map_or(0.0, |most| self.begun as f64 / most as f64);
+        let sampled = self.spec.most.map_or(0.0, |most| self.begun as f64 / most as f64);
         Progress { decided, failed, share: listed.max(sampled) }
     }
 }

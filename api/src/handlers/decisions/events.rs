@@ -8,8 +8,8 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::handlers::decisions::respond::{order_id, timestamp};
 use crate::problem::Problem;
 use crate::response::json;
@@ -24,21 +24,21 @@ pub(super) struct EventAnswer {
 }
 
 /// `POST /api/v1/events`.
-pub async fn event(asked: Arc<Asked>) -> Answered {
-    let value = asked.json()?;
+pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
+    let value = ctx.json()?;
     let body: Event = typed(&value)?;
     let named = CustomerId(body.customer_id.0.clone());
-    let customer = asked.at_home(&named)?;
-    let key = idempotency::required(&asked.headers, body.idempotency_key.as_ref())?;
-    let request = EventRequest { customer, ..read(&asked, body)? };
-    let key = asked.table_key_of(&named, idempotency::call_key("events", &key, &value));
-    let call = Call { idempotency: Some(key), ..Call::until(asked.deadline) };
-    let duplicate = asked.handle().event(request, call).await?;
+    let customer = ctx.require_leader(&named)?;
+    let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
+    let request = EventRequest { customer, ..read(&ctx, body)? };
+    let key = ctx.table_key_of(&named, idempotency::call_key("events", &key, &value));
+    let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
+    let duplicate = ctx.handle().event(request, call).await?;
     Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate }))
 }
 
-fn read(asked: &Asked, body: Event) -> Result<EventRequest, Problem> {
-    let catalog = &*asked.view.catalog;
+fn read(ctx: &RequestContext, body: Event) -> Result<EventRequest, Problem> {
+    let catalog = &*ctx.view.catalog;
     let mut faults = Faults::new();
     let offer = body.offer_id.as_ref();
     let offer = offer.and_then(|name| resolve::find(catalog.offers(), "offerId", "offer", name, &mut faults));
@@ -47,13 +47,13 @@ fn read(asked: &Asked, body: Event) -> Result<EventRequest, Problem> {
         faults.add_at("value", format!("must be from {} to {NUMBER_MAX}", -NUMBER_MAX));
     }
     // Events are not kept one by one: there is nothing that it could be kept with.
-    timestamp(body.timestamp.as_deref(), None, asked.now(), &mut faults);
+    timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()));
     }
     let properties = body.properties.0.into_iter().collect();
     Ok(EventRequest {
-        tenant: asked.tenant().clone(),
+        tenant: ctx.tenant().clone(),
         customer: CustomerId(body.customer_id.0),
         event_type: body.event_type.0.to_string(),
         value: body.value,

@@ -12,9 +12,9 @@ mod why_not;
 
 use proffer_engine::fields::record::Field;
 
-use crate::auth::access::{BATCH, CHANNEL, CUSTOMERS, Content, READ, Repeat, Takes, bulk, customer, route};
+use crate::auth::access::{BATCH, CHANNEL, CUSTOMERS, Content, READ, RetryPolicy, Takes, bulk, customer, route};
 use crate::gate::Routes;
-use crate::response::looks;
+use crate::response::schema_of;
 use crate::wire::adobe::{AdobeAnswer, AdobeRequest};
 use crate::wire::batch::BatchDecisions;
 use crate::wire::event::Event;
@@ -26,7 +26,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(recommend::RECOMMEND, recommend::recommend)
         .on(recommend::DECISIONS, recommend::decisions)
         .on(
-            customer("POST", "/api/v1/adobe/decisions", CHANNEL, Repeat::Keyed)
+            customer("POST", "/api/v1/adobe/decisions", CHANNEL, RetryPolicy::Keyed)
                 .says("The same as /decisions, in the words of Adobe's API")
                 .takes(Takes::Whole(AdobeRequest::shape))
                 .tells::<AdobeAnswer<'_>>(),
@@ -43,7 +43,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         )
         .on(recommend::SIMULATE, recommend::simulate)
         .on(
-            customer("GET", "/api/v1/why-not", READ, Repeat::Read)
+            customer("GET", "/api/v1/why-not", READ, RetryPolicy::Read)
                 .reading_customers()
                 .says("Why a customer is not offered something")
                 .query(&why_not::ASKED)
@@ -64,7 +64,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .reading_customers()
                 .says("What decisions would be after changes that are not made")
                 .takes(Takes::Whole(what_if::WhatIf::shape))
-                .answers(&[200], Content::JsonOrLines(looks::<what_if::Report>, what_if::look)),
+                .answers(&[200], Content::JsonOrLines(schema_of::<what_if::Report>, what_if::look)),
             what_if::what_if,
         )
         .on(
@@ -76,7 +76,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             traces::get,
         )
         .on(
-            customer("POST", "/api/v1/respond", CHANNEL, Repeat::Harmless)
+            customer("POST", "/api/v1/respond", CHANNEL, RetryPolicy::Harmless)
                 .says("Says what a customer did with an offer")
                 .takes(Takes::Whole(Respond::shape))
                 .tells::<respond::RespondAnswer>()
@@ -84,14 +84,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             respond::respond,
         )
         .on(
-            customer("POST", "/api/v1/release", CHANNEL, Repeat::Harmless)
+            customer("POST", "/api/v1/release", CHANNEL, RetryPolicy::Harmless)
                 .says("Gives back units of propositions that were not shown")
                 .takes(Takes::Whole(Release::shape))
                 .tells::<respond::Released>(),
             respond::release,
         )
         .on(
-            customer("POST", "/api/v1/events", CHANNEL, Repeat::Harmless)
+            customer("POST", "/api/v1/events", CHANNEL, RetryPolicy::Harmless)
                 .says("Says that something happened to a customer, for metrics to count")
                 .takes(Takes::Whole(Event::shape))
                 .tells::<events::EventAnswer>()

@@ -15,9 +15,9 @@ use proffer_engine::profile::decision::Funnel;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::value::{Members, Value};
 
-use crate::auth::access::{CHANNEL, READ, Repeat, Route, Takes, check_reads_customers, customer};
-use crate::context::handler_error::{Answered, Unanswered};
-use crate::context::request::{Asked, typed};
+use crate::auth::access::{CHANNEL, READ, RetryPolicy, Route, Takes, check_reads_customers, customer};
+use crate::context::handler_error::{HandlerError, HandlerResult};
+use crate::context::request::{RequestContext, typed};
 use crate::handlers::decisions::respond;
 use crate::handlers::warnings;
 use crate::limits::TRACE_BYTES_ANSWERED;
@@ -33,13 +33,13 @@ use crate::wire::resolve::{Slots, instant, resolve};
 pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// The route of [`recommend`].
-pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL, Repeat::Keyed))
+pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL, RetryPolicy::Keyed))
     .says("Decides for slots that placements name, or for a list, and takes units of caps");
 /// The route of [`decisions`].
-pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL, Repeat::Keyed))
+pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL, RetryPolicy::Keyed))
     .says("Decides for slots that activities name, and takes units of caps");
 /// The route of [`simulate`].
-pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ, Repeat::Read))
+pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ, RetryPolicy::Read))
     .query(&["explain", "debug", "trace", "anonymous"])
     .says("Decides as the other two would, and takes and records nothing");
 
@@ -48,57 +48,57 @@ const fn deciding(route: Route) -> Route {
 }
 
 /// `POST /api/v1/recommend`.
-pub async fn recommend(asked: Arc<Asked>) -> Answered {
-    answer(asked, Slots::Placements, false).await
+pub async fn recommend(ctx: Arc<RequestContext>) -> HandlerResult {
+    answer(ctx, Slots::Placements, false).await
 }
 
 /// `POST /api/v1/decisions`.
-pub async fn decisions(asked: Arc<Asked>) -> Answered {
-    answer(asked, Slots::Activities, false).await
+pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
+    answer(ctx, Slots::Activities, false).await
 }
 
 /// `POST /api/v1/simulate`: the same, but nothing is taken or recorded, and the answer cannot be responded to.
-pub async fn simulate(asked: Arc<Asked>) -> Answered {
-    answer(asked, Slots::Any, true).await
+pub async fn simulate(ctx: Arc<RequestContext>) -> HandlerResult {
+    answer(ctx, Slots::Any, true).await
 }
 
-async fn answer(asked: Arc<Asked>, slots: Slots, dry_run: bool) -> Answered {
-    let value = asked.json()?;
-    let mut body = read(&value, slots, &asked)?;
-    body.explain |= asked.query.flag("explain")?;
-    body.debug |= asked.query.flag("debug")?;
-    body.trace |= asked.query.flag("trace")?;
+async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool) -> HandlerResult {
+    let value = ctx.json()?;
+    let mut body = read(&value, slots, &ctx)?;
+    body.explain |= ctx.query.flag("explain")?;
+    body.debug |= ctx.query.flag("debug")?;
+    body.trace |= ctx.query.flag("trace")?;
     let named = CustomerId(body.customer_id.0.clone());
-    let customer = if asked.query.flag("anonymous")? {
+    let customer = if ctx.query.flag("anonymous")? {
         // No call can store a profile under the empty id.
-        asked.at_home(&CustomerId::new(""))?
+        ctx.require_leader(&CustomerId::new(""))?
     } else {
-        check_reads_customers(&asked.identity.roles)?;
-        asked.at_home(&named)?
+        check_reads_customers(&ctx.identity.roles)?;
+        ctx.require_leader(&named)?
     };
-    let request = Request { customer, ..resolve(&body, slots, &asked.view)? };
-    let idempotency = match idempotency::header(&asked.headers)? {
-        Some(key) if !dry_run => Some(asked.key_of(&named, idempotency::call_key("decide", key, &value))),
+    let request = Request { customer, ..resolve(&body, slots, &ctx.view)? };
+    let idempotency = match idempotency::header(&ctx.headers)? {
+        Some(key) if !dry_run => Some(ctx.key_of(&named, idempotency::call_key("decide", key, &value))),
         Some(_) | None => None,
     };
     let supersedes = match &body.supersedes {
-        Some(id) => Some(superseded(&asked, id, (&named, &request.customer)).await?),
+        Some(id) => Some(superseded(&ctx, id, (&named, &request.customer)).await?),
         None => None,
     };
-    let sampled = !dry_run && is_sampled(&asked);
+    let sampled = !dry_run && is_sampled(&ctx);
     let trace = body.trace || sampled;
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
-    let at = if dry_run { instant(&body, &asked.view, asked.now()) } else { None };
-    let call = Call { deadline: asked.deadline, idempotency, supersedes, dry_run, trace, page, at, focus: None };
-    let funnels = if body.debug { slot_funnels(&asked, &request, &call).await? } else { Vec::new() };
+    let at = if dry_run { instant(&body, &ctx.view, ctx.now()) } else { None };
+    let call = Call { deadline: ctx.deadline, idempotency, supersedes, dry_run, trace, page, at, focus: None };
+    let funnels = if body.debug { slot_funnels(&ctx, &request, &call).await? } else { Vec::new() };
     let (slots, channel, customer) = (request.slots.clone(), request.channel, request.customer.clone());
-    let decided = asked.handle().decide(request, call).await?;
-    let id = if dry_run { None } else { Some(seal(&asked, &decided, &named)) };
-    let record = keep(&asked, &decided, customer, (body.trace, sampled));
+    let decided = ctx.handle().decide(request, call).await?;
+    let id = if dry_run { None } else { Some(seal(&ctx, &decided, &named)) };
+    let record = keep(&ctx, &decided, customer, (body.trace, sampled));
     let mut removed = None;
     if decided.decision.explanation.is_some() {
         let (words, warnings) =
-            (Words { catalog: &decided.view.catalog, compact: false }, warnings::of_decision(&asked, &decided).await);
+            (Words { catalog: &decided.view.catalog, compact: false }, warnings::of_decision(&ctx, &decided).await);
         removed = Some(RemovedList { removed: words.removed(&decided), warnings });
     }
     let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);
@@ -109,25 +109,25 @@ async fn answer(asked: Arc<Asked>, slots: Slots, dry_run: bool) -> Answered {
 }
 
 /// Whether the decision is traced unasked: so many of a hundred are.
-pub(super) fn is_sampled(asked: &Asked) -> bool {
-    let percent = asked.view.catalog.settings().trace_percent.0;
-    percent > 0.0 && (asked.app.config.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
+pub(super) fn is_sampled(ctx: &RequestContext) -> bool {
+    let percent = ctx.view.catalog.settings().trace_percent.0;
+    percent > 0.0 && (ctx.app.config.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
 }
 
 /// The trace of a decision, if there is one, as its answer carries it. One that was sampled, that nobody asked for or that no answer can carry is
 /// kept on this node.
 pub(super) fn keep(
-    asked: &Asked,
+    ctx: &RequestContext,
     decided: &Decided,
     customer: CustomerId,
     (wanted, sampled): (bool, bool),
 ) -> Option<String> {
-    let text = traces::seal(&asked.app.config.token_keys, decided.trace.as_ref()?);
+    let text = traces::seal(&ctx.app.config.token_keys, decided.trace.as_ref()?);
     let is_carried = wanted && text.len() <= TRACE_BYTES_ANSWERED;
     if sampled || !is_carried {
-        asked.app.traces.keep(traces::Kept {
+        ctx.app.traces.keep(traces::Kept {
             id: format!("{:016x}", decided.id.0),
-            tenant: asked.tenant().clone(),
+            tenant: ctx.tenant().clone(),
             customer,
             at: decided.at,
             revision: decided.decision.revision,
@@ -138,7 +138,7 @@ pub(super) fn keep(
 }
 
 /// The body; if it cannot be read, every fault of it, names that do not exist in what can be read included.
-pub(super) fn read(value: &Value, slots: Slots, asked: &Asked) -> Result<Recommend, Problem> {
+pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<Recommend, Problem> {
     let mut faults = match (typed(value), value.as_map()) {
         (Err(Problem::Invalid(faults)), Some(_)) => faults,
         (read, _) => return read,
@@ -154,30 +154,34 @@ pub(super) fn read(value: &Value, slots: Slots, asked: &Asked) -> Result<Recomme
     }
     let stand_in = Members::from([(Arc::from("customerId"), Value::text("-"))]);
     if let Some(readable) = rest.read::<Recommend>(&stand_in)
-        && let Err(Problem::Invalid(found)) = resolve(&readable, slots, &asked.view)
+        && let Err(Problem::Invalid(found)) = resolve(&readable, slots, &ctx.view)
     {
         faults.extend(rest.relevant(found));
     }
     Err(Problem::Invalid(faults))
 }
 
-async fn superseded(asked: &Asked, id: &str, customer: (&CustomerId, &CustomerId)) -> Result<DecisionId, Unanswered> {
-    respond::open(asked, "/supersedes", id, customer).await.map(|token| token.decision)
+async fn superseded(
+    ctx: &RequestContext,
+    id: &str,
+    customer: (&CustomerId, &CustomerId),
+) -> Result<DecisionId, HandlerError> {
+    respond::open(ctx, "/supersedes", id, customer).await.map(|token| token.decision)
 }
 
 /// The funnel of each slot as if it were asked for alone, for `debug`.
-async fn slot_funnels(asked: &Asked, request: &Request, whole: &Call) -> Result<Vec<Funnel>, Unanswered> {
+async fn slot_funnels(ctx: &RequestContext, request: &Request, whole: &Call) -> Result<Vec<Funnel>, HandlerError> {
     let mut funnels = Vec::with_capacity(request.slots.len());
     for slot in &request.slots {
         let alone = Request { slots: vec![*slot], ..request.clone() };
-        let call = Call { dry_run: true, page: whole.page, at: whole.at, ..Call::until(asked.deadline) };
-        funnels.push(asked.handle().decide(alone, call).await?.decision.funnel);
+        let call = Call { dry_run: true, page: whole.page, at: whole.at, ..Call::until(ctx.deadline) };
+        funnels.push(ctx.handle().decide(alone, call).await?.decision.funnel);
     }
     Ok(funnels)
 }
 
 /// The `recommendationId` of a decision for `customer`.
-pub(super) fn seal(asked: &Asked, decided: &Decided, customer: &CustomerId) -> String {
+pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerId) -> String {
     let decision = &decided.decision;
     let window = decided.view.catalog.outcome_window_ms();
     let arm = match &decision.arm {
@@ -192,8 +196,8 @@ pub(super) fn seal(asked: &Asked, decided: &Decided, customer: &CustomerId) -> S
         placement: chosen.placement,
         kind: chosen.kind,
     });
-    asked.app.config.token_keys.seal(Token {
-        tenant: asked.tenant().clone(),
+    ctx.app.config.token_keys.seal(Token {
+        tenant: ctx.tenant().clone(),
         customer: customer_hash(customer),
         decision: decided.id,
         at: decided.at,
@@ -203,7 +207,7 @@ pub(super) fn seal(asked: &Asked, decided: &Decided, customer: &CustomerId) -> S
         arm,
         propositions: propositions.collect(),
         ghosts: decision.ghosts.clone(),
-        audiences: decision.audiences.clone(),
+        feature_bins: decision.feature_bins.clone(),
     })
 }
 

@@ -16,8 +16,8 @@ use proffer_engine::profile::decision::PropositionKind;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::{Members, Value};
 
-use crate::context::handler_error::{Answered, Unanswered};
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::{HandlerError, HandlerResult};
+use crate::context::request::{RequestContext, typed};
 use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
 use crate::problem::Problem;
 use crate::response::json;
@@ -37,20 +37,20 @@ pub(super) struct RespondAnswer {
 }
 
 /// `POST /api/v1/respond`.
-pub async fn respond(asked: Arc<Asked>) -> Answered {
-    let value = asked.json()?;
+pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
+    let value = ctx.json()?;
     let body: Respond = typed(&value)?;
     let named = CustomerId(body.customer_id.0.clone());
-    let customer = asked.at_home(&named)?;
-    let key = idempotency::required(&asked.headers, body.idempotency_key.as_ref())?;
+    let customer = ctx.require_leader(&named)?;
+    let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
     let token = match &body.recommendation_id {
-        Some(id) => Some(open(&asked, "/recommendationId", id, (&named, &customer)).await?),
+        Some(id) => Some(open(&ctx, "/recommendationId", id, (&named, &customer)).await?),
         None => None,
     };
-    let request = outcome(&asked, &body, token.as_ref(), customer)?;
-    let key = asked.table_key_of(&named, idempotency::call_key("respond", &key, &value));
-    let call = Call { idempotency: Some(key), ..Call::until(asked.deadline) };
-    let responded = asked.handle().respond(request, call).await?;
+    let request = outcome(&ctx, &body, token.as_ref(), customer)?;
+    let key = ctx.table_key_of(&named, idempotency::call_key("respond", &key, &value));
+    let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
+    let responded = ctx.handle().respond(request, call).await?;
     let answer = RespondAnswer {
         recorded: responded.recorded,
         duplicate: responded.duplicate,
@@ -75,12 +75,12 @@ struct Shown {
 }
 
 fn outcome(
-    asked: &Asked,
+    ctx: &RequestContext,
     body: &Respond,
     token: Option<&Token>,
     customer: CustomerId,
 ) -> Result<RespondRequest, Problem> {
-    let catalog = &*asked.view.catalog;
+    let catalog = &*ctx.view.catalog;
     let mut faults = Faults::new();
     let kind = catalog.outcomes().get(&body.outcome.0);
     if kind.is_none() {
@@ -92,7 +92,7 @@ fn outcome(
         None => unproposed(catalog, body, named, &mut faults),
     };
     let decided_at = token.map(|token| token.at);
-    let client_time = timestamp(body.timestamp.as_deref(), decided_at, asked.now(), &mut faults);
+    let client_time = timestamp(body.timestamp.as_deref(), decided_at, ctx.now(), &mut faults);
     let value = money(body.conversion_value, &mut faults);
     let outcome = kind.map(|kind| kind.key);
     let opt_out = match (outcome, &shown) {
@@ -104,7 +104,7 @@ fn outcome(
         return Err(Problem::Invalid(faults.into_vec()));
     };
     Ok(RespondRequest {
-        tenant: asked.tenant().clone(),
+        tenant: ctx.tenant().clone(),
         customer,
         proposition: shown.proposition,
         decided_at,
@@ -117,7 +117,7 @@ fn outcome(
         order: order_id(body.order_id.as_ref(), body.outcome_details.as_ref().and_then(Value::as_map)),
         client_time,
         evidence: shown.evidence,
-        audiences: token.map(|token| token.audiences.clone()).unwrap_or_default(),
+        feature_bins: token.map(|token| token.feature_bins.clone()).unwrap_or_default(),
         opt_out,
         withheld: shown.withheld,
     })
@@ -129,25 +129,25 @@ fn outcome(
 /// # Errors
 /// It is another's, or has expired.
 pub(super) async fn open(
-    asked: &Asked,
+    ctx: &RequestContext,
     pointer: &str,
     id: &str,
     (named, customer): (&CustomerId, &CustomerId),
-) -> Result<Token, Unanswered> {
-    let open = |of: &CustomerId| asked.app.config.token_keys.open(id, asked.tenant(), of, asked.now());
+) -> Result<Token, HandlerError> {
+    let open = |of: &CustomerId| ctx.app.config.token_keys.open(id, ctx.tenant(), of, ctx.now());
     let mut opened = open(named);
     if opened == Err(Refused::Foreign) && named != customer {
         opened = open(customer);
     }
-    if opened == Err(Refused::Foreign) && asked.app.config.token_keys.is_ours(id, asked.tenant()) {
-        let profile = asked.handle().get_profile(asked.tenant(), customer, asked.deadline).await?;
-        let dealings = profile.as_ref().and_then(|profile| profile.dealings.as_ref());
-        let merged = dealings.iter().flat_map(|dealings| dealings.merges.joined());
+    if opened == Err(Refused::Foreign) && ctx.app.config.token_keys.is_ours(id, ctx.tenant()) {
+        let profile = ctx.handle().get_profile(ctx.tenant(), customer, ctx.deadline).await?;
+        let interactions = profile.as_ref().and_then(|profile| profile.interactions.as_ref());
+        let merged = interactions.iter().flat_map(|interactions| interactions.merges.joined());
         let of_merged = merged.map(|arrival| open(&arrival.from)).find(|opened| *opened != Err(Refused::Foreign));
         opened = of_merged.unwrap_or(opened);
     }
     // The offers that it names may be others now.
-    let is_lost = |token: &Token| asked.handle().lost_time().is_some_and(|lost| lost.contains(token.at));
+    let is_lost = |token: &Token| ctx.handle().lost_time().is_some_and(|lost| lost.contains(token.at));
     match opened {
         Ok(token) if is_lost(&token) => Err(Problem::Expired.into()),
         Ok(token) => Ok(token),
@@ -344,11 +344,11 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
 }
 
 /// `POST /api/v1/release`.
-pub async fn release(asked: Arc<Asked>) -> Answered {
-    let body: Release = typed(&asked.json()?)?;
+pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body: Release = typed(&ctx.json()?)?;
     let named = CustomerId(body.customer_id.0.clone());
-    let customer = asked.at_home(&named)?;
-    let token = open(&asked, "/recommendationId", &body.recommendation_id, (&named, &customer)).await?;
+    let customer = ctx.require_leader(&named)?;
+    let token = open(&ctx, "/recommendationId", &body.recommendation_id, (&named, &customer)).await?;
     let most = token.propositions.len();
     let mut faults = Faults::new();
     faults.within("ranks", |faults| {
@@ -362,8 +362,8 @@ pub async fn release(asked: Arc<Asked>) -> Answered {
         return Err(Problem::Invalid(faults.into_vec()).into());
     }
     let request =
-        ReleaseRequest { tenant: asked.tenant().clone(), customer, decision: token.decision, ranks: body.ranks };
-    asked.handle().release(request, Call::until(asked.deadline)).await?;
+        ReleaseRequest { tenant: ctx.tenant().clone(), customer, decision: token.decision, ranks: body.ranks };
+    ctx.handle().release(request, Call::until(ctx.deadline)).await?;
     Ok(json(StatusCode::OK, &Released { released: true }))
 }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::ports::offload::{self, Lane};
+use proffer_cluster::ports::offload::{self, Pool};
 use proffer_engine::calendar::iso;
 use proffer_engine::record;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::limits::PAGE_TRACES_MAX;
 use crate::problem::Problem;
 use crate::response::json;
@@ -47,11 +47,11 @@ struct Difference {
 }
 
 /// `POST /api/v1/replay`: decides again what a trace holds, under the catalogue of then.
-pub async fn replay(asked: Arc<Asked>) -> Answered {
-    let body: Replay = typed(&asked.json()?)?;
+pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body: Replay = typed(&ctx.json()?)?;
     let foreign = || Problem::invalid("/trace", "is no trace that this cluster made");
-    let trace = traces::open(&asked.app.config.token_keys, &body.trace).ok_or_else(foreign)?;
-    if trace.recorded.request.tenant != *asked.tenant() {
+    let trace = traces::open(&ctx.app.config.token_keys, &body.trace).ok_or_else(foreign)?;
+    if trace.recorded.request.tenant != *ctx.tenant() {
         return Err(foreign().into());
     }
     let revision = trace.recorded.revision;
@@ -59,15 +59,15 @@ pub async fn replay(asked: Arc<Asked>) -> Answered {
         message: format!("the catalogue of revision {revision} is no longer kept: too much has changed since"),
         faults: Vec::new(),
     };
-    let then = match asked.handle().catalogue_at(asked.tenant(), revision) {
+    let then = match ctx.handle().catalogue_at(ctx.tenant(), revision) {
         Some(then) => then,
         None => {
-            asked.handle().wait_for_revision(revision, asked.deadline).await?;
-            asked.handle().catalogue_at(asked.tenant(), revision).ok_or_else(gone)?
+            ctx.handle().wait_for_revision(revision, ctx.deadline).await?;
+            ctx.handle().catalogue_at(ctx.tenant(), revision).ok_or_else(gone)?
         }
     };
-    let offload = Arc::clone(&asked.app.config.offload);
-    let working = offload::call(&*offload, Lane::Background, move || {
+    let offload = Arc::clone(&ctx.app.config.offload);
+    let working = offload::call(&*offload, Pool::Background, move || {
         let (catalog, snapshot) = then.open()?;
         let again = trace.replay(&snapshot);
         let difference = trace.difference(&again);
@@ -126,16 +126,16 @@ pub(super) struct List<'a> {
 }
 
 /// `GET /api/v1/traces`: those that this node keeps, newest first.
-pub async fn list(asked: Arc<Asked>) -> Answered {
-    let kept = asked.app.traces.of(asked.tenant());
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let kept = ctx.app.traces.of(ctx.tenant());
     let items = kept.iter().take(PAGE_TRACES_MAX).map(|kept| Entry::of(kept, false)).collect();
     Ok(json(StatusCode::OK, &List { items }))
 }
 
 /// `GET /api/v1/traces/{id}`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let id = asked.param("id");
-    let kept = asked.app.traces.of(asked.tenant()).into_iter().find(|kept| kept.id == id);
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let id = ctx.param("id");
+    let kept = ctx.app.traces.of(ctx.tenant()).into_iter().find(|kept| kept.id == id);
     let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} on this node")))?;
     Ok(json(StatusCode::OK, &Entry::of(&kept, true)))
 }

@@ -15,8 +15,8 @@ use proffer_engine::model::{Ref, Status};
 use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::handlers::warnings;
 use crate::problem::Problem;
 use crate::response::json;
@@ -66,23 +66,23 @@ pub(super) struct WhyNot<'a> {
 }
 
 /// `GET /api/v1/why-not?customerId&offerId`.
-pub async fn why_not(asked: Arc<Asked>) -> Answered {
-    let request = body(&asked).and_then(|body| Ok((resolve(&body, Slots::Any, &asked.view).map_err(of_query)?, body)));
-    let (offer, (request, body)) = both(offer(&asked), request)?;
-    let customer = asked.at_home(&CustomerId(body.customer_id.0.clone()))?;
+pub async fn why_not(ctx: Arc<RequestContext>) -> HandlerResult {
+    let request = body(&ctx).and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view).map_err(of_query)?, body)));
+    let (offer, (request, body)) = both(offer(&ctx), request)?;
+    let customer = ctx.require_leader(&CustomerId(body.customer_id.0.clone()))?;
     let request = Request { customer, explain: Explain::Full { limit: u32::MAX }, ..request };
-    let at = instant(&body, &asked.view, asked.now());
-    let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(asked.deadline) };
-    let decided = asked.handle().decide(request, call).await?;
-    let warnings = warnings::of_decision(&asked, &decided).await;
+    let at = instant(&body, &ctx.view, ctx.now());
+    let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(ctx.deadline) };
+    let decided = ctx.handle().decide(request, call).await?;
+    let warnings = warnings::of_decision(&ctx, &decided).await;
     Ok(write(&decided, &body, offer, warnings))
 }
 
 /// The body of the recommend that is asked about.
-fn body(asked: &Asked) -> Result<Recommend, Problem> {
-    let given = |name: &'static str| Some((name, Value::text(asked.query.get(name)?)));
+fn body(ctx: &RequestContext) -> Result<Recommend, Problem> {
+    let given = |name: &'static str| Some((name, Value::text(ctx.query.get(name)?)));
     let mut members: Vec<(&str, Value)> = WHERE.into_iter().chain(["customerId"]).filter_map(given).collect();
-    if let Some(activity) = asked.query.get("activity") {
+    if let Some(activity) = ctx.query.get("activity") {
         members.push(("activities", Value::list([Value::text(activity)])));
     }
     members.push(("explain", Value::Bool(true)));
@@ -90,9 +90,9 @@ fn body(asked: &Asked) -> Result<Recommend, Problem> {
 }
 
 /// The offer that is asked about.
-fn offer(asked: &Asked) -> Result<OfferKey, Problem> {
-    let named = asked.query.get("offerId");
-    let offer = named.map(|named| asked.view.catalog.offers().resolve(&Ref(named.to_owned())));
+fn offer(ctx: &RequestContext) -> Result<OfferKey, Problem> {
+    let named = ctx.query.get("offerId");
+    let offer = named.map(|named| ctx.view.catalog.offers().resolve(&Ref(named.to_owned())));
     match offer {
         Some(Resolved::Found(offer)) => Ok(offer),
         Some(Resolved::Unknown) => Err(Problem::invalid("/query/offerId", "no offer has this id or name")),

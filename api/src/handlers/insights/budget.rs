@@ -9,8 +9,8 @@ use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::time::Span;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::Number;
@@ -63,18 +63,18 @@ struct Shard {
 }
 
 /// `GET /api/v1/offers/{id}/budget?consistency=`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     // Every shard is asked where it is led: what a read adds up lies between what was spent before it began and when it is answered, and a count that
     // only grows comes by each number on its way. So its `spent` is linearizable; money comes in larger pieces, and a rolling window forgets.
-    let consistency = asked.query.get("consistency");
+    let consistency = ctx.query.get("consistency");
     if consistency.is_some_and(|consistency| consistency != LINEARIZABLE) {
         return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")).into());
     }
-    let catalog = &asked.view.catalog;
-    let id = asked.param("id");
+    let catalog = &ctx.view.catalog;
+    let id = ctx.param("id");
     let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
-    let report = asked.handle().budget(asked.tenant(), offer.key, consistency.is_some(), asked.deadline).await?;
-    let now = asked.now();
+    let report = ctx.handle().budget(ctx.tenant(), offer.key, consistency.is_some(), ctx.deadline).await?;
+    let now = ctx.now();
     let global = catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global);
     let mut first = None;
     let mut accounts = Vec::new();

@@ -19,8 +19,8 @@ use proffer_engine::model::{Entity, Ref};
 use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::limits::LOST_RETRY_AFTER_MS;
 use crate::problem::Problem;
 use crate::response::json;
@@ -166,21 +166,21 @@ struct Wanted<'a> {
 }
 
 /// `GET /api/v1/experiments/{key}/results?offerId&outcome&model`.
-pub async fn results(asked: Arc<Asked>) -> Answered {
-    let catalog = &*asked.view.catalog;
-    let key = asked.param("key");
-    let outcome = asked.query.get("outcome");
-    let offer = asked.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
+pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = &*ctx.view.catalog;
+    let key = ctx.param("key");
+    let outcome = ctx.query.get("outcome");
+    let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
     let counted = outcome.map(|word| outcome_of(catalog, word)).transpose()?;
     let slice = Slice { offer: offer.map(|offer| offer.key), outcome: counted };
-    let model = asked.query.get("model").map(|key| split_by(catalog, key)).transpose()?;
+    let model = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?;
     let versus = model.as_ref().map(|split| Versus { model: split.key.to_owned(), percent: split.percent.0 });
     let (is_known, flows) = flows_of(catalog, key);
     let id = ExperimentId::of(key);
-    let report = asked.handle().experiment(asked.tenant(), id, slice, versus, asked.deadline).await?;
+    let report = ctx.handle().experiment(ctx.tenant(), id, slice, versus, ctx.deadline).await?;
     // Nobody may have begun with the offer, or been treated, in an experiment that there was.
     let whole = if !is_known && (slice.offer.is_some() || model.is_some()) {
-        &asked.handle().experiment(asked.tenant(), id, Slice::default(), None, asked.deadline).await?
+        &ctx.handle().experiment(ctx.tenant(), id, Slice::default(), None, ctx.deadline).await?
     } else {
         &report
     };

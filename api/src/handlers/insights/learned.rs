@@ -12,8 +12,8 @@ use proffer_engine::model::{Entity, Ref};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::receptions::Reception;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::pages::Page;
 use crate::problem::Problem;
 use crate::response::json;
@@ -77,15 +77,15 @@ fn sum(counted: &[(Reception, Tally)]) -> Tally {
 }
 
 /// `GET /api/v1/algorithm-models/{id}/learned?offerId&limit&cursor`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let page = Page::read(&asked)?;
-    let catalog = &*asked.view.catalog;
-    let id = asked.param("id");
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let page = Page::read(&ctx)?;
+    let catalog = &*ctx.view.catalog;
+    let id = ctx.param("id");
     let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
     let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() else {
         return Err(Problem::not_found(format!("an online_learner with the id {id:?}")).into());
     };
-    let learned = asked.handle().learned(asked.tenant());
+    let learned = ctx.handle().learned(ctx.tenant());
     let mine = learned.tallies().receptions_of(row.key);
     let Tally { shown, positive } = sum(mine);
     let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);

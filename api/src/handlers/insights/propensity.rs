@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use proffer_engine::learn::Tallies;
 use proffer_engine::profile::evidence::Tally;
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::answer::word_of;
@@ -42,12 +42,12 @@ impl From<Tally> for Evidence {
 }
 
 /// `GET /api/v1/offers/{id}/propensity`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let catalog = &asked.view.catalog;
-    let id = asked.param("id");
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let catalog = &ctx.view.catalog;
+    let id = ctx.param("id");
     let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
     let category = offer.body.category_id.as_ref().and_then(|category| catalog.categories().key_of(&category.0));
-    let learned = asked.handle().learned(asked.tenant());
+    let learned = ctx.handle().learned(ctx.tenant());
     let found = learned.propensity(offer.key, category);
     let Tallies { all, offers, categories, .. } = learned.tallies();
     let own =

@@ -6,10 +6,10 @@ use axum::http::StatusCode;
 use proffer_engine::learn::{Bucket, Effect, LEAST, Surfaces};
 use proffer_engine::limits::STRATA_PER_TENANT;
 use proffer_engine::model::algorithm::{Learner, ModelConfig, UpliftModel};
-use proffer_engine::profile::strata::{Cohort, Cohorts, Place};
+use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::pages::Page;
 use crate::problem::Problem;
 use crate::response::json;
@@ -118,7 +118,7 @@ fn word_of(bucket: Bucket) -> &'static str {
     }
 }
 
-fn sum<'s>(counted: impl IntoIterator<Item = &'s (Place, Cohorts)>) -> Cohorts {
+fn sum<'s>(counted: impl IntoIterator<Item = &'s (StratumKey, Cohorts)>) -> Cohorts {
     let mut sum = Cohorts::default();
     counted.into_iter().for_each(|(_, cohorts)| sum.add(cohorts));
     sum
@@ -128,19 +128,19 @@ fn sum<'s>(counted: impl IntoIterator<Item = &'s (Place, Cohorts)>) -> Cohorts {
 fn bins_of(model: &UpliftModel, stratum: u8) -> Vec<Option<usize>> {
     let mut left = usize::from(stratum);
     let bins = model.features.iter().map(|feature| {
-        let ways = feature.bins.len() + 1;
-        let place = left % ways;
-        left /= ways;
+        let leaders = feature.bins.len() + 1;
+        let place = left % leaders;
+        left /= leaders;
         (place < feature.bins.len()).then_some(place)
     });
     bins.collect()
 }
 
 /// `GET /api/v1/algorithm-models/{id}/uplift?offerId&limit&cursor`.
-pub async fn get(asked: Arc<Asked>) -> Answered {
-    let page = Page::read(&asked)?;
-    let catalog = &*asked.view.catalog;
-    let id = asked.param("id");
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let page = Page::read(&ctx)?;
+    let catalog = &*ctx.view.catalog;
+    let id = ctx.param("id");
     let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
     // Of a model that says a propensity: what flows learned that name no uplift model.
     let (model, of) = match row.body.typed() {
@@ -149,7 +149,7 @@ pub async fn get(asked: Arc<Asked>) -> Answered {
             (UpliftModel { learner: Learner::T, outcome: "conversion".to_owned(), features: Vec::new() }, None)
         }
     };
-    let learned = asked.handle().learned(asked.tenant());
+    let learned = ctx.handle().learned(ctx.tenant());
     let mine = learned.tallies().strata_of(of);
     let all = sum(mine);
     let mean = rate(all.control);
@@ -177,7 +177,13 @@ pub async fn get(asked: Arc<Asked>) -> Answered {
 }
 
 impl<'a> OfOffer<'a> {
-    fn new(id: &'a str, name: &'a str, model: &UpliftModel, counted: &[(Place, Cohorts)], mean: Option<f64>) -> Self {
+    fn new(
+        id: &'a str,
+        name: &'a str,
+        model: &UpliftModel,
+        counted: &[(StratumKey, Cohorts)],
+        mean: Option<f64>,
+    ) -> Self {
         let all = sum(counted);
         let surfaces = Surfaces::new(counted.iter().map(|(_, cohorts)| cohorts));
         let strata = counted.iter().map(|(place, cohorts)| OfStratum {

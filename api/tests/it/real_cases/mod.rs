@@ -86,7 +86,7 @@ impl Shop {
         self.import(json!({"creatives": [creative]})).await;
     }
 
-    /// Adds the activity `home` for the placement `hero`, with the fallback offer `F`.
+    /// Adds the activity `affinity` for the placement `hero`, with the fallback offer `F`.
     pub async fn activity(&self) {
         self.creative("banner", "A").await;
         self.import(json!({

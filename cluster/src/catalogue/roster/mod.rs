@@ -141,7 +141,7 @@ pub struct Recover {
 
 /// One node with what lies on its disk: all that is left of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Remnant {
+pub(crate) struct SurvivingReplica {
     /// Which node.
     pub(crate) node: u64,
     /// Of each group the replica that lies there, and where its log ends.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
-use super::{Members, NodeStanding, Recover, Recovery, Remnant, ReplicaRecord, Roster};
+use super::{Members, NodeStanding, Recover, Recovery, ReplicaRecord, Roster, SurvivingReplica};
 use crate::types::group::Group;
 use crate::types::limits::{RECOVERED_BY_BYTES_MAX, REMOVED_NODES_MAX};
 
@@ -36,11 +36,11 @@ impl Roster {
     /// One node is all that is left of the cluster, and begins every group anew. The others' disks never come back.
     pub(in crate::catalogue) fn begin_alone(
         &mut self,
-        remnant: &Remnant,
+        surviving: &SurvivingReplica,
         at: Timestamp,
         revision: Revision,
     ) -> Result<(), String> {
-        let Remnant { node, found, by } = remnant;
+        let SurvivingReplica { node, found, by } = surviving;
         let record = self.nodes.get_mut(node).ok_or_else(|| format!("the catalogue here knows no node n{node}"))?;
         record.standing = NodeStanding::Up;
         let groups: Vec<Group> = self.groups.keys().copied().collect();

@@ -71,7 +71,9 @@ fn a_removed_nodes_number_is_never_used_again() {
 fn numbers_skip_those_that_a_lost_log_may_have_given() {
     let mut roster = founded(1);
     let found = roster.replicas_of(FOUNDER).map(|(replica, group)| (group, (replica, Position::default()))).collect();
-    roster.begin_alone(&Remnant { node: FOUNDER, found, by: String::new() }, Timestamp(0), Revision(5)).unwrap();
+    roster
+        .begin_alone(&SurvivingReplica { node: FOUNDER, found, by: String::new() }, Timestamp(0), Revision(5))
+        .unwrap();
     assert_eq!(roster.enroll(&says(102, 1), 1, 6).unwrap().0, 1_001);
 }
 

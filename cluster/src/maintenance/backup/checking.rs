@@ -7,7 +7,7 @@ use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
 use proffer_engine::limits::MERGED_MS;
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::merging::{Arriving, Leaving, MergeId, Merges};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;

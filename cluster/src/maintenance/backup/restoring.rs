@@ -11,10 +11,10 @@ use super::checking::{Checker, Contents, State};
 use crate::client::erasure::ErasureList;
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
-use crate::raft::{Seat, transplant};
-use crate::storage::identity::{self, Belonging, FOUNDER, Identity, Notes, first_replicas};
+use crate::raft::{ReplicaNode, transplant};
+use crate::storage::identity::{self, Belonging, DiskIdentity, FOUNDER, Notes, first_replicas};
 use crate::types::error::StartError;
 use crate::types::founding::{Founding, Restored};
 use crate::types::group::Group;
@@ -33,14 +33,14 @@ pub async fn restore(
     erased: Option<ErasureList>,
 ) -> Result<(Contents, usize), StartError> {
     let disk = Arc::clone(&ports.disk);
-    let there = offload::call(&*ports.offload, Lane::Bulk, move || disk.list()).await.map_err(unread)?;
+    let there = offload::call(&*ports.offload, Pool::Bulk, move || disk.list()).await.map_err(unread)?;
     if let Some(name) = there.map_err(unread)?.first() {
         return Err(StartError::Config(format!(
             "{name} lies there already: a backup is restored into an empty directory"
         )));
     }
     let unsound = |error: ArchiveError| StartError::Config(error.to_string());
-    let opened = offload::call(&*ports.offload, Lane::Bulk, move || Reader::open(from)).await;
+    let opened = offload::call(&*ports.offload, Pool::Bulk, move || Reader::open(from)).await;
     let mut reader = opened.map_err(unread)?.map_err(unsound)?;
     let Manifest::V1 { founding, taken_at } = reader.manifest;
     let (router, mut left_out) = (Router::new(founding.secret, founding.shards), 0);
@@ -63,7 +63,7 @@ pub async fn restore(
                 reader.next().and_then(|part| part.map(|part| Ok((part.position, checker.take(part)?))).transpose());
             (reader, checker, taken)
         };
-        let (read, checked, taken) = offload::call(&*ports.offload, Lane::Bulk, next).await.map_err(unread)?;
+        let (read, checked, taken) = offload::call(&*ports.offload, Pool::Bulk, next).await.map_err(unread)?;
         (reader, checker) = (read, checked);
         let Some((position, state)) = taken.map_err(unsound)? else {
             // Groups are missing: the checker says so.
@@ -80,10 +80,10 @@ pub async fn restore(
                 (position.index, Box::new(move || state.encode_chunks().collect()))
             }
         };
-        let begun = transplant((replica, Seat { node: FOUNDER }), index, pieces, &replicas).await;
+        let begun = transplant((replica, ReplicaNode { node: FOUNDER }), index, pieces, &replicas).await;
         begun.map_err(|reason| unread(format!("{group}: {reason}")))?;
     }
-    let end = offload::call(&*ports.offload, Lane::Bulk, move || reader.next().map(|more| more.is_none())).await;
+    let end = offload::call(&*ports.offload, Pool::Bulk, move || reader.next().map(|more| more.is_none())).await;
     if !end.map_err(unread)?.map_err(unsound)? {
         return Err(StartError::Config("the backup has more groups than its cluster".to_owned()));
     }
@@ -94,9 +94,9 @@ pub async fn restore(
     let belonging = Belonging::founder(founding);
     // What lies here lies nowhere else.
     let notes = Notes { alone: belonging.seats.keys().copied().collect(), ..Notes::default() };
-    let identity = Identity { disk_id, boots: 0, log: Some(log), cluster: Some(belonging), notes };
+    let identity = DiskIdentity { disk_id, boots: 0, log: Some(log), cluster: Some(belonging), notes };
     let disk = Arc::clone(&ports.disk);
-    let written = offload::call(&*ports.offload, Lane::Bulk, move || identity::remember(&*disk, &identity)).await;
+    let written = offload::call(&*ports.offload, Pool::Bulk, move || identity::remember(&*disk, &identity)).await;
     written.map_err(unread)?.map_err(unread)?;
     Ok((contents, left_out))
 }

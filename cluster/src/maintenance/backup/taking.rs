@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use super::archive::{GroupHead, Manifest, Writer};
 use crate::client::handle::Handle;
 use crate::routing::consistent_snapshot::ToBackup;
-use crate::routing::{Answer, Post};
+use crate::routing::{Answer, LeaderClient};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_HOLD_MS};
 
 /// A backup that was cut: its file, a part at a time.
 pub struct Backup {
-    post: Post,
+    leader_client: LeaderClient,
     number: u64,
     writer: Option<Writer>,
     /// The file's first bytes, until they are taken.
@@ -48,12 +48,13 @@ impl Handle {
     /// # Errors
     /// A group is not led, or could not be cut in time.
     pub async fn back_up(&self) -> Result<Backup, Error> {
-        let (post, number) = (self.inner.post.clone(), self.inner.entropy.u64());
+        let (leader_client, number) = (self.inner.leader_client.clone(), self.inner.entropy.u64());
         let (writer, first) = Writer::begin(&Manifest::V1 { founding: self.inner.founding, taken_at: self.time()? });
         let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);
-        post.send_to_leader(Group::Meta, ToBackup::Hold { backup: number }, deadline).await?;
+        leader_client.send_to_leader(Group::Meta, ToBackup::Hold { backup: number }, deadline).await?;
         let cut = async |group| {
-            let (node, answer) = post.send_to_leader(group, ToBackup::Cut { backup: number, group }, deadline).await?;
+            let (node, answer) =
+                leader_client.send_to_leader(group, ToBackup::Cut { backup: number, group }, deadline).await?;
             let Answer::Cut(position) = answer else { return Err(Error::Unknown) };
             Ok(Part { group, node, position, fetched: 0 })
         };
@@ -61,7 +62,7 @@ impl Handle {
         let shards = try_join_all(self.inner.router.all().map(|shard| cut(Group::Shard(shard)))).await?;
         let mut parts = VecDeque::from(shards);
         parts.push_front(cut(Group::Meta).await?);
-        Ok(Backup { post, number, writer: Some(writer), first: Some(first), parts })
+        Ok(Backup { leader_client, number, writer: Some(writer), first: Some(first), parts })
     }
 }
 
@@ -78,7 +79,7 @@ impl Backup {
         let Part { group, node, position, fetched } = *part;
         let deadline = Instant::now() + Duration::from_millis(BACKUP_BATCH_MS);
         let fetch = ToBackup::Fetch { backup: self.number, group, from: fetched };
-        let Answer::Pieces(pieces, left) = self.post.send_on(node, fetch, deadline).await? else {
+        let Answer::Pieces(pieces, left) = self.leader_client.send_on(node, fetch, deadline).await? else {
             return Err(Error::Unknown);
         };
         part.fetched += pieces.len() as u64;

@@ -24,7 +24,7 @@ pub(crate) struct OwnStart {
 
 /// What the loop needs of its node.
 #[derive(Clone)]
-pub(crate) struct Around {
+pub(crate) struct Context {
     /// Nothing is done on the word of a roster that does not know of this start: it may be one that the node was past before.
     pub(crate) own: OwnStart,
     /// The roster as it is applied here.
@@ -40,7 +40,7 @@ pub(crate) struct Around {
 }
 
 /// Brings a group to what it should be while this replica leads it. Ends when the replica does, and when it is stuck.
-pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut around: Around) {
+pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Context) {
     let mut leads = replica.leads();
     let weak = Arc::downgrade(&replica);
     drop(replica);
@@ -48,13 +48,13 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut around: Around)
     loop {
         let Some(replica) = weak.upgrade().filter(|replica| !replica.is_over()) else { return };
         let leader = *leads.borrow_and_update();
-        let roster = Arc::clone(&around.roster.borrow_and_update());
+        let roster = Arc::clone(&context.roster.borrow_and_update());
         let pause = match leader {
-            Some(leader) if roster.knows_start(around.own.disk, around.own.boots) => {
-                match drive.turn(&replica, leader, &roster, &around).await {
+            Some(leader) if roster.knows_start(context.own.disk, context.own.boots) => {
+                match drive.turn(&replica, leader, &roster, &context).await {
                     Ok(pause) => pause,
                     Err(Stuck) => {
-                        (around.is_stuck)(group);
+                        (context.is_stuck)(group);
                         return;
                     }
                 }
@@ -68,7 +68,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut around: Around)
         tokio::select! {
             biased;
             changed = leads.changed() => if changed.is_err() { return },
-            changed = around.roster.changed() => if changed.is_err() { return },
+            changed = context.roster.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(Duration::from_millis(pause)) => {}
         }
     }
@@ -93,12 +93,12 @@ impl Drive {
         replica: &Replica,
         leader: Leader,
         roster: &Roster,
-        around: &Around,
+        context: &Context,
     ) -> Result<u64, Stuck> {
         let Some(members) = replica.members() else { return Ok(RECONCILE_MS) };
         self.caught_up.look(&members);
         let patience = Duration::from_millis(CATCH_UP_MS_MAX);
-        let doing = next_step(leader.replica, self.group, &members, roster, &self.caught_up, &*around.is_fit);
+        let doing = next_step(leader.replica, self.group, &members, roster, &self.caught_up, &*context.is_fit);
         if doing != Doing::Wait || self.filling.as_ref().is_some_and(|(_, since)| since.elapsed() > patience) {
             // They have it, or somebody else shall have a turn.
             self.filling = None;
@@ -111,7 +111,7 @@ impl Drive {
                 if let Step::AddLearners(_) = step
                     && self.group != Group::Meta
                 {
-                    let Ok(permit) = Arc::clone(&around.bulk).try_acquire_owned() else { return Ok(RECONCILE_MS) };
+                    let Ok(permit) = Arc::clone(&context.bulk).try_acquire_owned() else { return Ok(RECONCILE_MS) };
                     self.filling = Some((permit, Instant::now()));
                 }
                 tracing::info!(group = %self.group, ?step, "the group's members change");
@@ -131,7 +131,7 @@ impl Drive {
                 });
                 if !is_told {
                     self.reported = Some((report.at, report.targets, Instant::now()));
-                    (around.report)(report);
+                    (context.report)(report);
                 }
                 Ok(RECONCILE_MS)
             }

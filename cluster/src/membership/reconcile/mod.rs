@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use crate::actors::root::Supervisor;
 use crate::catalogue::roster::{Configured, Roster};
 use crate::raft::groups::RaftGroups;
-use crate::routing::{Post, ToMeta};
+use crate::routing::{LeaderClient, ToMeta};
 use crate::types::group::Group;
-use crate::types::limits::{COURIER_MS, FILLING_MAX, RECONCILE_MS, SETTLED_MS};
+use crate::types::limits::{DELIVERY_MS, FILLING_MAX, RECONCILE_MS, SETTLED_MS};
 use crate::types::task;
-pub(crate) use drive::{Around, OwnStart, run};
+pub(crate) use drive::{Context, OwnStart, run};
 pub use step::{CaughtUp, Doing, next_step};
 
 /// Looks after the groups that this node leads.
@@ -29,7 +29,7 @@ pub(crate) struct Reconcile {
     pub(crate) own: OwnStart,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
-    pub(crate) post: Post,
+    pub(crate) leader_client: LeaderClient,
     pub(crate) supervisor: Supervisor,
 }
 
@@ -46,7 +46,7 @@ impl Reconcile {
     /// Goes on for ever: stop it by dropping its task.
     pub(crate) async fn run(self) {
         let settled: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
-        let around = self.around(&settled);
+        let context = self.context(&settled);
         let mut driven: BTreeMap<Group, Driving> = BTreeMap::new();
         let mut heard: BTreeMap<u64, Instant> = BTreeMap::new();
         loop {
@@ -54,19 +54,20 @@ impl Reconcile {
             driven.retain(|_, driving| !driving.0.is_finished());
             for group in self.groups.led().into_keys() {
                 if let Some(replica) = self.groups.replica(group) {
-                    driven.entry(group).or_insert_with(|| Driving(task::spawn(run(replica, group, around.clone()))));
+                    driven.entry(group).or_insert_with(|| Driving(task::spawn(run(replica, group, context.clone()))));
                 }
             }
             tokio::time::sleep(Duration::from_millis(RECONCILE_MS)).await;
         }
     }
 
-    fn around(&self, settled: &Arc<Mutex<BTreeSet<u64>>>) -> Around {
-        let (post, supervisor, settled) = (self.post.clone(), self.supervisor.clone(), Arc::clone(settled));
-        Around {
+    fn context(&self, settled: &Arc<Mutex<BTreeSet<u64>>>) -> Context {
+        let (leader_client, supervisor, settled) =
+            (self.leader_client.clone(), self.supervisor.clone(), Arc::clone(settled));
+        Context {
             own: self.own,
             roster: self.roster.clone(),
-            report: Arc::new(move |report| drop(task::spawn(tell(post.clone(), report)))),
+            report: Arc::new(move |report| drop(task::spawn(tell(leader_client.clone(), report)))),
             is_fit: Arc::new(move |node| settled.lock().expect("no holder panics").contains(&node)),
             is_stuck: Arc::new(move |group| supervisor.restart(group)),
             bulk: Arc::new(Semaphore::new(FILLING_MAX)),
@@ -75,7 +76,7 @@ impl Reconcile {
 
     /// The nodes that have been there and willing to lead for a while without a break.
     fn settled(&self, heard: &mut BTreeMap<u64, Instant>) -> BTreeSet<u64> {
-        let directory = &self.post.directory;
+        let directory = &self.leader_client.directory;
         let now: BTreeSet<u64> = directory.nodes().into_iter().filter(|node| directory.can_lead(*node)).collect();
         heard.retain(|node, _| now.contains(node));
         for node in now {
@@ -87,9 +88,9 @@ impl Reconcile {
 }
 
 /// Takes a report to the meta group's leader. One that is lost is told again while the roster does not say so.
-async fn tell(post: Post, report: Configured) {
-    let deadline = Instant::now() + Duration::from_millis(COURIER_MS);
-    if let Err(error) = post.meta_once(ToMeta::Configured(report), deadline).await {
+async fn tell(leader_client: LeaderClient, report: Configured) {
+    let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
+    if let Err(error) = leader_client.meta_once(ToMeta::Configured(report), deadline).await {
         tracing::debug!(%error, "a report of a group's members was lost");
     }
 }

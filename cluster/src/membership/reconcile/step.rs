@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalogue::roster::{self, Configured, GroupRecord, Roster};
-use crate::raft::{Members, Seat, Step};
+use crate::raft::{Members, ReplicaNode, Step};
 use crate::types::group::Group;
 use crate::types::limits::CAUGHT_UP_ENTRIES;
 
@@ -95,8 +95,9 @@ impl Seen<'_> {
     fn towards(&self, target: &roster::Members) -> Option<Doing> {
         let members = self.members;
         let missing = target.all().filter(|replica| !members.seats.contains_key(replica));
-        let missing: BTreeMap<u64, Seat> =
-            missing.filter_map(|replica| Some((replica, Seat { node: self.roster.node_of(replica)? }))).collect();
+        let missing: BTreeMap<u64, ReplicaNode> = missing
+            .filter_map(|replica| Some((replica, ReplicaNode { node: self.roster.node_of(replica)? })))
+            .collect();
         if !missing.is_empty() {
             return Some(Doing::Step(Step::AddLearners(missing)));
         }
@@ -202,7 +203,7 @@ mod tests {
             is_joint: false,
             next_voters: voters.clone(),
             voters,
-            seats: all.clone().map(|replica| (*replica, Seat { node: *replica })).collect(),
+            seats: all.clone().map(|replica| (*replica, ReplicaNode { node: *replica })).collect(),
             behind: all.map(|replica| (*replica, 0)).collect(),
         }
     }
@@ -241,7 +242,7 @@ mod tests {
         let (mut roster, of, nodes) = roster();
         aim(&mut roster, &nodes[..3], &[], None);
         let Doing::Step(Step::AddLearners(added)) = does(1, &members(&of[..1], &[]), &roster) else { panic!() };
-        assert_eq!(added, [1, 2].map(|which| (of[which], Seat { node: nodes[which] })).into());
+        assert_eq!(added, [1, 2].map(|which| (of[which], ReplicaNode { node: nodes[which] })).into());
         let mut learning = members(&of[..1], &of[1..3]);
         let mut caught_up = CaughtUp::default();
         for (behind, expected) in [

@@ -15,10 +15,10 @@ use super::MetaLeader;
 use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
 use crate::catalogue::period_opening::to_open;
 use crate::meta::job::{Part, Space};
-use crate::meta::membership_coordinator::Errand;
+use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::ports::propose::{Proposed, Reason};
 use crate::types::error::Error;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, OWN_RETRY_MS,
     RETRY_AFTER_START_MS,
@@ -32,28 +32,28 @@ impl MetaLeader {
             return None;
         }
         loop {
-            self.form_entry(leader);
+            self.build_entry(leader);
             // What was refused at once, or only read, leaves nothing to propose.
-            if !self.around.door.rest() || self.wants_a_turn() || !self.in_flight.is_empty() {
+            if !self.context.inbox.rest() || self.wants_a_batch() || !self.in_flight.is_empty() {
                 break;
             }
         }
         if self.in_flight.is_empty() {
             return None;
         }
-        if is(Bug::AddBeforeSubtract) {
+        if is(InjectedFault::AddBeforeSubtract) {
             self.tell_in_flight(leader);
         }
         Some((self.in_flight.iter().map(|(command, _)| Arc::clone(command)).collect(), leader))
     }
 
     /// Whether it wants another turn though nothing is under way: a turn tries no more than an entry's worth.
-    pub(crate) fn wants_a_turn(&self) -> bool {
+    pub(crate) fn wants_a_batch(&self) -> bool {
         self.leader.is_some() && self.in_flight.is_empty() && self.has_unproposed()
     }
 
-    pub(super) fn form_entry(&mut self, leader: Leader) {
-        while let Some(admitted) = self.around.door.next_call() {
+    pub(super) fn build_entry(&mut self, leader: Leader) {
+        while let Some(admitted) = self.context.inbox.next_call() {
             self.begin(admitted);
         }
         let now = self.now();
@@ -63,9 +63,9 @@ impl MetaLeader {
             }
             // Nothing else can be applied before it but who founds.
             let mut space = Space::new(ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX);
-            self.form(MetaOp::Found(self.around.founding), Part::Own, now, leader, &mut space);
-            if let Some(op) = self.keeper.own_enrolment(self.state.roster()) {
-                self.form(op, Part::OwnStart, now, leader, &mut space);
+            self.enqueue(MetaOp::Found(self.context.founding), Part::Own, now, leader, &mut space);
+            if let Some(op) = self.coordinator.own_enrolment(self.state.roster()) {
+                self.enqueue(op, Part::OwnStart, now, leader, &mut space);
             }
             return;
         }
@@ -74,17 +74,17 @@ impl MetaLeader {
         while space.is_left()
             && let Some(job) = self.urgent.pop_front()
         {
-            if self.form_job(job, now, leader, &mut space) {
+            if self.enqueue_job(job, now, leader, &mut space) {
                 self.urgent.push_back(job);
             }
         }
         let urgent = std::mem::take(&mut self.behind);
-        self.form_own(now, leader, &mut space);
-        self.form_roster(now, leader, &mut space);
+        self.enqueue_own(now, leader, &mut space);
+        self.enqueue_roster(now, leader, &mut space);
         while space.is_left()
             && let Some(job) = self.open.pop_front()
         {
-            if self.form_job(job, now, leader, &mut space) {
+            if self.enqueue_job(job, now, leader, &mut space) {
                 self.open.push_back(job);
             }
         }
@@ -93,7 +93,7 @@ impl MetaLeader {
     }
 
     pub(super) fn has_unproposed(&self) -> bool {
-        !self.urgent.is_empty() || !self.open.is_empty() || self.keeper.has_asks()
+        !self.urgent.is_empty() || !self.open.is_empty() || self.coordinator.has_requests()
     }
 
     /// What became of the entry under way.
@@ -108,7 +108,7 @@ impl MetaLeader {
                 return;
             }
             Proposed::Refused(Reason::NotLeader(leader)) => {
-                self.hush();
+                self.back_off();
                 for (command, part) in parts.into_iter().rev() {
                     self.retry(&command, part);
                 }
@@ -120,7 +120,7 @@ impl MetaLeader {
             }
             Proposed::NotApplied(reason) => {
                 tracing::warn!(%reason, "an entry of the catalogue was not applied");
-                self.hush();
+                self.back_off();
                 let retry_after_ms = RETRY_AFTER_START_MS;
                 self.fail_all(parts, &Error::Unavailable { reason, retry_after_ms });
             }
@@ -129,23 +129,23 @@ impl MetaLeader {
         self.tried = self.state.catalog().clone();
     }
 
-    pub(super) fn hush(&mut self) {
+    pub(super) fn back_off(&mut self) {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
     /// The cluster's own: reports of shards, periods that begin and end.
-    pub(super) fn form_own(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
+    pub(super) fn enqueue_own(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let is_quiet = Instant::now() < self.quiet_until;
         while space.is_left()
-            && let Some((shard, generation, reports)) = self.around.door.next_reports()
+            && let Some((shard, generation, reports)) = self.context.inbox.next_reports()
         {
             // While the log takes nothing, reports are let go: the shards report again.
             if !is_quiet {
                 let part = Part::Settle(shard, reports.clone());
-                self.form(MetaOp::settle(generation, shard, reports), part, now, leader, space);
+                self.enqueue(MetaOp::settle(generation, shard, reports), part, now, leader, space);
             }
         }
-        let due = if is_quiet { Vec::new() } else { self.openings.due(now) };
+        let due = if is_quiet { Vec::new() } else { self.period_openings.due(now) };
         let mut open = Vec::new();
         for (tenant, offer) in due {
             let Some(catalog) = self.state.catalog().tenant(&tenant) else { continue };
@@ -157,7 +157,7 @@ impl MetaLeader {
             }
         }
         if !open.is_empty() {
-            self.form(MetaOp::Open(open), Part::Open { job: None }, now, leader, space);
+            self.enqueue(MetaOp::Open(open), Part::Open { job: None }, now, leader, space);
         }
         if self.last_round.elapsed() >= Duration::from_millis(LEDGER_ROUND_MS) {
             self.last_round = Instant::now();
@@ -167,33 +167,33 @@ impl MetaLeader {
             let ended = accounts.any(|(_, account)| over(account.state(), account.span().until));
             drop(accounts);
             if ended && !is_quiet {
-                self.form(MetaOp::EndPeriods, Part::Own, now, leader, space);
+                self.enqueue(MetaOp::EndPeriods, Part::Own, now, leader, space);
             }
         }
     }
 
     /// What is to be said of nodes, replicas and groups: what was asked, then what the planner wants.
-    pub(super) fn form_roster(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
+    pub(super) fn enqueue_roster(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let roster = Arc::clone(self.state.roster());
         let is_quiet = Instant::now() < self.quiet_until;
-        if let Some(op) = self.keeper.own_enrolment(&roster).filter(|_| !is_quiet) {
-            self.form(op, Part::OwnStart, now, leader, space);
+        if let Some(op) = self.coordinator.own_enrolment(&roster).filter(|_| !is_quiet) {
+            self.enqueue(op, Part::OwnStart, now, leader, space);
         }
         while space.is_left()
-            && let Some(commands) = self.keeper.next_asked(&roster)
+            && let Some(commands) = self.coordinator.next_request(&roster)
         {
-            for (op, errand) in commands {
-                self.form(op, Part::Roster(errand), now, leader, space);
+            for (op, change) in commands {
+                self.enqueue(op, Part::Roster(change), now, leader, space);
             }
         }
         if !is_quiet && space.is_left() {
-            for op in self.keeper.plan(&roster, Instant::now()) {
-                self.form(op, Part::Roster(Errand::Own), now, leader, space);
+            for op in self.coordinator.plan(&roster, Instant::now()) {
+                self.enqueue(op, Part::Roster(PendingMembershipChange::Own), now, leader, space);
             }
         }
     }
 
-    pub(super) fn form(&mut self, op: MetaOp, part: Part, now: Timestamp, leader: Leader, space: &mut Space) {
+    pub(super) fn enqueue(&mut self, op: MetaOp, part: Part, now: Timestamp, leader: Leader, space: &mut Space) {
         let command = Arc::new(MetaCommand::V1(MetaCommandV1 { now, leader, op }));
         space.take(codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES);
         self.in_flight.push((command, part));

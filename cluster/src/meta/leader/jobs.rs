@@ -18,7 +18,7 @@ use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, Met
 use crate::catalogue::period_opening::to_open;
 use crate::catalogue::state::touched_offers;
 use crate::inbox::meta::Admitted;
-use crate::inbox::meta_request::{LedgerRow, MetaAsk};
+use crate::inbox::meta_request::{LedgerRow, MetaRequest};
 use crate::meta::job::{Acknowledgement, Duties, Job, Part, Space};
 use crate::requests::Changed;
 use crate::types::error::Error;
@@ -37,19 +37,19 @@ impl MetaLeader {
                 job.answers[index] = Some(Err(error.clone()));
             }
         }
-        self.keeper.hand_back(&error);
+        self.coordinator.hand_back(&error);
         self.urgent.clear();
         self.open.clear();
     }
 
     /// Calls whose changes are in force.
     pub(crate) fn acknowledgements(&mut self) -> Vec<Acknowledgement> {
-        let in_force = self.around.views.revision();
+        let in_force = self.context.views.revision();
         let done = |job: &Job| {
             job.todo.is_empty() && job.duties.revision <= in_force && job.answers.iter().all(Option::is_some)
         };
         let ids: Vec<u64> = self.jobs.iter().filter(|(_, job)| done(job)).map(|(id, _)| *id).collect();
-        let broken = &self.around.views.load().broken;
+        let broken = &self.context.views.load().broken;
         ids.into_iter()
             .filter_map(|id| self.jobs.remove(&id))
             .map(|job| {
@@ -61,7 +61,7 @@ impl MetaLeader {
                 let answers = answers.into_iter().flatten().map(known).collect();
                 // Its exclusions are applied: the newest fence is theirs, or a later one.
                 let fence = duties.fence.then(|| self.state.fence());
-                let fenced = fence.map(|fence| self.leasing.fenced(fence));
+                let fenced = fence.map(|fence| self.lease_granter.fenced(fence));
                 let told = duties.told.iter().map(|(shard, _)| *shard);
                 let generations = told.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
                 let generations = generations.collect();
@@ -71,7 +71,7 @@ impl MetaLeader {
     }
 
     /// Tries a job's commands, and forms what is accepted, as far as the entry has space. `true`: there are more.
-    pub(super) fn form_job(&mut self, id: u64, now: Timestamp, leader: Leader, space: &mut Space) -> bool {
+    pub(super) fn enqueue_job(&mut self, id: u64, now: Timestamp, leader: Leader, space: &mut Space) -> bool {
         let revision = Revision(self.applied.index + 1);
         while space.is_left() {
             let Some(job) = self.jobs.get_mut(&id) else { return false };
@@ -104,9 +104,9 @@ impl MetaLeader {
                     job.duties.fence |= is_exclusion(&command);
                     job.duties.tenants.insert(tenant.clone());
                     let open = self.accounts_of(&command, &changed.effect, now);
-                    self.form(MetaOp::Change(command), Part::Change { job: id, index }, now, leader, space);
+                    self.enqueue(MetaOp::Change(command), Part::Change { job: id, index }, now, leader, space);
                     for open in open.chunks(ESCROW_MESSAGES_MAX) {
-                        self.form(MetaOp::Open(open.to_vec()), Part::Open { job: Some(id) }, now, leader, space);
+                        self.enqueue(MetaOp::Open(open.to_vec()), Part::Open { job: Some(id) }, now, leader, space);
                     }
                 }
             }
@@ -148,9 +148,9 @@ impl MetaLeader {
     }
 
     pub(super) fn begin(&mut self, admitted: Admitted) {
-        let Admitted { ask, room } = admitted;
-        match ask {
-            MetaAsk::Change { commands, deadline, reply } => {
+        let Admitted { request, room } = admitted;
+        match request {
+            MetaRequest::Change { commands, deadline, reply } => {
                 if deadline <= Instant::now() {
                     let _ = reply.send(Err(Error::Expired));
                     return;
@@ -164,29 +164,29 @@ impl MetaLeader {
                 queue.push_back(self.next_job);
                 self.next_job += 1;
             }
-            MetaAsk::Budget { tenant, offer, reply } => {
+            MetaRequest::Budget { tenant, offer, reply } => {
                 let _ = reply.send(Ok(self.rows(&tenant, offer)));
             }
-            MetaAsk::Holdings(reply) => {
+            MetaRequest::Holdings(reply) => {
                 let _ = reply.send(Ok(self.holdings()));
             }
-            MetaAsk::Grants(reply) => {
+            MetaRequest::Grants(reply) => {
                 let _ = reply.send(Ok(Grants::of(self.state.ledger(), UNSEEN_GRANTS_MAX)));
             }
-            MetaAsk::Over { accounts, reply } => {
+            MetaRequest::Over { accounts, reply } => {
                 let ledger = self.state.ledger();
                 let over = accounts.iter().filter_map(|id| ledger.account(*id)).map(|account| account.over_by());
                 let _ = reply.send(Ok(over.sum()));
             }
-            MetaAsk::Enroll { info, reply } => self.keeper.enroll(MetaOp::Enroll(info), reply, room),
-            MetaAsk::Able { disk, level } => self.keeper.enable(MetaOp::Able { disk, level }, room),
-            MetaAsk::Replace { disk, given_up, reply } => {
-                self.keeper.enroll(MetaOp::Replace { disk, given_up }, reply, room);
+            MetaRequest::Enroll { info, reply } => self.coordinator.enroll(MetaOp::Enroll(info), reply, room),
+            MetaRequest::Able { disk, level } => self.coordinator.enable(MetaOp::Able { disk, level }, room),
+            MetaRequest::Replace { disk, given_up, reply } => {
+                self.coordinator.enroll(MetaOp::Replace { disk, given_up }, reply, room);
             }
-            MetaAsk::Configured(report) => self.keeper.report(report, room),
-            MetaAsk::Recover { recover, reply } => self.keeper.recover(recover, reply, room),
-            MetaAsk::Operate { operation, reply } => self.keeper.operate(operation, reply, room),
-            MetaAsk::Everywhere { revision, reply } => self.leasing.everywhere(revision, reply, room),
+            MetaRequest::Configured(report) => self.coordinator.report(report, room),
+            MetaRequest::Recover { recover, reply } => self.coordinator.recover(recover, reply, room),
+            MetaRequest::Operate { operation, reply } => self.coordinator.operate(operation, reply, room),
+            MetaRequest::Everywhere { revision, reply } => self.lease_granter.everywhere(revision, reply, room),
         }
     }
 
@@ -241,8 +241,8 @@ impl MetaLeader {
                 Some(job) => job.duties.told.extend(told),
                 None => self.tell(told, None),
             },
-            (Part::Roster(errand), outcome) => self.keeper.settle(errand, outcome),
-            (Part::OwnStart, MetaOutcome::Barred(words)) => self.keeper.barred(&words),
+            (Part::Roster(change), outcome) => self.coordinator.settle(change, outcome),
+            (Part::OwnStart, MetaOutcome::Barred(words)) => self.coordinator.barred(&words),
             (Part::Settle(shard, reports), MetaOutcome::Told(told)) => self.tell(told, Some((shard, reports))),
             (Part::Open { job: None } | Part::Own | Part::OwnStart, MetaOutcome::Told(told)) => self.tell(told, None),
             (
@@ -269,8 +269,8 @@ impl MetaLeader {
         let MetaCommand::V1(MetaCommandV1 { op, .. }) = command;
         let (command, id, index) = match (op, part) {
             (MetaOp::Change(command), Part::Change { job, index }) => (command, job, index),
-            (_, Part::Roster(errand)) => {
-                errand.fail(&Error::NotLed { reason: "the catalogue".to_owned() });
+            (_, Part::Roster(change)) => {
+                change.fail(&Error::NotLed { reason: "the catalogue".to_owned() });
                 return;
             }
             // Shards report again, periods fall due again, and so does this node's own start.
@@ -298,7 +298,7 @@ impl MetaLeader {
                         job.answers[index] = Some(Err(error.clone()));
                     }
                 }
-                Part::Roster(errand) => errand.fail(error),
+                Part::Roster(change) => change.fail(error),
                 Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart => {}
             }
         }

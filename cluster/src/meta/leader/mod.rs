@@ -22,16 +22,16 @@ use tokio::time::Instant;
 
 use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
 use crate::catalogue::compile::{Compile, Compiled};
-use crate::catalogue::period_opening::Openings;
+use crate::catalogue::period_opening::PeriodOpenings;
 use crate::catalogue::roster::Roster;
 use crate::catalogue::state::{MetaState, touched_offers};
 use crate::catalogue::view::Views;
-use crate::inbox::meta::{Admitted, MetaDoor};
-use crate::inbox::shard::ShardDoor;
-use crate::lease::{Clocks, Tenure};
+use crate::inbox::meta::{Admitted, MetaInbox};
+use crate::inbox::shard::ShardInbox;
+use crate::lease::{Clocks, LeaseHolder};
 use crate::meta::job::{Job, Part, told_of};
-use crate::meta::lease_granter::{Leasing, Sight};
-use crate::meta::membership_coordinator::{Keeper, Whereabouts};
+use crate::meta::lease_granter::{LeaseGranter, Sight};
+use crate::meta::membership_coordinator::{MembershipCoordinator, Whereabouts};
 use crate::ports::clock::Clock;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
@@ -40,14 +40,14 @@ use crate::types::limits::LEDGER_ROUND_MS;
 
 /// What the leader needs of its node.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
-    pub(crate) door: Arc<MetaDoor>,
-    pub(crate) shards: Vec<Arc<ShardDoor>>,
+pub(crate) struct Context {
+    pub(crate) inbox: Arc<MetaInbox>,
+    pub(crate) shards: Vec<Arc<ShardInbox>>,
     pub(crate) views: Arc<Views>,
     /// The node's own.
     pub(crate) clock: Arc<dyn Clock>,
     /// The node's lease, and with it cluster time.
-    pub(crate) tenure: Arc<Tenure>,
+    pub(crate) lease_holder: Arc<LeaseHolder>,
     /// What the cluster is created with, if it is not yet.
     pub(crate) founding: Founding,
     /// Who this node is, and whom it hears.
@@ -58,7 +58,7 @@ pub(crate) struct Surroundings {
 
 /// The meta group's state machine and its leader.
 pub(crate) struct MetaLeader {
-    around: Surroundings,
+    context: Context,
     state: MetaState,
     applied: Position,
     /// The committed catalogue with the entry under way tried on it: what validates.
@@ -75,8 +75,8 @@ pub(crate) struct MetaLeader {
     /// Those that change what another job changes in the entry that is being formed: the next one is theirs. Empty between entries.
     behind: Vec<u64>,
     next_job: u64,
-    openings: Openings,
-    keeper: Keeper,
+    period_openings: PeriodOpenings,
+    coordinator: MembershipCoordinator,
     /// What has changed since the last compile was begun.
     stale: BTreeMap<TenantId, Vec<Touched>>,
     /// The revision has risen, though no tenant's catalogue is another for it.
@@ -84,7 +84,7 @@ pub(crate) struct MetaLeader {
     compiling: bool,
     /// What was committed before this start is applied, as far as is known.
     caught_up: bool,
-    leasing: Leasing,
+    lease_granter: LeaseGranter,
     /// Accounts of which a shard may not have heard what it was last granted: told again every round until it reports. Empty where another leads.
     unheard: BTreeSet<AccountId>,
     last_round: Instant,
@@ -96,18 +96,18 @@ pub(crate) struct MetaLeader {
 
 impl MetaLeader {
     /// Takes over recovered state whose last entry is `applied`.
-    pub(crate) fn new(around: Surroundings, state: MetaState, applied: Position) -> Self {
+    pub(crate) fn new(context: Context, state: MetaState, applied: Position) -> Self {
         let stale = state.numbers().map(|(tenant, _)| (tenant.clone(), vec![Touched::Everything])).collect();
         let is_behind = state.revision() > Revision(0);
-        bar_lost_generations(state.roster(), &around.shards);
+        bar_lost_generations(state.roster(), &context.shards);
         // The actor before this one may have died while it led.
-        around.tenure.clock().judge_own(Clocks::TooFewHeard);
+        context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
         MetaLeader {
-            keeper: Keeper::new(around.whereabouts.clone(), state.roster(), applied.index),
-            around,
+            coordinator: MembershipCoordinator::new(context.whereabouts.clone(), state.roster(), applied.index),
+            context,
             tried: state.catalog().clone(),
             tried_for: 0,
-            openings: Openings::of(&state),
+            period_openings: PeriodOpenings::of(&state),
             state,
             applied,
             leader: None,
@@ -121,7 +121,7 @@ impl MetaLeader {
             is_behind,
             compiling: false,
             caught_up: false,
-            leasing: Leasing::new(),
+            lease_granter: LeaseGranter::new(),
             unheard: BTreeSet::new(),
             last_round: Instant::now(),
             holdings: None,
@@ -141,8 +141,8 @@ impl MetaLeader {
             outcomes.push(outcome);
         }
         // Before it counts as applied anywhere: a lease that names this entry is held by nobody who decides for a lost generation.
-        bar_lost_generations(self.state.roster(), &self.around.shards);
-        self.keeper.publish(self.state.roster(), position.index);
+        bar_lost_generations(self.state.roster(), &self.context.shards);
+        self.coordinator.publish(self.state.roster(), position.index);
         self.applied = position;
         let ours = self.in_flight.len() == commands.len()
             && self.in_flight.iter().zip(commands).all(|((tried, _), command)| Arc::ptr_eq(tried, command));
@@ -164,10 +164,10 @@ impl MetaLeader {
     /// Takes a state from elsewhere in place of its own, which lacks too much to be fed one entry after the other.
     pub(crate) fn install(&mut self, state: MetaState, applied: Position) {
         self.stale = state.numbers().map(|(tenant, _)| (tenant.clone(), vec![Touched::Everything])).collect();
-        self.openings = Openings::of(&state);
+        self.period_openings = PeriodOpenings::of(&state);
         self.is_behind = state.revision() > Revision(0);
-        bar_lost_generations(state.roster(), &self.around.shards);
-        self.keeper.publish(state.roster(), applied.index);
+        bar_lost_generations(state.roster(), &self.context.shards);
+        self.coordinator.publish(state.roster(), applied.index);
         (self.tried, self.tried_for) = (state.catalog().clone(), 0);
         (self.state, self.applied) = (state, applied);
     }
@@ -178,20 +178,20 @@ impl MetaLeader {
         if before == leader {
             return;
         }
-        self.around.tenure.clock().judge_own(Clocks::TooFewHeard);
+        self.context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
         match leader {
             Some(_) => {
                 // An entry of its own term is applied. Between two terms, another may have led.
-                self.leasing.lead(self.around.clock.boottime());
+                self.lease_granter.lead(self.context.clock.boottime());
                 if before.is_none() {
                     // Everything that was committed is applied: that is what changes are tried on.
                     (self.tried, self.tried_for) = (self.state.catalog().clone(), 0);
                     self.unheard = self.state.ledger().accounts().map(|(id, _)| id).collect();
-                    self.keeper.lead();
+                    self.coordinator.lead();
                 }
             }
             None => {
-                self.leasing.stop();
+                self.lease_granter.stop();
                 self.hand_back();
             }
         }
@@ -200,32 +200,32 @@ impl MetaLeader {
     /// Hears what nodes say for the sake of their leases, and tells those who wait for that. `true`: the leader is to be confirmed, and
     /// [`MetaLeader::confirmed`] to be told.
     pub(crate) fn see_to_leases(&mut self) -> bool {
-        while let Some(ask) = self.around.door.next_lease_ask() {
-            self.leasing.hear(ask, self.state.roster());
+        while let Some(request) = self.context.inbox.next_lease_request() {
+            self.lease_granter.hear(request, self.state.roster());
         }
-        self.leasing.settle(&Sight { state: &self.state, clock: &*self.around.clock });
-        self.leasing.begin_round()
+        self.lease_granter.settle(&Sight { state: &self.state, clock: &*self.context.clock });
+        self.lease_granter.begin_round()
     }
 
     /// Whether this was the leader still when it had been asked to be confirmed.
     pub(crate) fn confirmed(&mut self, is_leader: bool) {
-        let known = self.around.tenure.clock().known();
-        let sight = Sight { state: &self.state, clock: &*self.around.clock };
-        if let Some(clocks) = self.leasing.confirmed(is_leader, &sight, known) {
-            self.around.tenure.clock().judge_own(clocks);
+        let known = self.context.lease_holder.clock().known();
+        let sight = Sight { state: &self.state, clock: &*self.context.clock };
+        if let Some(clocks) = self.lease_granter.confirmed(is_leader, &sight, known) {
+            self.context.lease_holder.clock().judge_own(clocks);
         }
     }
 
     /// The door is closed: whoever came through it before is answered.
     pub(crate) fn turn_away(&self) {
-        while let Some(Admitted { ask, room: _room }) = self.around.door.next_call() {
-            ask.fail(Error::NotLed { reason: "the catalogue".to_owned() });
+        while let Some(Admitted { request, room: _room }) = self.context.inbox.next_call() {
+            request.fail(Error::NotLed { reason: "the catalogue".to_owned() });
         }
     }
 
     /// Whether something waits to be proposed.
     pub(crate) fn has_work(&self) -> bool {
-        self.has_unproposed() || !self.around.door.is_empty()
+        self.has_unproposed() || !self.context.inbox.is_empty()
     }
 
     /// Whether nothing is under way.
@@ -236,12 +236,12 @@ impl MetaLeader {
     /// What to compile next, if nothing is being compiled and something is stale.
     pub(crate) fn next_compile(&mut self) -> Option<Compile> {
         // While old entries are fed, every one would make a catalogue that nobody asks.
-        self.caught_up |= self.around.views.wants(self.state.revision());
+        self.caught_up |= self.context.views.wants(self.state.revision());
         if self.compiling || (self.stale.is_empty() && !self.is_behind) || !self.caught_up {
             return None;
         }
         (self.compiling, self.is_behind) = (true, false);
-        let before = self.around.views.load();
+        let before = self.context.views.load();
         let stale = std::mem::take(&mut self.stale);
         Some(Compile::new(&self.state, &before, stale))
     }
@@ -249,13 +249,13 @@ impl MetaLeader {
     /// A compile has ended: what it made is in force. Calls that waited for it are handed out.
     pub(crate) fn compiled(&mut self, compiled: Compiled) {
         self.compiling = false;
-        self.around.views.swap(compiled.into_in_force(&self.around.views.load()));
+        self.context.views.swap(compiled.into_in_force(&self.context.views.load()));
     }
 
     /// The fence that shards have to hear of: the newest, once it is in force here, whoever has it put there.
     pub(crate) fn fence_to_tell(&self) -> Option<Revision> {
         let fence = self.state.fence();
-        (self.leader.is_some() && fence <= self.around.views.revision()).then_some(fence)
+        (self.leader.is_some() && fence <= self.context.views.revision()).then_some(fence)
     }
 
     /// The feature level that this replica has applied: it must not go on at one that its release cannot.
@@ -265,7 +265,7 @@ impl MetaLeader {
 
     /// When time alone makes something to do.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        let lapse = self.leasing.next_timer(&Sight { state: &self.state, clock: &*self.around.clock });
+        let lapse = self.lease_granter.next_timer(&Sight { state: &self.state, clock: &*self.context.clock });
         lapse.into_iter().chain(self.next_due()).min()
     }
 
@@ -276,12 +276,12 @@ impl MetaLeader {
         }
         let founding = self.state.founding().is_none().then_some(self.quiet_until);
         let has_accounts = self.state.ledger().accounts().next().is_some();
-        let due = self.openings.next().map(|due| {
+        let due = self.period_openings.next().map(|due| {
             let ms = due.since_ms(self.now()).clamp(10, 60_000);
             self.quiet_until.max(Instant::now() + Duration::from_millis(ms.unsigned_abs()))
         });
         let round = has_accounts.then(|| self.last_round + Duration::from_millis(LEDGER_ROUND_MS));
-        let plan = self.keeper.next_round(self.state.roster()).map(|round| self.quiet_until.max(round));
+        let plan = self.coordinator.next_round(self.state.roster()).map(|round| self.quiet_until.max(round));
         due.into_iter().chain(round).chain(founding).chain(plan).min()
     }
 
@@ -289,7 +289,7 @@ impl MetaLeader {
     fn now(&self) -> Timestamp {
         // Whoever founds is alone.
         let is_founded = self.state.founding().is_some();
-        let wall = if is_founded { self.around.tenure.clock().wall() } else { self.around.clock.wall() };
+        let wall = if is_founded { self.context.lease_holder.clock().wall() } else { self.context.clock.wall() };
         wall.max(self.state.log_time())
     }
 
@@ -302,14 +302,14 @@ impl MetaLeader {
                 let Some(number) = self.state.number(tenant) else { return };
                 let Some(catalog) = self.state.catalog().tenant(tenant) else { return };
                 for offer in touched_offers(catalog, &change.changed.effect) {
-                    self.openings.follow(tenant, number, catalog, offer, self.state.ledger());
+                    self.period_openings.follow(tenant, number, catalog, offer, self.state.ledger());
                 }
             }
             (MetaOp::Open(_), _) => {
-                for (tenant, offer) in self.openings.due(self.state.log_time()) {
+                for (tenant, offer) in self.period_openings.due(self.state.log_time()) {
                     let Some(number) = self.state.number(&tenant) else { continue };
                     let Some(catalog) = self.state.catalog().tenant(&tenant) else { continue };
-                    self.openings.follow(&tenant, number, catalog, offer, self.state.ledger());
+                    self.period_openings.follow(&tenant, number, catalog, offer, self.state.ledger());
                 }
             }
             (MetaOp::Recover(_), MetaOutcome::Told(_)) => self.is_behind = true,
@@ -335,11 +335,11 @@ impl MetaLeader {
 }
 
 /// Shuts the doors of shards that were begun anew to what is of a generation before. O(shards that were).
-fn bar_lost_generations(roster: &Roster, doors: &[Arc<ShardDoor>]) {
+fn bar_lost_generations(roster: &Roster, inboxes: &[Arc<ShardInbox>]) {
     for (group, recovery) in roster.recoveries() {
         let Group::Shard(shard) = group else { continue };
-        if let Some(door) = doors.get(usize::from(shard.0)) {
-            door.begin_generation(recovery.founder, recovery.term_floor());
+        if let Some(inbox) = inboxes.get(usize::from(shard.0)) {
+            inbox.begin_generation(recovery.founder, recovery.term_floor());
         }
     }
 }

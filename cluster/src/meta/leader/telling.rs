@@ -10,8 +10,8 @@ use proffer_engine::profile::command::{Leader, Position};
 
 use super::MetaLeader;
 use crate::catalogue::command::MetaOutcome;
-use crate::inbox::shard_request::{Ask, Lane, Notice};
-use crate::types::fault_injection::{Bug, is};
+use crate::inbox::shard_request::{Notice, ShardRequest, TrafficClass};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 use crate::types::limits::ESCROW_MESSAGES_MAX;
 
@@ -24,7 +24,7 @@ impl MetaLeader {
             by_shard.entry(shard).or_default().push(message);
         }
         for (shard, messages) in by_shard {
-            let Some(door) = self.around.shards.get(usize::from(shard.0)) else { continue };
+            let Some(inbox) = self.context.shards.get(usize::from(shard.0)) else { continue };
             for messages in messages.chunks(ESCROW_MESSAGES_MAX) {
                 let generation = self.state.roster().generation(Group::Shard(shard));
                 let is_answered = |report: &&EscrowReport| messages.iter().any(|told| told.account == report.account);
@@ -34,7 +34,7 @@ impl MetaLeader {
                 };
                 let notice = Notice { generation, messages: messages.to_vec(), booked };
                 // The cluster's own is never refused.
-                let _ = door.send(Lane::Own, Ask::Notice(notice));
+                let _ = inbox.send(TrafficClass::Own, ShardRequest::Notice(notice));
             }
         }
     }
@@ -51,7 +51,7 @@ impl MetaLeader {
 
     /// Tells again what shards have not confirmed: messages are lost, and so are answers of the log that would have sent them.
     pub(super) fn tell_again(&mut self) {
-        if is(Bug::SaidOnce) {
+        if is(InjectedFault::SaidOnce) {
             return;
         }
         let mut again = Vec::new();
@@ -59,7 +59,7 @@ impl MetaLeader {
         unheard.retain(|id| {
             let before = again.len();
             let Some(account) = self.state.ledger().account(*id) else { return false };
-            for shard in (0..self.around.shards.len()).map(|shard| ShardId(shard as u16)) {
+            for shard in (0..self.context.shards.len()).map(|shard| ShardId(shard as u16)) {
                 let Some(message) = self.state.message(*id, shard) else { continue };
                 let report = account.reports().find(|(of, _)| *of == shard).map(|(_, report)| report);
                 if report.is_none_or(|report| !has_heard(report, &message)) {

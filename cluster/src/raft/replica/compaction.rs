@@ -5,7 +5,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Replica, Running};
-use crate::ports::offload::{self, Lane};
+use crate::ports::offload::{self, Pool};
 use crate::raft::types::LogId;
 use crate::types::limits::SNAPSHOT_WORTH_BYTES;
 
@@ -28,8 +28,8 @@ impl Replica {
 
     async fn compact(&self, scrubs: bool) -> Result<(), String> {
         let Some(raft) = self.raft.get() else { return Ok(()) };
-        let (log, group) = (&self.ports.log, self.shelf.group);
-        let snapshots = self.shelf.snapshots.clone();
+        let (log, group) = (&self.ports.log, self.snapshot_store.group);
+        let snapshots = self.snapshot_store.snapshots.clone();
         let mut metrics = raft.metrics();
         let (applied, newest) = {
             let metrics = metrics.borrow_watched();
@@ -53,7 +53,7 @@ impl Replica {
                         .and_then(|()| snapshots.remove_before(group, newest.index))
                         .map_err(|error| error.to_string())
                 };
-                offload::call(&*self.ports.offload, Lane::Bulk, verify).await.map_err(|lost| lost.to_string())??;
+                offload::call(&*self.ports.offload, Pool::Bulk, verify).await.map_err(|lost| lost.to_string())??;
                 return self.purge(raft, newest.index).await;
             }
             return Ok(());
@@ -61,10 +61,10 @@ impl Replica {
         if let Some(reason) = self.stuck() {
             return Err(reason);
         }
-        self.shelf.forget_failure();
+        self.snapshot_store.forget_failure();
         let reached = |snapshot: &Option<LogId>| snapshot.is_some_and(|snapshot| snapshot.index >= applied.index);
         while !reached(&metrics.borrow_watched().snapshot) {
-            if let Some(failure) = self.shelf.failure() {
+            if let Some(failure) = self.snapshot_store.failure() {
                 return Err(failure);
             }
             // Asked for again after a while: openraft ignores who asks while another is being built. Not at each news: there is news whenever somebody
@@ -83,7 +83,7 @@ impl Replica {
                 return Err("the replica has ended".to_owned());
             }
         }
-        let kept = offload::call(&*self.ports.offload, Lane::Bulk, move || snapshots.kept(group)).await;
+        let kept = offload::call(&*self.ports.offload, Pool::Bulk, move || snapshots.kept(group)).await;
         let kept = kept.map_err(|lost| lost.to_string())?.map_err(|error| error.to_string())?;
         match kept[..] {
             [_, older, ..] => self.purge(raft, older).await,

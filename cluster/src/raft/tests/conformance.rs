@@ -7,8 +7,8 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 
-use super::super::Erased;
-use super::super::machine::{RaftMachine, Shelf};
+use super::super::AnyStateMachine;
+use super::super::machine::{RaftMachine, SnapshotStore};
 use super::super::store::{Applied, Store};
 use super::super::types::Types;
 use super::world::{Group, Marks};
@@ -24,15 +24,20 @@ pub(super) async fn build(marks: &Marks) -> (Store, RaftMachine, Arc<Applied>) {
     let applied = Arc::new(Applied::default());
     let store = Store::open(ports.log, GroupId(1), Arc::clone(&applied), false).await;
     let (store, _writer) = store.expect("an empty disk");
-    let shelf = Shelf {
+    let snapshot_store = SnapshotStore {
         group: GroupId(1),
         snapshots: ports.snapshots,
         offload: ports.offload,
         building: Arc::default(),
         failed: Arc::default(),
     };
-    let machine =
-        RaftMachine::new(Erased::Shard(Arc::new(marks.clone())), shelf, None, Arc::clone(&applied), Arc::default());
+    let machine = RaftMachine::new(
+        AnyStateMachine::Shard(Arc::new(marks.clone())),
+        snapshot_store,
+        None,
+        Arc::clone(&applied),
+        Arc::default(),
+    );
     (store, machine, applied)
 }
 

@@ -10,7 +10,7 @@ use super::super::members::StepError;
 use super::super::stored::{VoteBytes, encode_meta};
 use super::super::types::{LogId, SnapshotMeta, Vote, leader_id};
 use super::super::wire::Part;
-use super::super::{RaftAnswer, RaftMessage, Seat, Step};
+use super::super::{RaftAnswer, RaftMessage, ReplicaNode, Step};
 use super::world::{Group, Host};
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::propose::{Proposed, Reason};
@@ -161,7 +161,7 @@ async fn a_snapshot_that_takes_long_is_waited_for_at_rest() {
     group.led_by(|_| true).await;
     propose_all(&group, 0..30).await;
     let replica = Arc::clone(group.replica(1));
-    let another = replica.shelf.building.lock().await;
+    let another = replica.snapshot_store.building.lock().await;
     let mut news = replica.raft().unwrap().metrics();
     let keeping = tokio::spawn({
         let replica = Arc::clone(&replica);
@@ -195,7 +195,7 @@ async fn a_newcomer_is_sent_a_snapshot_then_what_followed_and_becomes_a_voter() 
     group.hosts.insert(4, Host::new());
     group.join(4).await;
     let before = group.replica(leader.replica).members().unwrap();
-    let newcomer = [(4, Seat { node: 4 })].into();
+    let newcomer = [(4, ReplicaNode { node: 4 })].into();
     group.change(leader, Step::AddLearners(newcomer)).await.unwrap();
     assert_eq!(group.agreed(90).await, marks);
     assert!(*group.wires.snapshot_parts.lock().unwrap() > 0);
@@ -218,7 +218,7 @@ async fn one_becomes_three_and_the_first_one_can_go() {
         group.hosts.insert(id, Host::new());
         group.join(id).await;
     }
-    group.change(first, Step::AddLearners([2, 3].map(|id| (id, Seat { node: id })).into())).await.unwrap();
+    group.change(first, Step::AddLearners([2, 3].map(|id| (id, ReplicaNode { node: id })).into())).await.unwrap();
     group.agreed(5).await;
     group.change(first, Step::SetVoters([1, 2, 3].into())).await.unwrap();
     marks.extend(propose_all(&group, 5..10).await);

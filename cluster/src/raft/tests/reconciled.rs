@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::world::{Group as World, Host};
 use crate::catalogue::roster::{Configured, NodeInfo, Roster};
-use crate::membership::reconcile::{Around, OwnStart, run};
+use crate::membership::reconcile::{Context, OwnStart, run};
 use crate::ports::propose::Proposed;
 use crate::types::group::Group;
 
@@ -91,7 +91,7 @@ impl Driven {
 
     fn drive(&self, replica: u64, own: OwnStart) {
         let reports = self.reports.0.clone();
-        let around = Around {
+        let context = Context {
             own,
             roster: self.roster.subscribe(),
             report: Arc::new(move |report| drop(reports.send(report))),
@@ -99,7 +99,7 @@ impl Driven {
             is_stuck: Arc::new(|group| panic!("{group} is stuck")),
             bulk: Arc::new(Semaphore::new(1)),
         };
-        tokio::spawn(run(Arc::clone(self.world.replica(replica)), GROUP, around));
+        tokio::spawn(run(Arc::clone(self.world.replica(replica)), GROUP, context));
     }
 
     fn aim(&mut self, voters: &[u64], leader: Option<u64>) {

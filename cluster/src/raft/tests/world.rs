@@ -10,7 +10,9 @@ use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardComm
 use proffer_engine::time::Timestamp;
 
 use super::super::members::StepError;
-use super::super::{Carrier, Commands, Erased, RaftAnswer, RaftMessage, Replica, ReplicaPorts, Seat, Step, Unreached};
+use super::super::{
+    AnyStateMachine, Carrier, Commands, RaftAnswer, RaftMessage, Replica, ReplicaNode, ReplicaPorts, Step, Unreached,
+};
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
@@ -114,7 +116,13 @@ struct Plug {
 }
 
 impl Carrier for Plug {
-    fn ask(&self, to: u64, _: Seat, message: RaftMessage, _: Duration) -> Pending<'_, Result<RaftAnswer, Unreached>> {
+    fn ask(
+        &self,
+        to: u64,
+        _: ReplicaNode,
+        message: RaftMessage,
+        _: Duration,
+    ) -> Pending<'_, Result<RaftAnswer, Unreached>> {
         Box::pin(async move {
             let wires = &self.wires;
             if matches!(message, RaftMessage::Snapshot(_)) {
@@ -201,7 +209,7 @@ impl Group {
 
     /// Starts a replica from its disk; on an empty one, it begins the group with all there are.
     pub(super) async fn start(&mut self, id: u64) {
-        let members = self.hosts.keys().map(|id| (*id, Seat { node: *id })).collect();
+        let members = self.hosts.keys().map(|id| (*id, ReplicaNode { node: *id })).collect();
         self.start_with(id, Some(members)).await;
     }
 
@@ -217,12 +225,12 @@ impl Group {
         replica.change_members(step, leader, members.at).await
     }
 
-    async fn start_with(&mut self, id: u64, members: Option<BTreeMap<u64, Seat>>) {
+    async fn start_with(&mut self, id: u64, members: Option<BTreeMap<u64, ReplicaNode>>) {
         let ports = self.ports(id).await;
         let found = Replica::find(id, &ports).await.unwrap();
         let marks = Marks::default();
         *marks.applied.lock().unwrap() = found.pieces.as_deref().map(decode).unwrap_or_default();
-        let machine = Erased::Shard(Arc::new(marks.clone()));
+        let machine = AnyStateMachine::Shard(Arc::new(marks.clone()));
         let replica = Replica::start(id, machine, found, members, ports);
         self.wires.replicas.lock().unwrap().insert(id, Arc::clone(&replica));
         let host = self.hosts.get_mut(&id).unwrap();

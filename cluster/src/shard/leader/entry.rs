@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Sequence;
@@ -15,11 +15,11 @@ use tokio::time::{Duration, Instant};
 
 use super::ShardLeader;
 use crate::catalogue::view::TenantView;
-use crate::inbox::shard_request::Ask;
+use crate::inbox::shard_request::ShardRequest;
 use crate::ports::propose::{Proposed, Reason};
-use crate::shard::work::{Answer, Deed, Origin, Work};
+use crate::shard::work::{Answer, Origin, PendingCommand, Work};
 use crate::types::error::Error;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, OWN_RETRY_MS, PROPOSE_TRIES,
     RETRY_AFTER_START_MS,
@@ -30,38 +30,41 @@ impl ShardLeader {
     /// The next entry to propose, if none is under way.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
         let leader = self.leader?;
-        if !self.in_flight.is_empty() || self.forming.is_empty() {
+        if !self.in_flight.is_empty() || self.queued.is_empty() {
             return None;
         }
         let mut bytes = 0;
         let mut joined = false;
-        while let Some(deed) = self.forming.front() {
-            let partner = self.forming.get(1).filter(|_| deed.joined).map_or(0, |partner| partner.bytes);
-            let fits = bytes + deed.bytes + partner <= ENTRY_BYTES_MAX && self.in_flight.len() < ENTRY_COMMANDS_MAX;
+        while let Some(pending_command) = self.queued.front() {
+            let partner = self.queued.get(1).filter(|_| pending_command.joined).map_or(0, |partner| partner.bytes);
+            let fits =
+                bytes + pending_command.bytes + partner <= ENTRY_BYTES_MAX && self.in_flight.len() < ENTRY_COMMANDS_MAX;
             if !fits && !joined && !self.in_flight.is_empty() {
                 break;
             }
-            (bytes, joined) = (bytes + deed.bytes, deed.joined);
-            self.in_flight.extend(self.forming.pop_front());
+            (bytes, joined) = (bytes + pending_command.bytes, pending_command.joined);
+            self.in_flight.extend(self.queued.pop_front());
         }
-        self.forming_bytes -= bytes;
-        if is(Bug::AcknowledgedBeforeCommit) {
-            self.settle_in_flight();
+        self.queued_bytes -= bytes;
+        if is(InjectedFault::AcknowledgedBeforeCommit) {
+            self.answer_in_flight();
         }
-        Some((self.in_flight.iter().map(|deed| Arc::clone(&deed.command)).collect(), leader))
+        Some((self.in_flight.iter().map(|pending_command| Arc::clone(&pending_command.command)).collect(), leader))
     }
 
     /// Answers everybody whose entry is under way with what is foreseen.
-    pub(super) fn settle_in_flight(&mut self) {
-        let take = |deed: &mut Deed| (std::mem::replace(&mut deed.origin, Origin::Doubted), deed.expected.clone());
+    pub(super) fn answer_in_flight(&mut self) {
+        let take = |pending_command: &mut PendingCommand| {
+            (std::mem::replace(&mut pending_command.origin, Origin::Doubted), pending_command.expected.clone())
+        };
         for (origin, expected) in self.in_flight.iter_mut().map(take).collect::<Vec<_>>() {
             self.settle(origin, expected);
         }
     }
 
     /// The log takes nothing: what was formed is refused, rather than kept waiting behind an entry that does not end.
-    pub(crate) fn refuse_formed(&mut self, reason: &str) {
-        let formed = std::mem::take(&mut self.forming);
+    pub(crate) fn refuse_queued(&mut self, reason: &str) {
+        let formed = std::mem::take(&mut self.queued);
         if formed.is_empty() {
             return;
         }
@@ -69,26 +72,29 @@ impl ShardLeader {
     }
 
     /// The log wrote nothing of these deeds and never will.
-    pub(super) fn not_applied(&mut self, deeds: impl IntoIterator<Item = Deed>, reason: &str) {
+    pub(super) fn not_applied(&mut self, writes: impl IntoIterator<Item = PendingCommand>, reason: &str) {
         let error = Error::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_START_MS };
-        for deed in deeds {
-            self.fail(deed.origin, &error);
+        for pending_command in writes {
+            self.fail(pending_command.origin, &error);
         }
         self.start_over();
     }
 
     /// What became of the entry under way.
     pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) {
-        let deeds = std::mem::take(&mut self.in_flight);
+        let writes = std::mem::take(&mut self.in_flight);
         match proposed {
             Proposed::Applied(committed) => {
-                let as_foreseen = deeds.iter().zip(&committed.results).all(|(deed, result)| deed.expected == *result);
-                let through = deeds.last().map(|deed| deed.sequence);
-                for (deed, outcome) in deeds.into_iter().zip(committed.results) {
-                    self.settle(deed.origin, outcome);
+                let as_speculated = writes
+                    .iter()
+                    .zip(&committed.results)
+                    .all(|(pending_command, result)| pending_command.expected == *result);
+                let through = writes.last().map(|pending_command| pending_command.sequence);
+                for (pending_command, outcome) in writes.into_iter().zip(committed.results) {
+                    self.settle(pending_command.origin, outcome);
                 }
                 match through {
-                    Some(through) if as_foreseen => {
+                    Some(through) if as_speculated => {
                         self.pending.commit(through);
                         self.release(through);
                     }
@@ -97,24 +103,24 @@ impl ShardLeader {
             }
             // What was formed on top of these deeds is begun again after them.
             Proposed::Refused(Reason::NotLeader(leader)) => {
-                self.hush();
+                self.back_off();
                 self.follow(leader);
                 self.start_over();
-                self.retry(deeds);
+                self.retry(writes);
                 self.hand_back_unless_led();
             }
             Proposed::NotApplied(reason) => {
-                tracing::warn!(shard = self.around.shard.0, %reason, "an entry was not applied");
-                self.not_applied(deeds, &reason);
+                tracing::warn!(shard = self.context.shard.0, %reason, "an entry was not applied");
+                self.not_applied(writes, &reason);
             }
             Proposed::Unknown => {
                 let mut again = Vec::new();
-                for mut deed in deeds {
-                    if deed.origin.may_be_repeated() {
-                        deed.origin.doubt();
-                        again.push(deed);
+                for mut pending_command in writes {
+                    if pending_command.origin.may_be_repeated() {
+                        pending_command.origin.doubt();
+                        again.push(pending_command);
                     } else {
-                        self.fail(deed.origin, &Error::Unknown);
+                        self.fail(pending_command.origin, &Error::Unknown);
                     }
                 }
                 self.start_over();
@@ -125,10 +131,10 @@ impl ShardLeader {
     }
 
     pub(in crate::shard) fn write(&mut self, op: ShardOp, origin: Origin, leader: Leader) {
-        let command = self.command(op, self.around.views.load().revision, leader);
-        match self.foresee(&command, leader) {
+        let command = self.command(op, self.context.views.load().revision, leader);
+        match self.apply_speculatively(&command, leader) {
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(origin, &command, refusal),
-            Ok((sequence, outcome)) => self.form(sequence, command, outcome, origin),
+            Ok((sequence, outcome)) => self.enqueue(sequence, command, outcome, origin),
             Err(error) => self.fail(origin, &error),
         }
     }
@@ -161,47 +167,53 @@ impl ShardLeader {
     }
 
     pub(in crate::shard) fn command(&self, op: ShardOp, revision: Revision, leader: Leader) -> Command {
-        let revision = if is(Bug::FenceSkipped) { Revision(u64::MAX) } else { revision };
+        let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
         Arc::new(ShardCommand::V1(ShardCommandV1 { now: self.now(), leader, revision, op }))
     }
 
     /// Runs the command on what is pending, as `apply` will. One that panics must never enter the log.
-    pub(in crate::shard) fn foresee(
+    pub(in crate::shard) fn apply_speculatively(
         &mut self,
         command: &Command,
         leader: Leader,
     ) -> Result<(Sequence, Outcome), Error> {
         let position = Position { leader, index: self.applied.index };
-        let (ShardCommand::V1(ShardCommandV1 { op, .. }), in_force) = (&**command, self.around.views.load());
+        let (ShardCommand::V1(ShardCommandV1 { op, .. }), in_force) = (&**command, self.context.views.load());
         let allowance = op.growth().and_then(|(tenant, priority)| {
             let quotas = in_force.tenants.get(tenant)?.catalog.quotas();
             Some(Allowance {
                 tenant,
                 priority,
                 quotas,
-                shards: self.around.shards,
-                is_memory_low: self.around.memory.is_low(),
+                shards: self.context.shards,
+                is_memory_low: self.context.memory.is_low(),
             })
         });
         let ran =
             catch_unwind(AssertUnwindSafe(|| self.pending.apply_within(&self.state, position, command, allowance)));
         ran.map_err(|_| {
-            tracing::error!(shard = self.around.shard.0, command = ?command, "applying a command panics; it is refused");
+            tracing::error!(shard = self.context.shard.0, command = ?command, "applying a command panics; it is refused");
             // The overlay may be half written.
             self.start_over();
             Error::Poisonous
         })
     }
 
-    pub(in crate::shard) fn form(&mut self, sequence: Sequence, command: Command, expected: Outcome, origin: Origin) {
+    pub(in crate::shard) fn enqueue(
+        &mut self,
+        sequence: Sequence,
+        command: Command,
+        expected: Outcome,
+        origin: Origin,
+    ) {
         let bytes = codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES;
-        self.forming_bytes += bytes;
-        self.forming.push_back(Deed { sequence, command, bytes, expected, origin, joined: false });
+        self.queued_bytes += bytes;
+        self.queued.push_back(PendingCommand { sequence, command, bytes, expected, origin, joined: false });
     }
 
     /// What is formed next goes into the same entry as what was formed last.
     pub(in crate::shard) fn join_last(&mut self) {
-        if let Some(last) = self.forming.back_mut() {
+        if let Some(last) = self.queued.back_mut() {
             last.joined = true;
         }
     }
@@ -212,15 +224,15 @@ impl ShardLeader {
         self.pending.clear();
         // The names that only the overlay knew are taken back: their numbers will mean others.
         self.frames.forget_names();
-        self.forming_bytes = 0;
+        self.queued_bytes = 0;
         let mut again: VecDeque<Work> = VecDeque::new();
-        for deed in std::mem::take(&mut self.forming) {
-            again.extend(deed.origin.into_work(&deed.command));
+        for pending_command in std::mem::take(&mut self.queued) {
+            again.extend(pending_command.origin.into_work(&pending_command.command));
         }
         for waiter in std::mem::take(&mut self.waiting) {
             again.push_back(match waiter.answer {
-                Answer::Decide(ask, _) => Work::Ask(Ask::Decide(ask)),
-                Answer::Read(read) => Work::Ask(Ask::Read(read)),
+                Answer::Decide(request, _) => Work::ShardRequest(ShardRequest::Decide(request)),
+                Answer::Read(read) => Work::ShardRequest(ShardRequest::Read(read)),
                 Answer::Refused(work, _) => work,
             });
         }
@@ -228,33 +240,33 @@ impl ShardLeader {
         self.redo = again;
         // What is in flight may still be applied: go on from there.
         let Some(leader) = self.leader else { return };
-        for deed in &mut self.in_flight {
+        for pending_command in &mut self.in_flight {
             let position = Position { leader, index: self.applied.index };
             let pending = &mut self.pending;
             let state = &self.state;
             if let Ok((sequence, outcome)) =
-                catch_unwind(AssertUnwindSafe(|| pending.apply(state, position, &deed.command)))
+                catch_unwind(AssertUnwindSafe(|| pending.apply(state, position, &pending_command.command)))
             {
-                deed.sequence = sequence;
-                deed.expected = outcome;
+                pending_command.sequence = sequence;
+                pending_command.expected = outcome;
             }
         }
     }
 
     /// Begins deeds again that the log did not take.
-    pub(super) fn retry(&mut self, deeds: Vec<Deed>) {
+    pub(super) fn retry(&mut self, writes: Vec<PendingCommand>) {
         let mut again = VecDeque::new();
-        for mut deed in deeds {
-            let ShardCommand::V1(ShardCommandV1 { op, .. }) = &*deed.command;
-            let tries = deed.origin.count_try();
+        for mut pending_command in writes {
+            let ShardCommand::V1(ShardCommandV1 { op, .. }) = &*pending_command.command;
+            let tries = pending_command.origin.count_try();
             if matches!(op, ShardOp::Tick | ShardOp::Lapse(_)) {
                 // It falls due again.
                 self.tick_pending = false;
             } else if tries > PROPOSE_TRIES {
                 let reason = "the shard's leader keeps changing".to_owned();
-                self.fail(deed.origin, &Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
+                self.fail(pending_command.origin, &Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
             } else {
-                again.extend(deed.origin.into_work(&deed.command));
+                again.extend(pending_command.origin.into_work(&pending_command.command));
             }
         }
         again.append(&mut self.redo);
@@ -264,20 +276,20 @@ impl ShardLeader {
     /// Answers whoever waits for an applied deed.
     pub(super) fn settle(&mut self, origin: Origin, outcome: Outcome) {
         match (origin, outcome) {
-            (Origin::Decide(ask, raw), outcome) => self.settle_decision(ask, raw, outcome),
-            (Origin::Respond(ask), outcome) => self.settle_outcome(ask, outcome),
+            (Origin::Decide(request, raw), outcome) => self.answer_applied_decision(request, raw, outcome),
+            (Origin::Respond(request), outcome) => self.answer_applied_outcome(request, outcome),
             (Origin::Write(tally), Outcome::Refused(refusal)) => {
                 tally.refused(crate::shard::deciding::refused(&refusal))
             }
             (Origin::Write(tally), _) => tally.applied(),
             (Origin::Own, Outcome::Refused(refusal)) => {
-                tracing::warn!(shard = self.around.shard.0, %refusal, "the cluster's own command was refused");
+                tracing::warn!(shard = self.context.shard.0, %refusal, "the cluster's own command was refused");
                 self.own_failed();
             }
             (Origin::Doubted, _) => {}
             (Origin::Own, _) => {
                 self.tick_pending = false;
-                if self.taker.is_settled() {
+                if self.escrow_client.is_settled() {
                     self.unpark(|_| true);
                 }
             }
@@ -288,10 +300,10 @@ impl ShardLeader {
     /// disk) would be met again, for ever.
     pub(super) fn own_failed(&mut self) {
         self.tick_pending = false;
-        self.hush();
+        self.back_off();
     }
 
-    pub(super) fn hush(&mut self) {
+    pub(super) fn back_off(&mut self) {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
@@ -304,17 +316,17 @@ impl ShardLeader {
     ) {
         use proffer_engine::profile::apply::Refusal;
         let origin = match (origin, &refusal) {
-            (Origin::Decide(mut ask, _), Refusal::CapRefused { offers, caps }) => {
-                self.around.door.meter.note_outrun(!caps.is_empty());
-                ask.masked.extend(offers);
-                ask.contended = ask.contended.saturating_add(1);
-                self.redo.push_front(Work::Ask(Ask::Decide(ask)));
+            (Origin::Decide(mut request, _), Refusal::CapRefused { offers, caps }) => {
+                self.context.inbox.meter.note_outrun(!caps.is_empty());
+                request.masked.extend(offers);
+                request.contended = request.contended.saturating_add(1);
+                self.redo.push_front(Work::ShardRequest(ShardRequest::Decide(request)));
                 return;
             }
             (origin, _) => origin,
         };
         match refusal {
-            Refusal::Fenced { need } if need > self.around.views.revision() => {
+            Refusal::Fenced { need } if need > self.context.views.revision() => {
                 self.behind.extend(origin.into_work(command).map(|work| (need, work)));
             }
             Refusal::Fenced { .. } | Refusal::WrongLeader | Refusal::DecisionRepeated => {

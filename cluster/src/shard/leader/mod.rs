@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::level::Level;
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::pending::Pending;
@@ -22,36 +22,36 @@ use tokio::time::{Duration, Instant};
 
 use crate::catalogue::view::Views;
 use crate::inbox::background::Background;
-use crate::inbox::meta::MetaDoor;
-use crate::inbox::shard::ShardDoor;
-use crate::inbox::shard_request::{Ask, DecideAsk, WriteAsk};
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::shard::ShardInbox;
+use crate::inbox::shard_request::{DecideRequest, ShardRequest, WriteRequest};
 use crate::learning::{Learning, Posting};
 use crate::ports::clock::Clock;
 use crate::ports::entropy::Entropy;
 use crate::shard::deciding::Frames;
-use crate::shard::escrow_client::Taker;
+use crate::shard::escrow_client::EscrowClient;
 use crate::shard::tally::Tally;
-use crate::shard::work::{Deed, Origin, Waiter, Work};
+use crate::shard::work::{Origin, PendingCommand, Waiter, Work};
 use crate::types::config::Reads;
 use crate::types::error::Error;
-use crate::types::fault_injection::{Bug, is};
-use crate::types::limits::{BEHIND_MS, FORMING_BYTES_MAX, TICK_DUE_MAX, TURN_ASKS_MAX, WAITERS_SWEEP_MS};
+use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::limits::{BATCH_REQUESTS_MAX, BEHIND_MS, QUEUED_BYTES_MAX, TICK_DUE_MAX, WAITERS_SWEEP_MS};
 use crate::types::memory::Memory;
 use crate::types::shard_command::Command;
 use crate::types::timing::Timing;
 
 /// What a leader needs of its node.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct Context {
     pub(crate) shard: ShardId,
     /// The number of shards in the cluster.
     pub(crate) shards: u16,
     pub(crate) memory: Arc<Memory>,
     pub(crate) background: Arc<Background>,
-    pub(crate) door: Arc<ShardDoor>,
+    pub(crate) inbox: Arc<ShardInbox>,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
-    pub(crate) meta: Arc<MetaDoor>,
+    pub(crate) meta: Arc<MetaInbox>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     /// What reads rest on.
@@ -64,7 +64,7 @@ pub(crate) struct Surroundings {
 
 /// One shard's state machine and its leader.
 pub(crate) struct ShardLeader {
-    pub(super) around: Surroundings,
+    pub(super) context: Context,
     pub(super) state: ShardState,
     applied: Position,
     /// When the state next has something to do for time alone.
@@ -74,20 +74,20 @@ pub(crate) struct ShardLeader {
     /// When it ceased to lead, if it did.
     lost_at: Option<Instant>,
     /// Proposed and not answered, in order: at most one entry.
-    in_flight: Vec<Deed>,
+    in_flight: Vec<PendingCommand>,
     /// The next entry.
-    forming: VecDeque<Deed>,
-    forming_bytes: usize,
+    queued: VecDeque<PendingCommand>,
+    queued_bytes: usize,
     /// Answers that read what is not committed yet, in order.
     waiting: VecDeque<Waiter>,
     /// To be done before anything new is.
     redo: VecDeque<Work>,
     /// Decisions that wait for units, each until its instant.
-    parked: Vec<(Instant, DecideAsk)>,
+    parked: Vec<(Instant, DecideRequest)>,
     /// Calls that wait for a newer catalogue.
     behind: Vec<(Revision, Work)>,
     pub(super) frames: Frames,
-    pub(super) taker: Taker,
+    pub(super) escrow_client: EscrowClient,
     tick_pending: bool,
     /// The log did not take what the cluster itself wanted: it is not asked for a tick again before.
     quiet_until: Instant,
@@ -98,13 +98,13 @@ pub(crate) struct ShardLeader {
 
 impl ShardLeader {
     /// Takes over recovered state whose last entry is `applied`.
-    pub(crate) fn new(around: Surroundings, state: ShardState, applied: Position) -> Self {
-        let taker = Taker::new(around.shard);
+    pub(crate) fn new(context: Context, state: ShardState, applied: Position) -> Self {
+        let escrow_client = EscrowClient::new(context.shard);
         let mut posting = Posting::default();
-        posting.look(around.shard, &state, &around.learning);
-        around.door.note(&state);
+        posting.look(context.shard, &state, &context.learning);
+        context.inbox.note(&state);
         ShardLeader {
-            around,
+            context,
             due: state.next_due(),
             state,
             applied,
@@ -112,14 +112,14 @@ impl ShardLeader {
             leader: None,
             lost_at: None,
             in_flight: Vec::new(),
-            forming: VecDeque::new(),
-            forming_bytes: 0,
+            queued: VecDeque::new(),
+            queued_bytes: 0,
             waiting: VecDeque::new(),
             redo: VecDeque::new(),
             parked: Vec::new(),
             behind: Vec::new(),
             frames: Frames::default(),
-            taker,
+            escrow_client,
             tick_pending: false,
             quiet_until: Instant::now(),
             posting,
@@ -135,11 +135,15 @@ impl ShardLeader {
     /// Applies a committed entry. The results go back to whoever feeds the log.
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<Outcome> {
         let ours = self.in_flight.len() == commands.len()
-            && self.in_flight.iter().zip(commands).all(|(deed, command)| Arc::ptr_eq(&deed.command, command));
+            && self
+                .in_flight
+                .iter()
+                .zip(commands)
+                .all(|(pending_command, command)| Arc::ptr_eq(&pending_command.command, command));
         let mut outcomes = Vec::with_capacity(commands.len());
         for command in commands {
-            self.taker.note(&self.state, command);
-            let is_kept = !is(Bug::EscrowPerNode) || self.leader.is_some() || !is_escrow(command);
+            self.escrow_client.note(&self.state, command);
+            let is_kept = !is(InjectedFault::EscrowPerNode) || self.leader.is_some() || !is_escrow(command);
             outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
         }
         (self.applied, self.due) = (position, self.state.next_due());
@@ -149,8 +153,8 @@ impl ShardLeader {
             self.start_over();
         }
         if self.leader.is_some() {
-            self.taker.send(&self.state, &self.around.meta);
-            self.redo.extend(self.taker.give_back_again(&self.state).map(Work::Own));
+            self.escrow_client.send(&self.state, &self.context.meta);
+            self.redo.extend(self.escrow_client.give_back_again(&self.state).map(Work::Own));
         }
         outcomes
     }
@@ -158,14 +162,14 @@ impl ShardLeader {
     /// Takes a state from elsewhere in place of its own, which lacks too much to be fed one entry after the other.
     pub(crate) fn install(&mut self, state: ShardState, applied: Position) {
         (self.due, self.state, self.applied) = (state.next_due(), state, applied);
-        self.taker = Taker::new(self.around.shard);
+        self.escrow_client = EscrowClient::new(self.context.shard);
         self.post_evidence();
         self.start_over();
     }
 
     fn post_evidence(&mut self) {
-        self.posting.look(self.around.shard, &self.state, &self.around.learning);
-        self.around.door.note(&self.state);
+        self.posting.look(self.context.shard, &self.state, &self.context.learning);
+        self.context.inbox.note(&self.state);
     }
 
     /// Whether this replica leads.
@@ -183,7 +187,7 @@ impl ShardLeader {
         self.tick_pending = false;
         self.start_over();
         match leader {
-            Some(_) => self.taker.report_all(&self.state),
+            Some(_) => self.escrow_client.report_all(&self.state),
             // What it was asked as a leader is another's to answer now: nothing of it was done, or it is in the log.
             None => self.hand_back_unless_led(),
         }
@@ -192,21 +196,23 @@ impl ShardLeader {
     /// Does some of what waits. `true`: there is more.
     pub(crate) fn work(&mut self) -> bool {
         let Some(leader) = self.leader else { return false };
-        for _ in 0..TURN_ASKS_MAX {
-            if self.forming_bytes >= FORMING_BYTES_MAX {
+        for _ in 0..BATCH_REQUESTS_MAX {
+            if self.queued_bytes >= QUEUED_BYTES_MAX {
                 // The log is slower than the callers: they wait in the door, where they are counted.
                 return false;
             }
-            let Some(work) = self.redo.pop_front().or_else(|| self.around.door.next().map(Work::Ask)) else { break };
+            let Some(work) = self.redo.pop_front().or_else(|| self.context.inbox.next().map(Work::ShardRequest)) else {
+                break;
+            };
             let begun = Instant::now();
-            let deeds = match &work {
-                Work::Ask(ask) => ask.deeds(),
+            let writes = match &work {
+                Work::ShardRequest(request) => request.writes(),
                 Work::Op(..) | Work::Own(_) => 1,
             };
             self.perform_and_charge(work, leader);
-            self.around.door.observe(deeds, begun.elapsed());
+            self.context.inbox.observe(writes, begun.elapsed());
         }
-        !self.redo.is_empty() || self.around.door.waiting() > 0
+        !self.redo.is_empty() || self.context.inbox.waiting() > 0
     }
 
     /// The feature level that this replica has applied: it must not go on at one that its release cannot.
@@ -220,10 +226,10 @@ impl ShardLeader {
         if self.is_held_up() {
             return false;
         }
-        while self.redo.len() < TURN_ASKS_MAX
-            && let Some(ask) = self.around.door.next()
+        while self.redo.len() < BATCH_REQUESTS_MAX
+            && let Some(request) = self.context.inbox.next()
         {
-            self.redo.push_back(Work::Ask(ask));
+            self.redo.push_back(Work::ShardRequest(request));
         }
         !self.redo.is_empty()
     }
@@ -247,7 +253,7 @@ impl ShardLeader {
             self.quiet_until.max(Instant::now() + Duration::from_millis(ms.unsigned_abs()))
         });
         let swept = (!self.waiting.is_empty()).then(|| Instant::now() + Duration::from_millis(WAITERS_SWEEP_MS));
-        let asked = self.taker.next_timer().into_iter().chain(self.posting.due());
+        let asked = self.escrow_client.next_timer().into_iter().chain(self.posting.due());
         let behind = (!self.behind.is_empty()).then(|| Instant::now() + Duration::from_millis(BEHIND_MS));
         parked.into_iter().chain(due).chain(asked).chain(behind).chain(swept).min()
     }
@@ -274,10 +280,10 @@ impl ShardLeader {
             let part = self.state.due_in_part(TICK_DUE_MAX, self.now());
             self.redo.push_back(Work::Own(part.map_or(ShardOp::Tick, ShardOp::Lapse)));
         }
-        if self.taker.round(&self.state, &self.around.meta, now) {
-            self.redo.extend(self.taker.give_back_again(&self.state).map(Work::Own));
+        if self.escrow_client.round(&self.state, &self.context.meta, now) {
+            self.redo.extend(self.escrow_client.give_back_again(&self.state).map(Work::Own));
         }
-        let newest = self.around.views.revision();
+        let newest = self.context.views.revision();
         let ready = |(need, _): &mut (Revision, Work)| *need <= newest;
         let caught_up: Vec<_> = self.behind.extract_if(.., ready).map(|(_, work)| work).collect();
         self.redo.extend(caught_up);
@@ -285,16 +291,16 @@ impl ShardLeader {
 
     /// Whether nothing more can be begun until the log answers, or until somebody leads.
     pub(crate) fn is_held_up(&self) -> bool {
-        self.leader.is_none() || self.forming_bytes >= FORMING_BYTES_MAX
+        self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX
     }
 
     /// Whether nothing is under way.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
-            && self.forming.is_empty()
+            && self.queued.is_empty()
             && self.redo.is_empty()
             && self.waiting.is_empty()
-            && self.around.door.waiting() == 0
+            && self.context.inbox.waiting() == 0
     }
 
     /// How many finished answers wait for the log.
@@ -305,18 +311,18 @@ impl ShardLeader {
 
     /// Cluster time, as log time has it.
     pub(super) fn now(&self) -> Timestamp {
-        self.around.clock.wall().max(self.pending.view(&self.state).log_time())
+        self.context.clock.wall().max(self.pending.view(&self.state).log_time())
     }
 
     /// Does `work`. While tenants share the node, its processor time goes to its tenant's throttle.
     fn perform_and_charge(&mut self, work: Work, leader: Leader) {
-        if let Work::Ask(ask) = &work
-            && self.around.background.activity.is_shared()
-            && let Some(tenant) = ask.payer()
+        if let Work::ShardRequest(request) = &work
+            && self.context.background.activity.is_shared()
+            && let Some(tenant) = request.payer()
         {
-            let (throttle, begun) = (self.around.background.throttle(tenant), self.around.clock.thread_time());
+            let (throttle, begun) = (self.context.background.throttle(tenant), self.context.clock.thread_time());
             self.perform(work, leader);
-            throttle.charge(self.around.clock.thread_time().saturating_sub(begun));
+            throttle.charge(self.context.clock.thread_time().saturating_sub(begun));
         } else {
             self.perform(work, leader);
         }
@@ -324,9 +330,9 @@ impl ShardLeader {
 
     fn perform(&mut self, work: Work, leader: Leader) {
         match work {
-            Work::Ask(Ask::Decide(ask)) => self.decide(ask, leader),
-            Work::Ask(Ask::Respond(ask)) => self.respond(ask, leader),
-            Work::Ask(Ask::Write(WriteAsk { ops, deadline, reply })) => {
+            Work::ShardRequest(ShardRequest::Decide(request)) => self.decide(request, leader),
+            Work::ShardRequest(ShardRequest::Respond(request)) => self.respond(request, leader),
+            Work::ShardRequest(ShardRequest::Write(WriteRequest { ops, deadline, reply })) => {
                 if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                     reply.send(Err(Error::Expired));
                     return;
@@ -336,14 +342,14 @@ impl ShardLeader {
                     self.write(op, Origin::Write(tally), leader);
                 }
             }
-            Work::Ask(Ask::Read(read)) => self.read(read),
-            Work::Ask(Ask::Notice(notice)) if notice.generation != self.state.generation() => {}
-            Work::Ask(Ask::Notice(notice)) => {
-                let told = self.taker.hear(&self.pending.view(&self.state), notice);
+            Work::ShardRequest(ShardRequest::Read(read)) => self.read(read),
+            Work::ShardRequest(ShardRequest::Notice(notice)) if notice.generation != self.state.generation() => {}
+            Work::ShardRequest(ShardRequest::Notice(notice)) => {
+                let told = self.escrow_client.hear(&self.pending.view(&self.state), notice);
                 if !told.is_empty() {
                     self.write(ShardOp::escrow(self.state.generation(), told), Origin::Own, leader);
                 }
-                if self.taker.is_settled() {
+                if self.escrow_client.is_settled() {
                     self.unpark(|_| true);
                 }
             }

@@ -71,12 +71,12 @@ impl Kind {
 
 /// Which log and which of its segments: part of every frame's checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Home {
+pub(super) struct SegmentId {
     pub(super) log_id: u64,
     pub(super) segment: u64,
 }
 
-impl Home {
+impl SegmentId {
     fn seed(self, offset: u64) -> u32 {
         let crc = crc32c::crc32c(&self.log_id.to_le_bytes());
         let crc = crc32c::crc32c_append(crc, &self.segment.to_le_bytes());
@@ -88,7 +88,7 @@ impl Home {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) version: u32,
-    pub(super) home: Home,
+    pub(super) segment_id: SegmentId,
     /// How long the segment before it is: it never changes after that.
     pub(super) previous_len: u64,
     /// How long the head is.
@@ -100,8 +100,8 @@ impl Header {
         let start = out.len();
         out.extend_from_slice(&HEADER_MAGIC);
         out.extend_from_slice(&self.version.to_le_bytes());
-        out.extend_from_slice(&self.home.log_id.to_le_bytes());
-        out.extend_from_slice(&self.home.segment.to_le_bytes());
+        out.extend_from_slice(&self.segment_id.log_id.to_le_bytes());
+        out.extend_from_slice(&self.segment_id.segment.to_le_bytes());
         out.extend_from_slice(&self.previous_len.to_le_bytes());
         out.extend_from_slice(&self.head_bytes.to_le_bytes());
         let crc = crc32c::crc32c(&out[start..]);
@@ -114,10 +114,10 @@ impl Header {
         if bytes[..8] != HEADER_MAGIC || crc != crc32c::crc32c(&bytes[..44]) || u64_at(bytes, 20)? != segment {
             return None;
         }
-        let home = Home { log_id: u64_at(bytes, 12)?, segment };
+        let segment_id = SegmentId { log_id: u64_at(bytes, 12)?, segment };
         Some(Header {
             version: u32_at(bytes, 8)?,
-            home,
+            segment_id,
             previous_len: u64_at(bytes, 28)?,
             head_bytes: u64_at(bytes, 36)?,
         })
@@ -125,14 +125,14 @@ impl Header {
 }
 
 /// Appends a mark that will lie at `offset`.
-pub(super) fn write_mark(out: &mut Vec<u8>, home: Home, offset: u64, synced: u64) {
+pub(super) fn write_mark(out: &mut Vec<u8>, segment_id: SegmentId, offset: u64, synced: u64) {
     let mut body = [0; MARK_BYTES - 8];
-    body[..8].copy_from_slice(&home.log_id.to_le_bytes());
-    body[8..16].copy_from_slice(&home.segment.to_le_bytes());
+    body[..8].copy_from_slice(&segment_id.log_id.to_le_bytes());
+    body[8..16].copy_from_slice(&segment_id.segment.to_le_bytes());
     body[16..24].copy_from_slice(&offset.to_le_bytes());
     body[24..].copy_from_slice(&synced.to_le_bytes());
     out.extend_from_slice(&MARK_MAGIC.to_le_bytes());
-    out.extend_from_slice(&crc32c::crc32c_append(home.seed(offset), &body).to_le_bytes());
+    out.extend_from_slice(&crc32c::crc32c_append(segment_id.seed(offset), &body).to_le_bytes());
     out.extend_from_slice(&body);
 }
 
@@ -140,13 +140,13 @@ pub(super) fn write_mark(out: &mut Vec<u8>, home: Home, offset: u64, synced: u64
 /// marks count.
 fn parse_mark(bytes: &[u8], segment: u64, log_id: Option<u64>, offset: u64) -> Option<u64> {
     let mark = bytes.get(..MARK_BYTES)?;
-    let home = Home { log_id: u64_at(mark, 8)?, segment };
+    let segment_id = SegmentId { log_id: u64_at(mark, 8)?, segment };
     let synced = u64_at(mark, 32)?;
     let sound = u32_at(mark, 0)? == MARK_MAGIC
-        && log_id.is_none_or(|known| known == home.log_id)
+        && log_id.is_none_or(|known| known == segment_id.log_id)
         && u64_at(mark, 16)? == segment
         && u64_at(mark, 24)? == offset
-        && u32_at(mark, 4)? == crc32c::crc32c_append(home.seed(offset), &mark[8..])
+        && u32_at(mark, 4)? == crc32c::crc32c_append(segment_id.seed(offset), &mark[8..])
         && synced <= offset;
     sound.then_some(synced)
 }
@@ -172,7 +172,13 @@ pub(super) struct RecordHeader {
 }
 
 /// Appends a record that will lie at `offset`.
-pub(super) fn write_record(out: &mut Vec<u8>, home: Home, offset: u64, record: (GroupId, u64, Kind), payload: &[u8]) {
+pub(super) fn write_record(
+    out: &mut Vec<u8>,
+    segment_id: SegmentId,
+    offset: u64,
+    record: (GroupId, u64, Kind),
+    payload: &[u8],
+) {
     let (group, index, kind) = record;
     let length = u32::try_from(payload.len()).expect("payloads are checked against LOG_RECORD_BYTES_MAX");
     let mut body = [0; RECORD_HEADER_BYTES - 8];
@@ -181,7 +187,7 @@ pub(super) fn write_record(out: &mut Vec<u8>, home: Home, offset: u64, record: (
     body[12..20].copy_from_slice(&index.to_le_bytes());
     body[20] = kind.byte();
     out.extend_from_slice(&length.to_le_bytes());
-    let crc = crc32c::crc32c_append(home.seed(offset), &length.to_le_bytes());
+    let crc = crc32c::crc32c_append(segment_id.seed(offset), &length.to_le_bytes());
     out.extend_from_slice(&crc32c::crc32c_append(crc, &body).to_le_bytes());
     out.extend_from_slice(&body);
     out.extend_from_slice(payload);
@@ -203,19 +209,19 @@ pub(super) enum Frame {
 }
 
 /// Reads the frame at `offset` of a segment. Never allocates.
-pub(super) fn read_frame(segment: &[u8], home: Home, offset: usize) -> Frame {
-    segment.get(offset..).map_or(Frame::Bad, |rest| parse_frame(rest, home, offset as u64))
+pub(super) fn read_frame(segment: &[u8], segment_id: SegmentId, offset: usize) -> Frame {
+    segment.get(offset..).map_or(Frame::Bad, |rest| parse_frame(rest, segment_id, offset as u64))
 }
 
 /// Reads the frame that `bytes` begin with and that lies at `offset` of its segment.
-pub(super) fn parse_frame(bytes: &[u8], home: Home, offset: u64) -> Frame {
+pub(super) fn parse_frame(bytes: &[u8], segment_id: SegmentId, offset: u64) -> Frame {
     let Some(header) = bytes.get(..RECORD_HEADER_BYTES) else { return Frame::Bad };
     let word = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
     if word(0) == MARK_MAGIC {
-        let mark = parse_mark(bytes, home.segment, Some(home.log_id), offset);
+        let mark = parse_mark(bytes, segment_id.segment, Some(segment_id.log_id), offset);
         return mark.map_or(Frame::Bad, |_| Frame::Mark);
     }
-    let crc = crc32c::crc32c_append(home.seed(offset), &header[..4]);
+    let crc = crc32c::crc32c_append(segment_id.seed(offset), &header[..4]);
     if word(4) != crc32c::crc32c_append(crc, &header[8..]) || word(0) as usize > LOG_RECORD_BYTES_MAX {
         return Frame::Bad;
     }
@@ -247,7 +253,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const HOME: Home = Home { log_id: 0x0102_0304_0506_0708, segment: 9 };
+    const SEGMENT_ID: SegmentId = SegmentId { log_id: 0x0102_0304_0506_0708, segment: 9 };
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -256,9 +262,9 @@ mod tests {
     #[test]
     fn golden_bytes_of_version_1() {
         let mut bytes = Vec::new();
-        Header { version: VERSION, home: HOME, previous_len: 0x1234, head_bytes: 48 }.write(&mut bytes);
-        write_mark(&mut bytes, HOME, 48, 48);
-        write_record(&mut bytes, HOME, 88, (GroupId(3), 17, Kind::Entry), b"offer");
+        Header { version: VERSION, segment_id: SEGMENT_ID, previous_len: 0x1234, head_bytes: 48 }.write(&mut bytes);
+        write_mark(&mut bytes, SEGMENT_ID, 48, 48);
+        write_record(&mut bytes, SEGMENT_ID, 88, (GroupId(3), 17, Kind::Entry), b"offer");
         assert_eq!(bytes.len(), HEADER_BYTES + MARK_BYTES + RECORD_HEADER_BYTES + 5);
         assert_eq!(hex(&bytes), GOLDEN.concat().replace(' ', ""));
     }
@@ -272,24 +278,26 @@ mod tests {
     #[test]
     fn a_frame_is_sound_only_where_it_was_written() {
         let mut bytes = vec![0; 10];
-        write_record(&mut bytes, HOME, 10, (GroupId(3), 17, Kind::Entry), b"offer");
-        let read = |home, offset| parse_frame(&bytes[10..], home, offset);
-        assert!(matches!(read(HOME, 10), Frame::Record(header) if header.index == 17 && header.payload_bytes == 5));
-        assert_eq!(read(HOME, 9), Frame::Bad, "another offset");
-        assert_eq!(read(Home { segment: 8, ..HOME }, 10), Frame::Bad, "another segment");
-        assert_eq!(read(Home { log_id: 1, ..HOME }, 10), Frame::Bad, "another log");
+        write_record(&mut bytes, SEGMENT_ID, 10, (GroupId(3), 17, Kind::Entry), b"offer");
+        let read = |segment_id, offset| parse_frame(&bytes[10..], segment_id, offset);
+        assert!(
+            matches!(read(SEGMENT_ID, 10), Frame::Record(header) if header.index == 17 && header.payload_bytes == 5)
+        );
+        assert_eq!(read(SEGMENT_ID, 9), Frame::Bad, "another offset");
+        assert_eq!(read(SegmentId { segment: 8, ..SEGMENT_ID }, 10), Frame::Bad, "another segment");
+        assert_eq!(read(SegmentId { log_id: 1, ..SEGMENT_ID }, 10), Frame::Bad, "another log");
     }
 
     #[test]
     fn every_flipped_bit_is_seen() {
         let mut bytes = Vec::new();
-        write_record(&mut bytes, HOME, 0, (GroupId(3), 17, Kind::Entry), b"offer");
+        write_record(&mut bytes, SEGMENT_ID, 0, (GroupId(3), 17, Kind::Entry), b"offer");
         let mark_at = bytes.len();
-        write_mark(&mut bytes, HOME, mark_at as u64, 0);
+        write_mark(&mut bytes, SEGMENT_ID, mark_at as u64, 0);
         for bit in 0..bytes.len() * 8 {
             let mut rotten = bytes.clone();
             rotten[bit / 8] ^= 1 << (bit % 8);
-            let (record, mark) = (read_frame(&rotten, HOME, 0), read_frame(&rotten, HOME, mark_at));
+            let (record, mark) = (read_frame(&rotten, SEGMENT_ID, 0), read_frame(&rotten, SEGMENT_ID, mark_at));
             if bit / 8 < RECORD_HEADER_BYTES {
                 assert_eq!(record, Frame::Bad, "bit {bit}");
             } else if bit / 8 < mark_at {
@@ -303,13 +311,13 @@ mod tests {
     #[test]
     fn a_mark_inside_a_payload_is_not_believed() {
         let mut forged = Vec::new();
-        write_mark(&mut forged, Home { log_id: 0, segment: 9 }, 48 + RECORD_HEADER_BYTES as u64, 48);
+        write_mark(&mut forged, SegmentId { log_id: 0, segment: 9 }, 48 + RECORD_HEADER_BYTES as u64, 48);
         let mut bytes = Vec::new();
-        Header { version: VERSION, home: HOME, previous_len: 0, head_bytes: 48 }.write(&mut bytes);
-        write_record(&mut bytes, HOME, 48, (GroupId(3), 17, Kind::Entry), &forged);
-        assert_eq!(highest_mark(&bytes, 9, Some(HOME.log_id)), 0);
+        Header { version: VERSION, segment_id: SEGMENT_ID, previous_len: 0, head_bytes: 48 }.write(&mut bytes);
+        write_record(&mut bytes, SEGMENT_ID, 48, (GroupId(3), 17, Kind::Entry), &forged);
+        assert_eq!(highest_mark(&bytes, 9, Some(SEGMENT_ID.log_id)), 0);
         let at = bytes.len() as u64;
-        write_mark(&mut bytes, HOME, at, 77);
-        assert_eq!(highest_mark(&bytes, 9, Some(HOME.log_id)), 77);
+        write_mark(&mut bytes, SEGMENT_ID, at, 77);
+        assert_eq!(highest_mark(&bytes, 9, Some(SEGMENT_ID.log_id)), 77);
     }
 }

@@ -5,7 +5,7 @@ use crate::types::metrics::Spread;
 
 /// The node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogFigures {
+pub struct LogGauges {
     /// Its size, and whether it can be written.
     pub status: LogStatus,
     /// Bytes that wait to be written.

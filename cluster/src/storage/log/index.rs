@@ -48,7 +48,7 @@ impl Bounds {
 
 /// Where an entry's frame lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FramePosition {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) frame_bytes: u32,
@@ -56,7 +56,7 @@ pub(super) struct Place {
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    place: Place,
+    place: FramePosition,
     // The group's frame bytes from its first entry through this one: their differences are sizes of stretches.
     through: u64,
 }
@@ -80,7 +80,7 @@ impl Group {
         self.bounds.next.unwrap_or(0) - self.entries.len() as u64
     }
 
-    fn push(&mut self, place: Place) {
+    fn push(&mut self, place: FramePosition) {
         self.through += u64::from(place.frame_bytes);
         self.entries.push_back(Entry { place, through: self.through });
     }
@@ -94,7 +94,7 @@ impl Group {
     }
 
     /// The place of an entry that the group holds.
-    pub(super) fn place(&self, index: u64) -> Option<Place> {
+    pub(super) fn place(&self, index: u64) -> Option<FramePosition> {
         let position = usize::try_from(index.checked_sub(self.live_from())?).ok()?;
         self.entries.get(position).map(|entry| entry.place)
     }
@@ -130,7 +130,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn append(&mut self, group: GroupId, index: u64, place: Place) -> Result<(), LogError> {
+    pub(super) fn append(&mut self, group: GroupId, index: u64, place: FramePosition) -> Result<(), LogError> {
         let entry = self.groups.entry(group).or_default();
         entry.bounds.append(group, index, 1)?;
         entry.push(place);
@@ -174,7 +174,7 @@ impl Index {
         &mut self,
         group: GroupId,
         index: u64,
-        place: Place,
+        place: FramePosition,
         corruption: Corruption,
     ) -> Result<(), LogError> {
         self.append(group, index, place)?;
@@ -252,8 +252,8 @@ mod tests {
 
     const G: GroupId = GroupId(7);
 
-    fn place(segment: u64) -> Place {
-        Place { segment, offset: 0, frame_bytes: 10 }
+    fn place(segment: u64) -> FramePosition {
+        FramePosition { segment, offset: 0, frame_bytes: 10 }
     }
 
     fn filled(indices: std::ops::Range<u64>) -> Index {

@@ -43,8 +43,8 @@ use writer::{Op, Request, Writer};
 use crate::ports::disk::{Disk, DiskError};
 use crate::ports::entropy::Entropy;
 use crate::ports::fatal::Fatal;
-use crate::ports::offload::{self, Lane, Offload};
-use crate::storage::log::gauges::LogFigures;
+use crate::ports::offload::{self, Offload, Pool};
+use crate::storage::log::gauges::LogGauges;
 use crate::types::config::{Durability, LogSizes};
 use crate::types::limits::{
     LOG_BATCH_BYTES_MAX, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_READ_BYTES_MAX, LOG_RECORD_BYTES_MAX,
@@ -194,7 +194,7 @@ impl Log {
     pub async fn open(options: LogOptions, ports: LogPorts) -> Result<(Log, Recovery), OpenError> {
         let disk = Arc::clone(&ports.disk);
         let recovered =
-            offload::call(&*ports.offload, Lane::Log, move || recover::recover(&*disk, options.on_corruption))
+            offload::call(&*ports.offload, Pool::Log, move || recover::recover(&*disk, options.on_corruption))
                 .await??;
         if let Some(expected) = options.expected
             && recovered.log_id != Some(expected)
@@ -382,7 +382,7 @@ impl Log {
                 })
                 .collect()
         };
-        offload::call(&*self.ports.offload, Lane::Bulk, read).await?
+        offload::call(&*self.ports.offload, Pool::Bulk, read).await?
     }
 
     /// Where a group stands; `None` if the log does not know it.
@@ -433,10 +433,10 @@ impl Log {
     }
 
     /// How the log is doing, and has done since it was opened.
-    pub(crate) fn figures(&self) -> LogFigures {
+    pub(crate) fn gauges(&self) -> LogGauges {
         let status = self.status();
         let shared = self.lock();
-        LogFigures {
+        LogGauges {
             status,
             waiting_bytes: LOG_QUEUE_BYTES_MAX - self.room.available_permits(),
             written_bytes: shared.written_bytes,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::format::{self, Frame, Home, Kind, RECORD_HEADER_BYTES};
-use super::index::{Checkpoint, Index, Place};
+use super::format::{self, Frame, Kind, RECORD_HEADER_BYTES, SegmentId};
+use super::index::{Checkpoint, FramePosition, Index};
 use super::scan::{Record, Scan, Unknown, Unreadable, scan};
 use super::{Corruption, DroppedEnd, LogError, OnCorruption, OpenError};
 use crate::ports::disk::{Disk, read_all};
@@ -93,10 +93,10 @@ impl Recovered {
     /// Each segment follows the one before it, whole, and is of the same log.
     fn check_sequence(&mut self, segment: u64, scan: &Scan) {
         let Some(header) = scan.header else { return };
-        if self.log_id.is_some_and(|id| id != header.home.log_id) {
+        if self.log_id.is_some_and(|id| id != header.segment_id.log_id) {
             self.everyone(segment, 0, "the segment belongs to another log");
         }
-        self.log_id = Some(header.home.log_id);
+        self.log_id = Some(header.segment_id.log_id);
         self.head_bytes = header.head_bytes;
         if let Some((&previous, &len)) = self.segments.last_key_value() {
             if previous + 1 != segment {
@@ -125,7 +125,7 @@ impl Recovered {
         let at = usize::try_from(offset).unwrap_or(usize::MAX);
         let payload = format::payload(bytes, at, &header).unwrap_or_default();
         let frame_bytes = u32::try_from(RECORD_HEADER_BYTES + header.payload_bytes).unwrap_or(u32::MAX);
-        let place = Place { segment, offset, frame_bytes };
+        let place = FramePosition { segment, offset, frame_bytes };
         let rot = |what: String| Corruption { segment, offset, group: Some(group), what };
         match header.kind {
             Kind::Entry if sound => self.index.append(group, index, place)?,
@@ -174,14 +174,14 @@ impl Recovered {
 pub(super) fn read_entry(
     disk: &dyn Disk,
     log_id: u64,
-    place: Place,
+    place: FramePosition,
     expected: (super::GroupId, u64),
 ) -> Result<Vec<u8>, LogError> {
     let name = segment_name(place.segment);
     let mut frame = vec![0; place.frame_bytes as usize];
     let read = disk.read_at(&name, place.offset, &mut frame).map_err(LogError::Read)?;
-    let home = Home { log_id, segment: place.segment };
-    if let Frame::Record(header) = format::parse_frame(&frame[..read], home, place.offset)
+    let segment_id = SegmentId { log_id, segment: place.segment };
+    if let Frame::Record(header) = format::parse_frame(&frame[..read], segment_id, place.offset)
         && (header.group, header.index) == expected
     {
         return Ok(frame.split_off(RECORD_HEADER_BYTES));

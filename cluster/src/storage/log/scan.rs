@@ -52,16 +52,17 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
         return Err(Unknown::Version(header.version));
     }
     found.header = Some(header);
-    let home = header.home;
+    let segment_id = header.segment_id;
     // The search for the highest mark looks at every byte, so it waits until something is wrong.
     let mut highest = None;
     let mut was_synced = |offset: usize| {
         sealed
-            || *highest.get_or_insert_with(|| format::highest_mark(bytes, segment, Some(home.log_id))) > offset as u64
+            || *highest.get_or_insert_with(|| format::highest_mark(bytes, segment, Some(segment_id.log_id)))
+                > offset as u64
     };
     let mut at = HEADER_BYTES;
     while at < bytes.len() {
-        let frame = format::read_frame(bytes, home, at);
+        let frame = format::read_frame(bytes, segment_id, at);
         let next = match frame {
             Frame::Mark => at + MARK_BYTES,
             Frame::Record(header) => {
@@ -99,24 +100,25 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::GroupId;
-    use super::super::format::{Home, Kind, write_mark, write_record};
+    use super::super::format::{Kind, SegmentId, write_mark, write_record};
     use super::*;
 
-    const HOME: Home = Home { log_id: 77, segment: 3 };
+    const SEGMENT_ID: SegmentId = SegmentId { log_id: 77, segment: 3 };
 
     /// A segment with two batches of two records; returns the offsets of its frames too.
     fn segment() -> (Vec<u8>, Vec<usize>) {
         let mut bytes = Vec::new();
-        Header { version: VERSION, home: HOME, previous_len: 0, head_bytes: HEADER_BYTES as u64 }.write(&mut bytes);
+        Header { version: VERSION, segment_id: SEGMENT_ID, previous_len: 0, head_bytes: HEADER_BYTES as u64 }
+            .write(&mut bytes);
         let mut frames = Vec::new();
         for batch in 0..2_u64 {
             let synced = bytes.len() as u64;
             frames.push(bytes.len());
-            write_mark(&mut bytes, HOME, synced, synced);
+            write_mark(&mut bytes, SEGMENT_ID, synced, synced);
             for record in 0..2 {
                 frames.push(bytes.len());
                 let offset = bytes.len() as u64;
-                write_record(&mut bytes, HOME, offset, (GroupId(record), batch, Kind::Entry), b"payload");
+                write_record(&mut bytes, SEGMENT_ID, offset, (GroupId(record), batch, Kind::Entry), b"payload");
             }
         }
         (bytes, frames)
@@ -168,7 +170,7 @@ mod tests {
     #[test]
     fn a_later_version_is_said_to_be_one() {
         let mut bytes = Vec::new();
-        Header { version: 2, home: HOME, previous_len: 0, head_bytes: 48 }.write(&mut bytes);
+        Header { version: 2, segment_id: SEGMENT_ID, previous_len: 0, head_bytes: 48 }.write(&mut bytes);
         assert_eq!(scan(&bytes, 3, false), Err(Unknown::Version(2)));
     }
 

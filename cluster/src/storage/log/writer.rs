@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::format::{self, HEADER_BYTES, Header, Home, Kind, MARK_BYTES, RECORD_HEADER_BYTES, VERSION};
-use super::index::{Checkpoint, Place};
+use super::format::{self, HEADER_BYTES, Header, Kind, MARK_BYTES, RECORD_HEADER_BYTES, SegmentId, VERSION};
+use super::index::{Checkpoint, FramePosition};
 use super::plan::Plan;
 use super::recover::segment_name;
 use super::{GroupId, LogError, LogOptions, LogPorts, OpenError, Shared, lock};
 use crate::ports::disk::{Disk, DiskError};
-use crate::ports::offload::{Lane, Step};
+use crate::ports::offload::{Pool, Step};
 use crate::types::config::Durability;
-use crate::types::fault_injection::{Bug, is};
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{
     LOG_BATCH_BYTES_MAX, LOG_BATCH_REQUESTS_MAX, LOG_FULL_PROBE_MS, LOG_IDLE_MARK_MS, LOG_PROBE_BYTES,
 };
@@ -118,7 +118,7 @@ struct Change {
     group: GroupId,
     index: u64,
     kind: Kind,
-    place: Place,
+    place: FramePosition,
     /// Only of a state record: what is kept in memory.
     state: Vec<u8>,
 }
@@ -271,15 +271,15 @@ impl Writer {
     fn encode(&self, requests: Vec<Request>) -> Batch {
         let shared = lock(&self.shared);
         let mut plan = Plan::new(&shared.index);
-        let home = Home { log_id: self.log_id, segment: self.active.segment };
+        let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment };
         let mut batch = Batch { bytes: Vec::new(), changes: Vec::new(), done: Vec::new() };
-        format::write_mark(&mut batch.bytes, home, self.active.len, self.active.synced);
+        format::write_mark(&mut batch.bytes, segment_id, self.active.len, self.active.synced);
         let mut write = |group, index, kind, payload: &[u8], state| {
             let offset = self.active.len + batch.bytes.len() as u64;
             let start = batch.bytes.len();
-            format::write_record(&mut batch.bytes, home, offset, (group, index, kind), payload);
+            format::write_record(&mut batch.bytes, segment_id, offset, (group, index, kind), payload);
             let frame_bytes = u32::try_from(batch.bytes.len() - start).expect("records are limited");
-            let place = Place { segment: home.segment, offset, frame_bytes };
+            let place = FramePosition { segment: segment_id.segment, offset, frame_bytes };
             batch.changes.push(Change { group, index, kind, place, state });
         };
         for Request { op, done, room } in requests {
@@ -335,8 +335,8 @@ impl Writer {
     /// Says on the disk what is synced, without syncing that.
     async fn mark(&mut self) -> Result<(), Stopped> {
         let mut bytes = Vec::with_capacity(MARK_BYTES);
-        let home = Home { log_id: self.log_id, segment: self.active.segment };
-        format::write_mark(&mut bytes, home, self.active.len, self.active.synced);
+        let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment };
+        format::write_mark(&mut bytes, segment_id, self.active.len, self.active.synced);
         match self.attempt(vec![append(&segment_name(self.active.segment), bytes)]).await {
             Ok(()) => {
                 self.active.len += MARK_BYTES as u64;
@@ -402,7 +402,7 @@ impl Writer {
     /// Creates the segment after the active one, with a checkpoint of every group, and makes it the active one. An error of
     /// the kind "full" means that all is as it was.
     async fn begin_segment(&mut self) -> Result<(), Failure> {
-        let home = Home { log_id: self.log_id, segment: self.active.segment + 1 };
+        let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment + 1 };
         let checkpoints: Vec<_> = lock(&self.shared)
             .index
             .groups
@@ -412,12 +412,12 @@ impl Writer {
         let records: usize = checkpoints.iter().map(|(_, payload)| RECORD_HEADER_BYTES + payload.len()).sum();
         let len = (HEADER_BYTES + records) as u64;
         let mut head = Vec::new();
-        Header { version: VERSION, home, previous_len: self.active.len, head_bytes: len }.write(&mut head);
+        Header { version: VERSION, segment_id, previous_len: self.active.len, head_bytes: len }.write(&mut head);
         for (record, payload) in checkpoints {
             let offset = head.len() as u64;
-            format::write_record(&mut head, home, offset, record, &payload);
+            format::write_record(&mut head, segment_id, offset, record, &payload);
         }
-        let name = segment_name(home.segment);
+        let name = segment_name(segment_id.segment);
         let created = name.clone();
         let calls: Vec<DiskCall> = vec![
             Box::new(move |disk| disk.create(&created)),
@@ -436,8 +436,8 @@ impl Writer {
             }
             return Err(failure);
         }
-        self.active = Active { segment: home.segment, head: len, len, synced: len, marked: false };
-        lock(&self.shared).segments.insert(home.segment, len);
+        self.active = Active { segment: segment_id.segment, head: len, len, synced: len, marked: false };
+        lock(&self.shared).segments.insert(segment_id.segment, len);
         Ok(())
     }
 
@@ -519,7 +519,7 @@ impl Writer {
             })
         };
         let steps = calls.into_iter().enumerate().map(step).collect();
-        self.ports.offload.run(Lane::Log, steps).await;
+        self.ports.offload.run(Pool::Log, steps).await;
         let (done, error) = outcome.lock().expect("no holder panics").clone();
         if done == count { Ok(()) } else { Err(Failure { step: done, error: error.unwrap_or(lost) }) }
     }
@@ -533,8 +533,8 @@ fn append(name: &str, bytes: Vec<u8>) -> DiskCall {
 fn sync(name: &str) -> DiskCall {
     let name = name.to_owned();
     Box::new(move |disk| {
-        let retry = |error| if is(Bug::SyncRetried) { disk.sync_data(&name) } else { Err(error) };
-        if is(Bug::SyncSkipped) { Ok(()) } else { disk.sync_data(&name).or_else(retry).map_err(unsyncable) }
+        let retry = |error| if is(InjectedFault::SyncRetried) { disk.sync_data(&name) } else { Err(error) };
+        if is(InjectedFault::SyncSkipped) { Ok(()) } else { disk.sync_data(&name).or_else(retry).map_err(unsyncable) }
     })
 }
 

@@ -44,7 +44,7 @@ fn noise() -> impl Strategy<Value = Vec<u8>> {
 fn common(network: &MemoryNetwork, node: u64) -> (Arc<MemoryHost>, Common) {
     let host = Arc::new(network.host(&format!("n{node}")));
     let network: Arc<dyn Network> = Arc::<MemoryHost>::clone(&host);
-    (host, Common::new(config(node), network, Arc::new(SeededEntropy::new(node)), porter()))
+    (host, Common::new(config(node), network, Arc::new(SeededEntropy::new(node)), admission()))
 }
 
 /// A node 2 that knows how to begin, made known to node 1.

@@ -10,7 +10,7 @@ use crate::ports::entropy::SeededEntropy;
 use crate::ports::memory_network::MemoryNetwork;
 use crate::ports::network::Network;
 use crate::transport::wire::{LENGTH_BYTES, MAGIC, refusal};
-use crate::transport::{Class, Common, Gatekeeper, Hello, Lane, Peers, PeersConfig, Unreached, ask_address};
+use crate::transport::{Class, Common, Hello, Lane, PeerAdmission, Peers, PeersConfig, Unreached, ask_address};
 use crate::types::format::{FORMAT, MIGRATION};
 
 /// What node 1 is told when it dials a node 2 of another configuration, and the other way round.
@@ -55,7 +55,7 @@ async fn other_clusters_and_other_nodes_are_refused_on_both_sides() {
 async fn the_gatekeeper_has_the_last_word_and_both_sides_hear_it() {
     let network = MemoryNetwork::new();
     let first = start(&network, config(1), 1);
-    let wiped = Arc::new(Porter { says: b"wiped".to_vec(), unwanted: Vec::new() });
+    let wiped = Arc::new(TestAdmission { says: b"wiped".to_vec(), unwanted: Vec::new() });
     let host = Arc::new(network.host("n2"));
     let deeds = Arc::new(Deeds::default());
     let second = Peers::start(config(2), host, Arc::new(SeededEntropy::new(2)), wiped, deeds);
@@ -138,10 +138,10 @@ async fn who_has_no_id_yet_may_ask_if_the_gatekeeper_lets_it() {
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, 1);
     let joining = |says: &[u8]| {
-        let porter: Arc<dyn Gatekeeper> = Arc::new(Porter { says: says.to_vec(), unwanted: Vec::new() });
+        let admission: Arc<dyn PeerAdmission> = Arc::new(TestAdmission { says: says.to_vec(), unwanted: Vec::new() });
         let config = PeersConfig::new(None, 0, 5, 1, "n7");
         let host = Arc::new(network.host("n7"));
-        ask_address(config, host, Arc::new(SeededEntropy::new(7)), porter, "n1", b"join".to_vec(), ms(100))
+        ask_address(config, host, Arc::new(SeededEntropy::new(7)), admission, "n1", b"join".to_vec(), ms(100))
     };
     let answers = tokio::join!(joining(b"new"), joining(b"newer"));
     assert_eq!(answers.0.unwrap(), b"n1 heard from 0: join");
@@ -153,7 +153,7 @@ async fn who_has_no_id_yet_may_ask_if_the_gatekeeper_lets_it() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_said_of_oneself_is_cut_to_its_limit() {
-    let says = Arc::new(Porter { says: vec![1; 1_000_000], unwanted: Vec::new() });
+    let says = Arc::new(TestAdmission { says: vec![1; 1_000_000], unwanted: Vec::new() });
     let host = Arc::new(MemoryNetwork::new().host("n1"));
     let mut config = config(1);
     config.address = "ä".repeat(1_000);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::ports::entropy::SeededEntropy;
 use crate::ports::memory_network::MemoryNetwork;
 use crate::ports::propose::Pending;
-use crate::transport::{Class, Gatekeeper, Hello, Peers, PeersConfig, Request, Service, Unreached};
+use crate::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service, Unreached};
 
 pub(super) const CLUSTER: u128 = 77;
 
@@ -56,12 +56,12 @@ impl Service for Deeds {
 }
 
 /// Lets everybody in but those that say a certain word.
-pub(super) struct Porter {
+pub(super) struct TestAdmission {
     pub(super) says: Vec<u8>,
     pub(super) unwanted: Vec<u8>,
 }
 
-impl Gatekeeper for Porter {
+impl PeerAdmission for TestAdmission {
     fn about(&self) -> Vec<u8> {
         self.says.clone()
     }
@@ -71,8 +71,8 @@ impl Gatekeeper for Porter {
     }
 }
 
-pub(super) fn porter() -> Arc<Porter> {
-    Arc::new(Porter { says: b"well".to_vec(), unwanted: b"wiped".to_vec() })
+pub(super) fn admission() -> Arc<TestAdmission> {
+    Arc::new(TestAdmission { says: b"well".to_vec(), unwanted: b"wiped".to_vec() })
 }
 
 pub(super) struct Actor {
@@ -88,7 +88,7 @@ pub(super) fn start(network: &MemoryNetwork, config: PeersConfig, seed: u64) -> 
     let deeds = Arc::new(Deeds { name: config.address.clone(), ..Deeds::default() });
     let host = Arc::new(network.host(&config.address));
     let entropy = Arc::new(SeededEntropy::new(seed));
-    let peers = Peers::start(config, host, entropy, porter(), Arc::<Deeds>::clone(&deeds));
+    let peers = Peers::start(config, host, entropy, admission(), Arc::<Deeds>::clone(&deeds));
     Actor { peers, deeds }
 }
 

@@ -46,7 +46,7 @@ pub(crate) type Times = [Option<Duration>; Stage::ALL.len()];
 
 /// A decision under way.
 #[derive(Debug)]
-pub(crate) struct Course {
+pub(crate) struct StageTimer {
     stage: Stage,
     since: Instant,
     took: Times,
@@ -56,12 +56,12 @@ pub(crate) struct Course {
     call: Span,
 }
 
-impl Course {
+impl StageTimer {
     /// It is admitted now.
     pub(crate) fn begin() -> Self {
         let call = if span_enabled!(Level::DEBUG) { Span::current() } else { Span::none() };
         let (stage, since) = (Stage::Queue, Instant::now());
-        Course { stage, since, took: Times::default(), span: stage.span(&call), call }
+        StageTimer { stage, since, took: Times::default(), span: stage.span(&call), call }
     }
 
     /// The stage that it was in is over, and `next` begins.
@@ -88,15 +88,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn all_time_of_a_decision_is_some_stages() {
         let pass = async |ms| tokio::time::advance(Duration::from_millis(ms)).await;
-        let mut course = Course::begin();
+        let mut stage_timer = StageTimer::begin();
         pass(1).await;
-        course.enter(Stage::Decide, Instant::now());
+        stage_timer.enter(Stage::Decide, Instant::now());
         pass(10).await;
-        course.enter(Stage::Commit, Instant::now());
+        stage_timer.enter(Stage::Commit, Instant::now());
         pass(100).await;
-        course.enter(Stage::Decide, Instant::now());
+        stage_timer.enter(Stage::Decide, Instant::now());
         pass(1_000).await;
-        let took = course.end().map(|took| took.map(|took| took.as_millis()));
+        let took = stage_timer.end().map(|took| took.map(|took| took.as_millis()));
         assert_eq!(took, [Some(1), Some(1_010), None, Some(100), None]);
     }
 

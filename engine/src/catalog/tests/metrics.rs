@@ -170,7 +170,7 @@ fn a_metric_that_a_catalogue_has_not_heard_of_yet_was_not_deleted() {
             window: Window::Lifetime,
         };
         let mut profile = Profile::default();
-        profile.dealings.get_or_insert_default().metrics.feed(&feed, Timestamp(0));
+        profile.interactions.get_or_insert_default().metrics.feed(&feed, Timestamp(0));
         profile
     };
     let gone = |world: &World| gone(world.catalog.tenant(&TenantId::new("t")).unwrap(), Some(&counted(0)));

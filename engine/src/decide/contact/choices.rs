@@ -2,37 +2,45 @@
 
 use super::{Candidate, blocks, is_lifted, is_reached_after};
 use crate::decide::case::{Case, Chosen};
-use crate::decide::qualify::Track;
+use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::Counted;
 use crate::snapshot::policies::{Policy, Restraint, Tally};
 
 /// Whether earlier choices of the same answer bar a candidate that history does not.
 pub(crate) fn is_barred_by_choices(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     candidate: &Candidate,
     chosen: &[Chosen],
 ) -> bool {
     !chosen.is_empty()
-        && track.contact.counting.iter().any(|policy| newly_blocks(case, track, policy, candidate, chosen))
-        && !is_lifted(case, track, candidate)
+        && evaluation.contact.counting.iter().any(|policy| newly_blocks(case, evaluation, policy, candidate, chosen))
+        && !is_lifted(case, evaluation, candidate)
 }
 
 /// Whether earlier choices bar everything from now on, whatever it is and wherever it would go.
-pub(crate) fn is_exhausted(case: &Case<'_>, track: &Track<'_>, chosen: &[Chosen]) -> bool {
-    let contact = &track.contact;
+pub(crate) fn is_exhausted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, chosen: &[Chosen]) -> bool {
+    let contact = &evaluation.contact;
     !contact.overrides
         && !chosen.is_empty()
         && contact.counting.iter().any(|policy| {
             let Restraint::Impressions(counting) = &policy.restraint else { return false };
             let spent = |limit| is_reached_after(case, limit, Counted::All, chosen.len() as u64);
-            counting.tally != Tally::Own && track.binds_everything(&policy.scopes) && counting.limits.iter().any(spent)
+            counting.tally != Tally::Own
+                && evaluation.binds_everything(&policy.scopes)
+                && counting.limits.iter().any(spent)
         })
 }
 
 /// Whether a policy that bars a candidate by history and choices together does so because of the choices: only then is
 /// there anything to count.
-fn newly_blocks(case: &Case<'_>, track: &Track<'_>, policy: &Policy, candidate: &Candidate, chosen: &[Chosen]) -> bool {
+fn newly_blocks(
+    case: &Case<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    policy: &Policy,
+    candidate: &Candidate,
+    chosen: &[Chosen],
+) -> bool {
     let same_offer = |other: &Chosen| other.offer == candidate.offer;
     let category = case.category(candidate.global);
     let concerned = match &policy.restraint {
@@ -55,5 +63,5 @@ fn newly_blocks(case: &Case<'_>, track: &Track<'_>, policy: &Policy, candidate: 
         | Restraint::Override(_)
         | Restraint::Asked(_) => false,
     };
-    concerned && blocks(case, track, policy, candidate, chosen)
+    concerned && blocks(case, evaluation, policy, candidate, chosen)
 }

@@ -3,8 +3,8 @@
 use super::{Candidate, blocks, is_any_reached, lifts, recent_outcomes, shown_of};
 use crate::catalog::CapOrigin;
 use crate::decide::candidates::Spotting;
-use crate::decide::case::{Case, Scratch, Sheet, Spot};
-use crate::decide::qualify::{Track, is_of_spot};
+use crate::decide::case::{Case, LazyBitset, Scratch, SlotScope};
+use crate::decide::qualify::{FlowEvaluation, is_of_spot};
 use crate::decide::suppress;
 use crate::expr::Spender;
 use crate::keys::{CategoryKey, CreativeKey, OfferKey};
@@ -16,44 +16,44 @@ use crate::snapshot::rules::{Question, Scopes};
 use crate::snapshot::segment::Segment;
 
 /// Whether no policy bars anything in a slot.
-pub(crate) fn is_idle(track: &Track<'_>, spot: Spot) -> bool {
+pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, spot: SlotScope) -> bool {
     let concerns = |policy: &&Policy| is_of_spot(&policy.scopes, spot) || !policy.scopes.creatives.is_empty();
-    track.contact.blocked.is_blank() && !track.contact.by_spot.iter().any(concerns)
+    evaluation.contact.blocked.is_blank() && !evaluation.contact.by_spot.iter().any(concerns)
 }
 
 /// `left &= !(blocked here & !lifted here)`.
 pub(crate) fn restrain(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     spotting: &Spotting<'_, '_>,
     left: &mut [u64],
     scratch: &mut Scratch,
 ) {
-    let contact = &track.contact;
+    let contact = &evaluation.contact;
     let spot = spotting.spot;
     let concerns = |policy: &&&Policy| is_of_spot(&policy.scopes, spot) || !policy.scopes.creatives.is_empty();
     if !contact.by_spot.iter().any(|policy| concerns(&policy)) {
         return clear(left, &contact.blocked, &contact.lifted);
     }
     let words = left.len();
-    let copy = |of: &Sheet, scratch: &mut Scratch| {
-        let mut copied = Sheet::new(scratch, words);
+    let copy = |of: &LazyBitset, scratch: &mut Scratch| {
+        let mut copied = LazyBitset::new(scratch, words);
         if !of.is_blank() {
             copied.write().copy_from_slice(of.read());
         }
         copied
     };
     let (mut blocked, mut lifted) = (copy(&contact.blocked, scratch), copy(&contact.lifted, scratch));
-    let mut set = Sheet::new(scratch, words);
+    let mut set = LazyBitset::new(scratch, words);
     for policy in contact.by_spot.iter().filter(concerns) {
-        bar_in_spot(case, track, policy, spotting, left, (&mut blocked, &mut lifted), &mut set);
+        bar_in_spot(case, evaluation, policy, spotting, left, (&mut blocked, &mut lifted), &mut set);
     }
     clear(left, &blocked, &lifted);
     [blocked, lifted, set].into_iter().for_each(|sheet| scratch.give(sheet.into_buffer()));
 }
 
 /// `left &= !(blocked & !lifted)`.
-fn clear(left: &mut [u64], blocked: &Sheet, lifted: &Sheet) {
+fn clear(left: &mut [u64], blocked: &LazyBitset, lifted: &LazyBitset) {
     if lifted.is_blank() {
         // A blank sheet has no words to clear by.
         return bitset::and_not(left, blocked.read());
@@ -63,17 +63,17 @@ fn clear(left: &mut [u64], blocked: &Sheet, lifted: &Sheet) {
 
 fn bar_in_spot(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
     spotting: &Spotting<'_, '_>,
     left: &[u64],
-    (blocked, lifted): (&mut Sheet, &mut Sheet),
-    set: &mut Sheet,
+    (blocked, lifted): (&mut LazyBitset, &mut LazyBitset),
+    set: &mut LazyBitset,
 ) {
     let scopes = &policy.scopes;
     let spot = spotting.spot;
     if let Restraint::Override(_) = &policy.restraint {
-        if lifts(track, policy) {
+        if lifts(evaluation, policy) {
             if is_of_spot(scopes, spot) {
                 lifted.write().fill(u64::MAX);
             }
@@ -95,13 +95,13 @@ fn bar_in_spot(
             }
             None => {
                 let everything = Scopes { global: true, ..Scopes::default() };
-                bar_bound(case, track, policy, &everything, true, blocked, set);
+                bar_bound(case, evaluation, policy, &everything, true, blocked, set);
             }
         }
     }
     for (global, creative) in shown_here(case, scopes, spotting, left) {
         let candidate = Candidate { global, offer: case.offer(global), creative, spot };
-        if blocks(case, track, policy, &candidate, &[]) {
+        if blocks(case, evaluation, policy, &candidate, &[]) {
             bitset::set(blocked.write(), global);
         }
     }
@@ -135,21 +135,21 @@ fn limits_by_scope(restraint: &Restraint) -> Option<&[Limit]> {
 /// Adds what `policy` bars by the scopes that no slot changes.
 pub(super) fn bar(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
     everywhere: bool,
-    into: &mut Sheet,
-    set: &mut Sheet,
+    into: &mut LazyBitset,
+    set: &mut LazyBitset,
 ) {
     let scopes = &policy.scopes;
     match limits_by_scope(&policy.restraint) {
         Some(limits) => bar_by_count(case, limits, scopes, everywhere, into),
-        None => bar_bound(case, track, policy, scopes, everywhere, into, set),
+        None => bar_bound(case, evaluation, policy, scopes, everywhere, into, set),
     }
 }
 
 /// Frequency: each scope counts its own kind of thing.
-fn bar_by_count(case: &Case<'_>, limits: &[Limit], scopes: &Scopes, everywhere: bool, into: &mut Sheet) {
+fn bar_by_count(case: &Case<'_>, limits: &[Limit], scopes: &Scopes, everywhere: bool, into: &mut LazyBitset) {
     if everywhere && is_any_reached(case, limits, Counted::All) {
         return into.write().fill(u64::MAX);
     }
@@ -181,7 +181,7 @@ fn bar_by_count(case: &Case<'_>, limits: &[Limit], scopes: &Scopes, everywhere: 
     }
 }
 
-fn set_offers<'b>(case: &Case<'_>, into: &mut Sheet, offers: impl IntoIterator<Item = &'b OfferKey>) {
+fn set_offers<'b>(case: &Case<'_>, into: &mut LazyBitset, offers: impl IntoIterator<Item = &'b OfferKey>) {
     for global in offers.into_iter().filter_map(|offer| case.snapshot.global(*offer)) {
         bitset::set(into.write(), global);
     }
@@ -190,22 +190,22 @@ fn set_offers<'b>(case: &Case<'_>, into: &mut Sheet, offers: impl IntoIterator<I
 /// All other restraints: what they bar, as far as it is bound.
 fn bar_bound(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
     scopes: &Scopes,
     everywhere: bool,
-    into: &mut Sheet,
-    set: &mut Sheet,
+    into: &mut LazyBitset,
+    set: &mut LazyBitset,
 ) {
     set.wipe();
-    if gather(case, track, policy, set) == Gathered::All {
+    if gather(case, evaluation, policy, set) == Gathered::All {
         return bind(case, scopes, everywhere, into);
     }
     if set.is_blank() {
         return;
     }
     if !everywhere {
-        let mut bound = Sheet::blank(set.read().len());
+        let mut bound = LazyBitset::blank(set.read().len());
         bind(case, scopes, everywhere, &mut bound);
         bitset::and(set.write(), bound.write());
     }
@@ -228,7 +228,7 @@ impl Gathered {
 }
 
 /// Adds the offers that `restraint` bars one by one, unless it bars all.
-fn gather(case: &Case<'_>, track: &Track<'_>, policy: &Policy, set: &mut Sheet) -> Gathered {
+fn gather(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, policy: &Policy, set: &mut LazyBitset) -> Gathered {
     let restraint = &policy.restraint;
     match restraint {
         Restraint::Impressions(Counting { limits, tally, choices: _ }) => match tally {
@@ -260,16 +260,16 @@ fn gather(case: &Case<'_>, track: &Track<'_>, policy: &Policy, set: &mut Sheet) 
             }
         }
         Restraint::Segments(segments) => {
-            return Gathered::all_if(segments.iter().any(|segment| track.world.is_in(*segment)));
+            return Gathered::all_if(segments.iter().any(|segment| evaluation.world.is_in(*segment)));
         }
         Restraint::Hours(hours) => return Gathered::all_if(!hours.are_open(&case.at.frame)),
-        Restraint::Asked(Question::Request(check)) => return Gathered::all_if(check.holds(&track.world)),
-        Restraint::Asked(_) if track.world.meter.is_exceeded() => {}
+        Restraint::Asked(Question::Request(check)) => return Gathered::all_if(check.holds(&evaluation.world)),
+        Restraint::Asked(_) if evaluation.world.meter.is_exceeded() => {}
         Restraint::Asked(question) => {
             for part in &case.snapshot.parts {
                 for position in bitset::ones(&part.present.0) {
                     let global = part.first() + position;
-                    if track.holds(case, Spender::Policy(policy.key), question, global) {
+                    if evaluation.holds(case, Spender::Policy(policy.key), question, global) {
                         bitset::set(set.write(), global);
                     }
                 }
@@ -298,7 +298,7 @@ fn gather(case: &Case<'_>, track: &Track<'_>, policy: &Policy, set: &mut Sheet) 
 }
 
 /// Adds all offers of each category that was shown lately, but the only one that was.
-fn gather_categories(case: &Case<'_>, lookback_ms: i64, set: &mut Sheet) {
+fn gather_categories(case: &Case<'_>, lookback_ms: i64, set: &mut LazyBitset) {
     let mut done: Vec<CategoryKey> = Vec::new();
     for seen in &case.history.seen {
         let Some(category) = case.category_of_seen(seen).filter(|category| !done.contains(category)) else { continue };
@@ -330,7 +330,7 @@ pub(super) fn is_budget_exhausted(case: &Case<'_>, restraint: &Restraint, global
 }
 
 /// Adds the offers that scopes bind whatever the slot.
-pub(super) fn bind(case: &Case<'_>, scopes: &Scopes, everywhere: bool, into: &mut Sheet) {
+pub(super) fn bind(case: &Case<'_>, scopes: &Scopes, everywhere: bool, into: &mut LazyBitset) {
     if everywhere {
         return into.write().fill(u64::MAX);
     }
@@ -343,7 +343,11 @@ pub(super) fn bind(case: &Case<'_>, scopes: &Scopes, everywhere: bool, into: &mu
     set_offers(case, into, &scopes.offers);
 }
 
-fn or_members<'b>(case: &'b Case<'_>, into: &mut Sheet, members: impl Fn(&'b Segment) -> Option<&'b bitset::Members>) {
+fn or_members<'b>(
+    case: &'b Case<'_>,
+    into: &mut LazyBitset,
+    members: impl Fn(&'b Segment) -> Option<&'b bitset::Members>,
+) {
     for part in &case.snapshot.parts {
         if let Some(members) = members(&part.segment) {
             members.or_into(&mut into.write()[part.range()]);

@@ -6,8 +6,8 @@ mod history;
 
 use smallvec::SmallVec;
 
-use crate::decide::case::{Case, Chosen, Scratch, Seen, Sheet, Spot};
-use crate::decide::qualify::Track;
+use crate::decide::case::{Case, Chosen, LazyBitset, Scratch, Seen, SlotScope};
+use crate::decide::qualify::FlowEvaluation;
 use crate::expr::Spender;
 use crate::keys::{CreativeKey, OfferKey, OutcomeKey, PolicyKey};
 use crate::model::policy::OutcomeAction;
@@ -25,8 +25,8 @@ pub(crate) use history::{is_idle, restrain};
 pub(crate) struct Contact<'a> {
     /// Those the flow selects that can bar anything at all, by priority, then key.
     policies: SmallVec<[&'a Policy; 16]>,
-    blocked: Sheet,
-    lifted: Sheet,
+    blocked: LazyBitset,
+    lifted: LazyBitset,
     /// Those with a scope that depends on the slot.
     by_spot: SmallVec<[&'a Policy; 8]>,
     /// Those that look at earlier choices of the same answer.
@@ -41,7 +41,7 @@ pub(crate) struct Candidate {
     pub(crate) global: u32,
     pub(crate) offer: OfferKey,
     pub(crate) creative: CreativeKey,
-    pub(crate) spot: Spot,
+    pub(crate) spot: SlotScope,
 }
 
 impl Contact<'_> {
@@ -57,11 +57,11 @@ impl Contact<'_> {
 }
 
 /// Finds what the policies of the track's flow bar in every slot of an answer of `most` propositions or fewer.
-pub(crate) fn look<'a>(case: &Case<'a>, track: &mut Track<'a>, most: usize, scratch: &mut Scratch) {
-    let Some(number) = track.flow.policies else { return };
+pub(crate) fn look<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>, most: usize, scratch: &mut Scratch) {
+    let Some(number) = evaluation.flow.policies else { return };
     let words = case.snapshot.words();
     let selector = &case.shared.parts.policies.values()[number];
-    let sheet = |scratch: &mut Scratch| Sheet::new(scratch, words);
+    let sheet = |scratch: &mut Scratch| LazyBitset::new(scratch, words);
     let mut contact = Contact { blocked: sheet(scratch), lifted: sheet(scratch), ..Contact::default() };
     let mut set = sheet(scratch);
     for policy in case.snapshot.policies.policies.iter().filter(|policy| selector.selects(&policy.key)) {
@@ -77,63 +77,75 @@ pub(crate) fn look<'a>(case: &Case<'a>, track: &mut Track<'a>, most: usize, scra
         if policy.restraint.counts_choices() {
             contact.counting.push(policy);
         }
-        let everywhere = track.binds_everything(scopes);
+        let everywhere = evaluation.binds_everything(scopes);
         if let Restraint::Override(_) = &policy.restraint {
             contact.overrides = true;
-            if lifts(track, policy) {
+            if lifts(evaluation, policy) {
                 history::bind(case, scopes, everywhere, &mut contact.lifted);
             }
         } else {
-            history::bar(case, track, policy, everywhere, &mut contact.blocked, &mut set);
+            history::bar(case, evaluation, policy, everywhere, &mut contact.blocked, &mut set);
         }
     }
     scratch.give(set.into_buffer());
-    track.contact = contact;
+    evaluation.contact = contact;
 }
 
 /// The first policy that bars a candidate, after these choices of the same answer; mandatory offers pass some by.
 pub(crate) fn blocker(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     candidate: &Candidate,
     chosen: &[Chosen],
     mandatory: bool,
 ) -> Option<PolicyKey> {
-    if !track.world.meter.spend(track.contact.policies.len() as u64) {
+    if !evaluation.world.meter.spend(evaluation.contact.policies.len() as u64) {
         return None;
     }
-    let mut policies = track.contact.policies.iter().filter(|policy| !(mandatory && policy.bypassable));
-    let found = policies.find(|policy| blocks(case, track, policy, candidate, chosen))?;
-    (!is_lifted(case, track, candidate)).then_some(found.key)
+    let mut policies = evaluation.contact.policies.iter().filter(|policy| !(mandatory && policy.bypassable));
+    let found = policies.find(|policy| blocks(case, evaluation, policy, candidate, chosen))?;
+    (!is_lifted(case, evaluation, candidate)).then_some(found.key)
 }
 
-fn is_lifted(case: &Case<'_>, track: &Track<'_>, candidate: &Candidate) -> bool {
-    let bound = |policy: &&&Policy| is_bound(case, track, &policy.scopes, candidate);
-    track.contact.overrides && track.contact.policies.iter().filter(bound).any(|policy| lifts(track, policy))
+fn is_lifted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, candidate: &Candidate) -> bool {
+    let bound = |policy: &&&Policy| is_bound(case, evaluation, &policy.scopes, candidate);
+    evaluation.contact.overrides
+        && evaluation.contact.policies.iter().filter(bound).any(|policy| lifts(evaluation, policy))
 }
 
 /// Whether a policy lets through what others block, for this customer.
-pub(crate) fn lifts(track: &Track<'_>, policy: &Policy) -> bool {
+pub(crate) fn lifts(evaluation: &FlowEvaluation<'_>, policy: &Policy) -> bool {
     let Restraint::Override(segments) = &policy.restraint else { return false };
-    segments.iter().all(|segment| track.world.is_in(*segment))
+    segments.iter().all(|segment| evaluation.world.is_in(*segment))
 }
 
 /// Whether the scopes bind a candidate, its creative included.
-pub(crate) fn is_bound(case: &Case<'_>, track: &Track<'_>, scopes: &Scopes, candidate: &Candidate) -> bool {
-    track.binds(case, scopes, candidate.global, candidate.spot) || scopes.creatives.contains(&candidate.creative)
+pub(crate) fn is_bound(
+    case: &Case<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    scopes: &Scopes,
+    candidate: &Candidate,
+) -> bool {
+    evaluation.binds(case, scopes, candidate.global, candidate.spot) || scopes.creatives.contains(&candidate.creative)
 }
 
 /// Whether one policy bars one candidate.
-fn blocks(case: &Case<'_>, track: &Track<'_>, policy: &Policy, candidate: &Candidate, chosen: &[Chosen]) -> bool {
+fn blocks(
+    case: &Case<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    policy: &Policy,
+    candidate: &Candidate,
+    chosen: &[Chosen],
+) -> bool {
     let scopes = &policy.scopes;
     let another = |other: &Chosen| other.offer != candidate.offer;
     match &policy.restraint {
         Restraint::Impressions(counting) => {
             let chosen = if counting.choices { chosen } else { &[] };
-            counts(case, track, scopes, counting, candidate, chosen)
+            counts(case, evaluation, scopes, counting, candidate, chosen)
         }
         Restraint::Override(_) => false,
-        _ if !is_bound(case, track, scopes, candidate) => false,
+        _ if !is_bound(case, evaluation, scopes, candidate) => false,
         Restraint::Budget { .. } => history::is_budget_exhausted(case, &policy.restraint, candidate.global),
         Restraint::Outcomes { outcomes, lookback_ms, action } => {
             recent_outcomes(case, outcomes, *lookback_ms).any(|record| match action {
@@ -144,7 +156,7 @@ fn blocks(case: &Case<'_>, track: &Track<'_>, policy: &Policy, candidate: &Candi
                 OutcomeAction::SuppressAll => true,
             })
         }
-        Restraint::Segments(segments) => segments.iter().any(|segment| track.world.is_in(*segment)),
+        Restraint::Segments(segments) => segments.iter().any(|segment| evaluation.world.is_in(*segment)),
         Restraint::Hours(hours) => !hours.are_open(&case.at.frame),
         Restraint::Mutual { offers, lookback_ms } => {
             let inside = |offer: &OfferKey| offers.binary_search(offer).is_ok();
@@ -160,14 +172,14 @@ fn blocks(case: &Case<'_>, track: &Track<'_>, policy: &Policy, candidate: &Candi
             chosen.iter().any(|other| another(other) && other.category == Some(category))
                 || shown_of(case, *lookback_ms, seen_there).0.is_some()
         }),
-        Restraint::Asked(question) => track.holds(case, Spender::Policy(policy.key), question, candidate.global),
+        Restraint::Asked(question) => evaluation.holds(case, Spender::Policy(policy.key), question, candidate.global),
     }
 }
 
 /// Impressions for one candidate: by scope, each that binds it counts its own kind of thing.
 fn counts(
     case: &Case<'_>,
-    track: &Track<'_>,
+    evaluation: &FlowEvaluation<'_>,
     scopes: &Scopes,
     counting: &Counting,
     candidate: &Candidate,
@@ -180,9 +192,9 @@ fn counts(
     let own = |other: &Chosen| other.offer == candidate.offer;
     match counting.tally {
         Tally::ByScope => {}
-        Tally::All => return is_bound(case, track, scopes, candidate) && reached(Counted::All, &|_| true),
+        Tally::All => return is_bound(case, evaluation, scopes, candidate) && reached(Counted::All, &|_| true),
         Tally::Own => {
-            return is_bound(case, track, scopes, candidate) && reached(Counted::Offer(candidate.offer), &own);
+            return is_bound(case, evaluation, scopes, candidate) && reached(Counted::Offer(candidate.offer), &own);
         }
     }
     if !counting.limits.iter().any(|limit| case.could_reach(limit, Counted::All, chosen.len() as u64)) {
@@ -190,7 +202,7 @@ fn counts(
     }
     let (spot, category) = (candidate.spot, case.category(candidate.global));
     let sub_category = case.sub_category(candidate.global);
-    track.binds_everything(scopes) && reached(Counted::All, &|_| true)
+    evaluation.binds_everything(scopes) && reached(Counted::All, &|_| true)
         || scopes.channels.contains(&spot.channel)
             && reached(Counted::Channel(spot.channel), &|other| other.spot.channel == spot.channel)
         || scopes.placements.contains(&spot.placement)

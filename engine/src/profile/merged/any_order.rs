@@ -57,8 +57,8 @@ impl Three {
                 Outcome::Refused(Refusal::Moving) => {}
                 Outcome::Refused(_) => drop(self.say(here, merge, MergeStep::Abandon)),
                 Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => {
-                    let luggage = self.shards[shard_of(other)].luggage(&id(other), merge).unwrap();
-                    self.say(here, merge, MergeStep::Receive(Box::new(luggage)));
+                    let transfer = self.shards[shard_of(other)].transfer(&id(other), merge).unwrap();
+                    self.say(here, merge, MergeStep::Receive(Box::new(transfer)));
                 }
             },
             Some(Arriving::Received | Arriving::Settled) => {

@@ -8,12 +8,12 @@ fn merge_within(state: &mut ShardState, now: Timestamp, merge: u64, from: &str, 
     let mut say = |at: &str, said| match run(state, now, step(at, merge, said)) {
         Outcome::Refused(refusal) => Err(refusal),
         Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => {
-            Ok(state.luggage(&id(from), merge))
+            Ok(state.transfer(&id(from), merge))
         }
     };
     say(into, expect(from))?;
     let brought = match say(from, seal(into)) {
-        Ok(luggage) => say(into, MergeStep::Receive(Box::new(luggage.unwrap()))),
+        Ok(transfer) => say(into, MergeStep::Receive(Box::new(transfer.unwrap()))),
         refused => refused,
     };
     if let Err(refusal) = brought {
@@ -84,8 +84,8 @@ fn a_profile_that_comes_from_a_shard_whose_clock_runs_ahead_can_be_stored_and_co
         run(&mut source, there, viewing("anonymous", 1, 2, there));
         run(&mut target, noon, step("ann", MERGE, expect("anonymous")));
         run(&mut source, there, step("anonymous", MERGE, seal("ann")));
-        let luggage = source.luggage(&id("anonymous"), MERGE).unwrap();
-        run(&mut target, noon, step("ann", MERGE, MergeStep::Receive(Box::new(luggage))));
+        let transfer = source.transfer(&id("anonymous"), MERGE).unwrap();
+        run(&mut target, noon, step("ann", MERGE, MergeStep::Receive(Box::new(transfer))));
         let now = noon.plus_ms(50);
         run(&mut target, now, viewing("ann", 2, 3, now));
         let restored = ShardState::decode_chunks(target.encode_chunks()).expect("any replica can read it");
@@ -106,8 +106,8 @@ fn who_is_only_expected_is_not_yet_the_same_person() {
     run(&mut state, START, step("b", MERGE, expect("a")));
     run(&mut state, START, step("a", MERGE, seal("b")));
     assert_eq!(joined(&state), 0);
-    let luggage = state.luggage(&id("a"), MERGE).unwrap();
-    run(&mut state, START, step("b", MERGE, MergeStep::Receive(Box::new(luggage))));
+    let transfer = state.transfer(&id("a"), MERGE).unwrap();
+    run(&mut state, START, step("b", MERGE, MergeStep::Receive(Box::new(transfer))));
     assert_eq!(joined(&state), 1);
     run(&mut state, START, step("a", MERGE, MergeStep::Leave));
     run(&mut state, START, step("b", MERGE, MergeStep::Settle));
@@ -142,7 +142,7 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
         }
     }
     let before = state.profile(&id("anonymous")).unwrap().clone();
-    assert!(before.dealings.as_ref().unwrap().cap_uses.len() * 2 > DEALINGS_PER_PROFILE);
+    assert!(before.interactions.as_ref().unwrap().cap_uses.len() * 2 > INTERACTIONS_PER_PROFILE);
     assert_eq!(merge_within(&mut state, START, 1, "anonymous", "ann"), Err(Refusal::ProfileTooLarge));
     run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Reopen));
     assert_eq!(state.profile(&id("anonymous")), Some(&before));
@@ -150,7 +150,7 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
 
     for schema in 0..20 {
         let ProfileId { tenant, customer } = id("large");
-        let columns = vec![("text".to_owned(), Value::text("x".repeat(LUGGAGE_BYTES / 16)))];
+        let columns = vec![("text".to_owned(), Value::text("x".repeat(PROFILE_TRANSFER_BYTES / 16)))];
         run(
             &mut state,
             START,
@@ -176,8 +176,8 @@ fn a_profile_is_not_deleted_while_it_takes_part_in_a_merge() {
     assert_eq!(run(&mut state, START, delete("b")), Outcome::Refused(Refusal::Moving));
     run(&mut state, START, step("a", MERGE, seal("b")));
     assert_eq!(run(&mut state, START, delete("a")), Outcome::Refused(Refusal::Moving));
-    let luggage = state.luggage(&id("a"), MERGE).unwrap();
-    run(&mut state, START, step("b", MERGE, MergeStep::Receive(Box::new(luggage))));
+    let transfer = state.transfer(&id("a"), MERGE).unwrap();
+    run(&mut state, START, step("b", MERGE, MergeStep::Receive(Box::new(transfer))));
     assert_eq!(run(&mut state, START, delete("b")), Outcome::Refused(Refusal::Moving), "the source may not know");
     run(&mut state, START, step("a", MERGE, MergeStep::Leave));
     run(&mut state, START, step("b", MERGE, MergeStep::Settle));

@@ -12,10 +12,10 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::{AccountId, EscrowMessage, Recall};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::*;
-use crate::limits::{DEALINGS_PER_PROFILE, LUGGAGE_BYTES, MERGED_MS};
+use crate::limits::{INTERACTIONS_PER_PROFILE, MERGED_MS, PROFILE_TRANSFER_BYTES};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
-use crate::profile::access::{Look, ProfileId};
+use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
@@ -104,7 +104,7 @@ fn taking(customer: &str, decision: u64, offer: u32, now: Timestamp, takes: Vec<
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: now.plus_ms(90 * DAY_MS),
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         answer: None,
         page: None,
     }))
@@ -136,7 +136,7 @@ fn responding(
         value: Some(Micros(5)),
         client_time: None,
         evidence: false,
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         counts: units(now, false, 1_000),
         opt_out: None,
         withheld: false,

@@ -94,8 +94,8 @@ impl World {
         };
         say(self, false, step("ann", MERGE, expect("anonymous")));
         say(self, true, step("anonymous", MERGE, seal("ann")));
-        let luggage = self.source.luggage(&id("anonymous"), MERGE).unwrap();
-        say(self, false, step("ann", MERGE, MergeStep::Receive(Box::new(luggage))));
+        let transfer = self.source.transfer(&id("anonymous"), MERGE).unwrap();
+        say(self, false, step("ann", MERGE, MergeStep::Receive(Box::new(transfer))));
         say(self, true, step("anonymous", MERGE, MergeStep::Leave));
         say(self, false, step("ann", MERGE, MergeStep::Settle));
         self.merged = true;
@@ -161,7 +161,7 @@ proptest! {
         }));
         world.merge(twice);
         world.compare(0)?;
-        let held = world.target.profile(&id("ann")).into_iter().flat_map(|of| of.dealings.iter().flat_map(|of| of.reservations.iter()));
+        let held = world.target.profile(&id("ann")).into_iter().flat_map(|of| of.interactions.iter().flat_map(|of| of.reservations.iter()));
         let global = held.filter(|held| matches!(held.account, TakeAccount::Global { .. })).count() as u64;
         prop_assert_eq!(account(&world.target).reserved(), global + others, "each hold has a unit, and each unit a hold");
         prop_assert_eq!(account(&world.source).reserved(), 0);

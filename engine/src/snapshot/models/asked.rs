@@ -10,7 +10,7 @@ use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::learn::{Draws, Propensity, Purpose, lean};
 use crate::primitives::challenge::is_challenged;
 use crate::profile::decision::PropensitySource;
-use crate::snapshot::facts::OfferWorld;
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::shared::Shared;
 
 /// The models of a tenant as one decision asks them. One that asks none pays nothing for them.
@@ -97,7 +97,7 @@ impl<'a> Models<'a> {
     }
 }
 
-impl OfferWorld<'_, '_> {
+impl OfferFacts<'_, '_> {
     /// What an estimator itself says of the offer; `None` if it cannot score, or is none.
     pub(crate) fn estimate(&self, model: ModelKey) -> Option<f64> {
         let models = &self.world.models;

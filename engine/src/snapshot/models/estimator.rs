@@ -7,7 +7,7 @@ use crate::calendar::{Calendar, UTC};
 use crate::catalog::{TenantCatalog, is_of_offer};
 use crate::expr::{Program, compare};
 use crate::model::algorithm::{Bayesian, Gaussian, LogisticRegression, Normal, Scorecard};
-use crate::snapshot::facts::{OfferWorld, World};
+use crate::snapshot::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::rules::program;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
@@ -113,11 +113,11 @@ impl Term {
     }
 
     /// What one that reads no offer adds.
-    pub(super) fn in_world(&self, world: &World<'_>) -> Option<f64> {
+    pub(super) fn in_world(&self, world: &RequestFacts<'_>) -> Option<f64> {
         self.add(&self.program.eval(world), world)
     }
 
-    fn add(&self, value: &Value, world: &World<'_>) -> Option<f64> {
+    fn add(&self, value: &Value, world: &RequestFacts<'_>) -> Option<f64> {
         if !world.meter.spend(self.steps) {
             return None;
         }
@@ -212,12 +212,12 @@ pub(super) fn bayesian(catalog: &TenantCatalog, names: &mut Names, config: &Baye
 
 impl Estimator {
     /// The sum of what is the same for all offers; `None` if a value is missing.
-    pub(super) fn head(&self, world: &World<'_>) -> Option<f64> {
+    pub(super) fn head(&self, world: &RequestFacts<'_>) -> Option<f64> {
         self.of_request.iter().try_fold(self.constant, |sum, term| Some(sum + term.in_world(world)?))
     }
 
     /// The sum of what the offer adds.
-    pub(super) fn tail(&self, at: &OfferWorld<'_, '_>) -> Option<f64> {
+    pub(super) fn tail(&self, at: &OfferFacts<'_, '_>) -> Option<f64> {
         self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.world)?))
     }
 

@@ -3,18 +3,18 @@
 use super::asked::Models;
 use super::{Model, ModelKind};
 use crate::keys::ModelKey;
-use crate::learn::Leaning;
-use crate::profile::receptions::{Audience, Groups};
-use crate::snapshot::facts::World;
+use crate::learn::FeatureEffects;
+use crate::profile::receptions::{FeatureBins, Groups};
+use crate::snapshot::facts::RequestFacts;
 
 /// What a learner knows of the customer of a decision.
 #[derive(Clone, Debug)]
 pub(super) struct Known<'a> {
     groups: Groups,
-    leaning: Leaning<'a>,
+    leaning: FeatureEffects<'a>,
 }
 
-impl<'a> World<'a> {
+impl<'a> RequestFacts<'a> {
     /// What the model at `place` knows of the customer; `None` if it is no learner, or not in force.
     fn known(&self, place: usize) -> Option<&Known<'a>> {
         let Model { active: true, key, kind: ModelKind::Learner(parting), .. } = &self.models.all[place] else {
@@ -28,15 +28,15 @@ impl<'a> World<'a> {
     }
 
     /// How the customer leans, by the learner at `place`.
-    pub(super) fn leaning(&self, place: usize) -> Option<&Leaning<'a>> {
+    pub(super) fn leaning(&self, place: usize) -> Option<&FeatureEffects<'a>> {
         self.known(place).map(|known| &known.leaning)
     }
 
     /// The customer as these learners see them, as far as they are in force.
-    pub(crate) fn audiences(&self, learners: &[ModelKey]) -> Vec<Audience> {
+    pub(crate) fn feature_bins(&self, learners: &[ModelKey]) -> Vec<FeatureBins> {
         let seen = learners.iter().filter_map(|model| {
             let known = self.known(self.models.named_place(*model)?)?;
-            Some(Audience { model: *model, groups: known.groups })
+            Some(FeatureBins { model: *model, groups: known.groups })
         });
         seen.collect()
     }

@@ -2,7 +2,7 @@
 
 use super::estimator::{Bin, Measure, Term};
 use crate::model::algorithm::StratumFeature;
-use crate::snapshot::facts::World;
+use crate::snapshot::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
 /// Features in order, each with how many groups it makes: its bins, and whoever is in none. What a term adds is the number of the group.
@@ -27,7 +27,7 @@ impl Parting {
     }
 
     /// By feature: in which group the customer is, of how many.
-    pub(super) fn groups(&self, world: &World<'_>) -> impl Iterator<Item = (u8, u8)> {
+    pub(super) fn groups(&self, world: &RequestFacts<'_>) -> impl Iterator<Item = (u8, u8)> {
         self.0.iter().map(|(term, ways)| (term.in_world(world).unwrap_or_default() as u8, *ways))
     }
 }

@@ -8,7 +8,7 @@ use crate::keys::OutcomeKey;
 use crate::learn::Uplift;
 use crate::model::algorithm::{Learner, UpliftModel};
 use crate::profile::strata::Stratum;
-use crate::snapshot::facts::World;
+use crate::snapshot::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
 /// What parts customers, and what is learned of each part.
@@ -27,7 +27,7 @@ pub(super) fn strata(catalog: &TenantCatalog, names: &mut Names, config: &Uplift
 
 impl Strata {
     /// A sum: each feature adds the customer's group, times how many strata the features before it make. O(features).
-    fn number(&self, world: &World<'_>) -> u8 {
+    fn number(&self, world: &RequestFacts<'_>) -> u8 {
         let parted = self.parting.groups(world);
         let (number, _) = parted.fold((0_u32, 1_u32), |(number, before), (group, ways)| {
             (number + u32::from(group) * before, before * u32::from(ways))
@@ -36,7 +36,7 @@ impl Strata {
     }
 }
 
-impl<'a> World<'a> {
+impl<'a> RequestFacts<'a> {
     /// Where the customer counts for uplift, and by which learner; `None`: nowhere, the model is not in force.
     fn place_in_strata(&self) -> Option<(Stratum, Learner)> {
         let Some(key) = self.plan.and_then(|plan| plan.uplift) else {

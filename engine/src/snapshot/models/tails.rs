@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Estimator, Model, ModelKind, members};
 use crate::limits::SETTLE_STEPS_MAX;
 use crate::snapshot::bitset::{Bits, put};
-use crate::snapshot::facts::{OfferWorld, World};
+use crate::snapshot::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::flows::Plan;
 use crate::snapshot::segment::Segment;
 use crate::snapshot::shared::Shared;
@@ -21,12 +21,12 @@ pub struct Tails {
 
 impl Tails {
     fn new(segment: &Segment, shared: &Shared, estimator: &Estimator) -> Self {
-        let world = World::of_nothing(&shared.calendar);
+        let world = RequestFacts::of_nothing(&shared.calendar);
         let (mut sums, mut open) = (vec![0.0; segment.len], Bits::none(segment.len));
         let is_timeless = estimator.is_timeless();
         for position in 0..segment.len as u32 {
             let is_stored = |field: u16| segment.fields[usize::from(field)].is_stored(position);
-            let tail = || estimator.tail(&OfferWorld::new(&world, shared, segment, position));
+            let tail = || estimator.tail(&OfferFacts::new(&world, shared, segment, position));
             if is_timeless
                 && estimator.offer_fields().all(is_stored)
                 && let Some(sum) = world.meter.within(SETTLE_STEPS_MAX, tail)

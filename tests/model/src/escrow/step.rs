@@ -10,7 +10,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::EscrowMessage;
 use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, ShardId, TenantId};
-use proffer_engine::profile::access::Look;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{
     CapTake, CountEvent, DecisionId, Leader, Position, Release, ShardOp, Take, TakeAccount, TakenProposition,
@@ -365,7 +365,7 @@ fn take(decision: u64, count_on: CountEvent) -> ShardOp {
         policies: Vec::new(),
         counts: Vec::new(),
         answerable_until: FAR,
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         answer: None,
         page: None,
     }))

@@ -10,7 +10,7 @@ use proffer_engine::codec::encode;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::model::settings::Sentiment;
 use proffer_engine::primitives::counting::Window;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, Refusal, Responded, apply};
 use proffer_engine::profile::command::{
     Counted, Idempotency, Leader, Position, Respond, ShardCommand, ShardCommandV1, ShardOp,
@@ -98,7 +98,7 @@ fn impression(customer: usize, key: u64) -> ShardOp {
         value: None,
         client_time: None,
         evidence: false,
-        audiences: Vec::new(),
+        feature_bins: Vec::new(),
         counts: Vec::new(),
         opt_out: None,
         withheld: false,
@@ -239,9 +239,9 @@ impl Merges {
             // Read as it is, and sealed only when the target has everything.
             let mut read = state.shards[here].clone();
             run(&mut read, ShardOp::Merge(Box::new(mail.clone())));
-            if let (Some(luggage), MergeStep::Seal { into }) = (read.luggage(&id(here), of), &mail.step) {
+            if let (Some(transfer), MergeStep::Seal { into }) = (read.transfer(&id(here), of), &mail.step) {
                 let target = number(into);
-                state.send(merge(target, of, MergeStep::Receive(Box::new(luggage))));
+                state.send(merge(target, of, MergeStep::Receive(Box::new(transfer))));
                 if state.arrivals(target).iter().any(|known| known.merge == of && known.arriving == Arriving::Received)
                 {
                     state.shards[here] = read;
@@ -265,8 +265,8 @@ impl Merges {
                 }
             }
             MergeStep::Seal { into } => {
-                if let Some(luggage) = state.shards[here].luggage(&id(here), of) {
-                    state.send(merge(number(&into), of, MergeStep::Receive(Box::new(luggage))));
+                if let Some(transfer) = state.shards[here].transfer(&id(here), of) {
+                    state.send(merge(number(&into), of, MergeStep::Receive(Box::new(transfer))));
                     if !self.keeps(Rule::LeftWhenReceived) {
                         state.send(merge(here, of, MergeStep::Leave));
                     }

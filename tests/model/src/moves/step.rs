@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proffer_cluster::catalogue::command::MetaOp;
 use proffer_cluster::catalogue::roster::Configured;
 use proffer_cluster::membership::reconcile::{CaughtUp, Doing, next_step};
-use proffer_cluster::raft::{Members, Seat};
+use proffer_cluster::raft::{Members, ReplicaNode};
 use proffer_engine::profile::command::{Leader, Position};
 
 use super::state::{Configuration, Content, Entry, GROUP, Replica, State};
@@ -192,7 +192,7 @@ impl Moves {
         let of = &state.replicas[&leader];
         let (at, configuration) = of.configuration()?;
         let writer = state.leaders[of.log[at - 1].term as usize - 1];
-        let seat = |member: &u64| Seat {
+        let seat = |member: &u64| ReplicaNode {
             node: state.known.iter().find_map(|known| known.roster.node_of(*member)).unwrap_or(0),
         };
         let is_committed = at <= of.committed;

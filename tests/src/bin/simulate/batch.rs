@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use proffer_cluster::types::fault_injection::Bug;
+use proffer_cluster::types::fault_injection::InjectedFault;
 use proffer_tests::run::{SELDOM, SOMETIMES};
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ pub struct Runs {
 
 /// One seed in a process of its own: its report, or why there is none. Ended from outside it tells nothing of the seed: so does this program
 /// then.
-fn one(seed: u64, runs: Runs, bug: Option<Bug>) -> Result<Value, String> {
+fn one(seed: u64, runs: Runs, bug: Option<InjectedFault>) -> Result<Value, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = Command::new(program);
     command.arg("--json").args(runs.arguments(seed));
@@ -211,8 +211,8 @@ impl Runs {
 
     /// Looks for planted faults and tells how many seeds each took: for all of them in a few seeds, then for those that are left in more, so
     /// that what is found easily is told first. What `kept` has is not looked for again.
-    pub fn planted(self, only: Option<Bug>, seeds: u64, kept: Option<PathBuf>) -> anyhow::Result<ExitCode> {
-        let bugs = || Bug::ALL.into_iter().filter(|bug| only.is_none_or(|only| only == *bug));
+    pub fn planted(self, only: Option<InjectedFault>, seeds: u64, kept: Option<PathBuf>) -> anyhow::Result<ExitCode> {
+        let bugs = || InjectedFault::ALL.into_iter().filter(|bug| only.is_none_or(|only| only == *bug));
         let mut kept = Kept::open(kept)?;
         let mut tried: BTreeMap<String, u64> = BTreeMap::new();
         let mut found: BTreeMap<String, (u64, String)> = BTreeMap::new();
@@ -262,7 +262,7 @@ impl Runs {
     }
 
     /// The first of these seeds that finds the fault, and by what. One that finds something without it does not count.
-    fn first_of(self, bug: Bug, seeds: Range<u64>) -> Option<(u64, String)> {
+    fn first_of(self, bug: InjectedFault, seeds: Range<u64>) -> Option<(u64, String)> {
         let found: Mutex<Option<(u64, String)>> = Mutex::new(None);
         in_parallel(seeds, self.jobs, |seed| {
             let what = match one(seed, self, Some(bug)) {

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use proffer_cluster::types::fault_injection::{Bug, CAN_PLANT, plant};
+use proffer_cluster::types::fault_injection::{CAN_PLANT, InjectedFault, plant};
 use proffer_tests::run::{Plan, run};
 use proffer_tests::sim::trace::{Keep, Trace};
 
@@ -54,7 +54,7 @@ struct Arguments {
     planted: Option<u64>,
     /// This fault only, or in the run of one seed.
     #[arg(long, value_parser = bug)]
-    bug: Option<Bug>,
+    bug: Option<InjectedFault>,
     /// Where what each seed of a batch came to is kept as it comes, and found again by the same batch, begun anew.
     #[arg(long)]
     kept: Option<PathBuf>,
@@ -74,9 +74,9 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     Ok(number(from)?..number(to)?)
 }
 
-fn bug(text: &str) -> Result<Bug, String> {
-    let known = Bug::ALL.into_iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(text));
-    known.ok_or_else(|| format!("one of {:?}", Bug::ALL))
+fn bug(text: &str) -> Result<InjectedFault, String> {
+    let known = InjectedFault::ALL.into_iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(text));
+    known.ok_or_else(|| format!("one of {:?}", InjectedFault::ALL))
 }
 
 fn main() -> anyhow::Result<ExitCode> {

@@ -11,7 +11,7 @@ use proffer_engine::keys::{
 };
 use proffer_engine::learn::Learned;
 use proffer_engine::model::settings::Sentiment;
-use proffer_engine::profile::access::{Look, ProfileId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{
     DecisionId, Idempotency, Leader, Position, PutRow, ShardCommand, ShardCommandV1, ShardOp,
@@ -388,7 +388,7 @@ impl Bank {
                 answerable_until: now.plus_ms(90 * DAY_MS),
                 evidence: true,
             }),
-            audiences: Vec::new(),
+            feature_bins: Vec::new(),
             offer: self.offer(offer),
             creative: CreativeKey::NONE,
             channel: ChannelKey::NONE,

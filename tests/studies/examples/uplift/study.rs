@@ -10,7 +10,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::learn::statistics::student_t_quantile;
 use proffer_engine::learn::{Effect, Learned, NOTHING, Surfaces, Tallies};
 use proffer_engine::model::algorithm::Learner;
-use proffer_engine::profile::strata::{Cohorts, Place};
+use proffer_engine::profile::strata::{Cohorts, StratumKey};
 use proffer_engine::time::DAY_MS;
 
 use bank::{Bank, Ranking, START};
@@ -75,7 +75,7 @@ pub struct Run {
 struct Month {
     tallies: Tallies,
     /// Sum of true effects, and how many, by offer and stratum.
-    truth: BTreeMap<Place, (f64, f64)>,
+    truth: BTreeMap<StratumKey, (f64, f64)>,
 }
 
 fn id(number: usize) -> CustomerId {
@@ -84,7 +84,7 @@ fn id(number: usize) -> CustomerId {
 
 /// The first month: each customer comes once, buys or does not, and has from then on what they bought.
 fn teach(bank: &mut Bank, customers: &mut [Customer], seed: u64) -> Month {
-    let mut truth = BTreeMap::<Place, (f64, f64)>::new();
+    let mut truth = BTreeMap::<StratumKey, (f64, f64)>::new();
     let apart = 30 * DAY_MS / customers.len() as i64;
     for (number, customer) in customers.iter_mut().enumerate() {
         let (id, now) = (id(number), START.plus_ms(number as i64 * apart));
@@ -99,7 +99,7 @@ fn teach(bank: &mut Bank, customers: &mut [Customer], seed: u64) -> Month {
         };
         for (key, rank) in proposed.into_iter().zip(1..) {
             let offer = (0..OFFERS.len()).find(|offer| bank.offer(*offer) == key).expect("there are no others");
-            let place = Place { model: stratum.model, offer: key, stratum: stratum.number };
+            let place = StratumKey { model: stratum.model, offer: key, stratum: stratum.number };
             let (sum, count) = truth.entry(place).or_default();
             (*sum, *count) = (*sum + customer.kinds[offer].effect(), *count + 1.0);
             let (without, with) = customer.kinds[offer].chances();
@@ -119,9 +119,9 @@ fn teach(bank: &mut Bank, customers: &mut [Customer], seed: u64) -> Month {
 
 /// Adds what flows would have counted that name no model: the same customers, all in one stratum.
 fn with_everybody(mut tallies: Tallies) -> Tallies {
-    let mut all = BTreeMap::<Place, Cohorts>::new();
+    let mut all = BTreeMap::<StratumKey, Cohorts>::new();
     for (place, cohorts) in &tallies.strata {
-        all.entry(Place { model: None, stratum: 0, ..*place }).or_default().add(cohorts);
+        all.entry(StratumKey { model: None, stratum: 0, ..*place }).or_default().add(cohorts);
     }
     tallies.strata.splice(0..0, all);
     tallies

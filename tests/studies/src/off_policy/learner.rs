@@ -39,8 +39,8 @@ impl Memory {
     /// Counts an impression, and a click if there was one.
     pub(super) fn observe(&mut self, row: &Row) {
         let offer = OfferKey(row.item as u32);
-        let (category, audiences, at) = (Some(CATEGORY), Vec::new(), Timestamp(0));
-        self.0.observe(&Observation { offer, category, audiences, at, shown: true, positive: row.clicked });
+        let (category, feature_bins, at) = (Some(CATEGORY), Vec::new(), Timestamp(0));
+        self.0.observe(&Observation { offer, category, feature_bins, at, shown: true, positive: row.clicked });
     }
 
     /// What decisions read.

@@ -20,7 +20,7 @@ use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAcco
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::profile::merging::Merges;
 use proffer_engine::profile::metrics::{Kept, Series, Tally};
-use proffer_engine::profile::state::{CapUse, Dealings, Exposure, Profile, Reservation, Used};
+use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
 use proffer_engine::profile::trials::{ExperimentId, Participation};
 use proffer_engine::time::{Span, Timestamp};
 
@@ -28,8 +28,8 @@ use self::document::{
     Answer, At, Cap, CapName, Count, Decision, Earlier, Experiment, Held, Key, Mandatory, Mark, Merged, Of, Opened,
     Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, Thing, TraceEntry,
 };
-use crate::context::handler_error::Answered;
-use crate::context::request::Asked;
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::RequestContext;
 use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_opt_out, rows};
 use crate::limits::{EXPORTED_TRACE_BYTES_MAX, PAGE_TRACES_MAX};
 use crate::problem::Problem;
@@ -38,11 +38,11 @@ use crate::tokens::traces::Kept as KeptTrace;
 use crate::wire::value::Number;
 
 /// `GET /api/v1/profiles/{customerId}/export`.
-pub async fn export(asked: Arc<Asked>) -> Answered {
-    let customer = customer(&asked)?;
-    let profile = asked.handle().get_profile(asked.tenant(), &customer, asked.deadline).await?;
-    let mut traces = asked.app.traces.of(asked.tenant());
-    let merges = profile.as_ref().and_then(|profile| Some(&profile.dealings.as_ref()?.merges));
+pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
+    let customer = customer(&ctx)?;
+    let profile = ctx.handle().get_profile(ctx.tenant(), &customer, ctx.deadline).await?;
+    let mut traces = ctx.app.traces.of(ctx.tenant());
+    let merges = profile.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
     // Under an id that was merged into this one somebody else may have been decided for since.
     let is_of_merged = |trace: &KeptTrace| {
         let mut joined = merges.into_iter().flat_map(Merges::joined);
@@ -54,8 +54,8 @@ pub async fn export(asked: Arc<Asked>) -> Answered {
         None if traces.is_empty() => return Err(Problem::not_found(format!("profile {:?}", customer.0)).into()),
         None => ProfileView::default(),
     };
-    let names = Names::of(&asked.view.catalog, &profile);
-    Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, &traces, asked.now())))
+    let names = Names::of(&ctx.view.catalog, &profile);
+    Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, &traces, ctx.now())))
 }
 
 /// What the keys in a profile stand for.
@@ -69,9 +69,9 @@ impl<'a> Names<'a> {
     /// O(offers) if the profile has used a cap, O(versions of flows) if it takes part in an experiment.
     fn of(catalog: &'a TenantCatalog, profile: &ProfileView) -> Self {
         let mut names = Names { catalog, caps: BTreeMap::new(), experiments: BTreeMap::new() };
-        let Some(dealings) = &profile.dealings else { return names };
-        let used = dealings.cap_uses.iter().map(|of| of.cap);
-        let wanted: BTreeSet<CapKey> = used.chain(dealings.reservations.iter().map(|held| held.cap)).collect();
+        let Some(interactions) = &profile.interactions else { return names };
+        let used = interactions.cap_uses.iter().map(|of| of.cap);
+        let wanted: BTreeSet<CapKey> = used.chain(interactions.reservations.iter().map(|held| held.cap)).collect();
         if !wanted.is_empty() {
             let caps = catalog.offers().iter().flat_map(|offer| {
                 let of_offer = catalog.caps(offer.key).iter().filter(|cap| wanted.contains(&cap.cap));
@@ -79,7 +79,7 @@ impl<'a> Names<'a> {
             });
             names.caps = caps.collect();
         }
-        if !dealings.trials.participations().is_empty() {
+        if !interactions.trials.participations().is_empty() {
             names.experiments.insert(ExperimentId::of(GLOBAL_HOLDOUT), GLOBAL_HOLDOUT);
             for flow in catalog.flows().iter() {
                 let run = catalog.flow_versions(flow.key).iter().filter_map(|version| {
@@ -234,9 +234,9 @@ impl<'a> Names<'a> {
         }
     }
 
-    fn decisions(&self, dealings: &Dealings) -> Vec<Decision<'a>> {
+    fn decisions(&self, interactions: &InteractionHistory) -> Vec<Decision<'a>> {
         let mut decisions: BTreeMap<DecisionId, Decision<'a>> = BTreeMap::new();
-        for record in &dealings.decisions {
+        for record in &interactions.decisions {
             let known = Decision {
                 decision: decision_id(record.decision),
                 at: iso(record.at),
@@ -246,17 +246,17 @@ impl<'a> Names<'a> {
             };
             decisions.insert(record.decision, known);
         }
-        for answer in &dealings.answers {
+        for answer in &interactions.answers {
             if let Some(decision) = decisions.get_mut(&answer.decision) {
                 decision.outcomes.push(Answer { rank: answer.rank, outcome: self.outcome(answer.outcome) });
             }
         }
-        for lapsed in &dealings.lapsed {
+        for lapsed in &interactions.lapsed {
             if let Some(decision) = decisions.get_mut(&lapsed.decision) {
                 decision.lapsed_ranks.insert(lapsed.rank);
             }
         }
-        dealings.decisions.iter().filter_map(|record| decisions.remove(&record.decision)).collect()
+        interactions.decisions.iter().filter_map(|record| decisions.remove(&record.decision)).collect()
     }
 }
 
@@ -287,10 +287,11 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
 fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) -> Vec<Count<'a>> {
     let history = Profile {
         exposures: profile.exposures.iter().copied().collect(),
-        dealings: profile.dealings.clone(),
+        interactions: profile.interactions.clone(),
         ..Profile::default()
     };
-    let older = profile.dealings.iter().flat_map(|dealings| dealings.older.iter().map(|(counted, _)| *counted));
+    let older =
+        profile.interactions.iter().flat_map(|interactions| interactions.older.iter().map(|(counted, _)| *counted));
     let seen = profile.exposures.iter().flat_map(|seen| {
         let channel = Some(seen.channel).filter(|channel| *channel != ChannelKey::NONE).map(Counted::Channel);
         channel.into_iter().chain(seen.category().map(Counted::Category))
@@ -303,7 +304,7 @@ fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) 
 }
 
 fn exposures<'a>(names: &Names<'a>, profile: &ProfileView) -> Vec<Shown<'a>> {
-    let crowds = profile.dealings.iter().flat_map(|dealings| dealings.crowds.iter().copied());
+    let crowds = profile.interactions.iter().flat_map(|interactions| interactions.crowds.iter().copied());
     let mut seen: Vec<(Exposure, u32)> = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).collect();
     seen.sort_by_key(|(seen, _)| seen.at());
     seen.iter().map(|(seen, times)| names.exposure(seen, *times)).collect()
@@ -316,8 +317,8 @@ fn describe<'a>(
     traces: &'a [KeptTrace],
     now: Timestamp,
 ) -> Export<'a> {
-    static NONE: std::sync::LazyLock<Dealings> = std::sync::LazyLock::new(Dealings::default);
-    let dealings = profile.dealings.as_deref().unwrap_or(&NONE);
+    static NONE: std::sync::LazyLock<InteractionHistory> = std::sync::LazyLock::new(InteractionHistory::default);
+    let interactions = profile.interactions.as_deref().unwrap_or(&NONE);
     let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
     let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
     let mut trace_bytes = 0;
@@ -327,15 +328,15 @@ fn describe<'a>(
         attributes: Values(&profile.attributes),
         segments: &profile.segments,
         rows: rows(names.catalog, profile),
-        opt_outs: dealings.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
+        opt_outs: interactions.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
         contact_counts: contact_counts(names, profile, now),
         exposures: exposures(names, profile),
-        earlier_exposures: (!dealings.older.is_empty()).then(|| Earlier {
-            until: iso(dealings.older_until),
-            counts: dealings.older.iter().map(count).collect(),
-            others_at_most: dealings.older_rest,
+        earlier_exposures: (!interactions.older.is_empty()).then(|| Earlier {
+            until: iso(interactions.older_until),
+            counts: interactions.older.iter().map(count).collect(),
+            others_at_most: interactions.older_rest,
         }),
-        outcomes: dealings
+        outcomes: interactions
             .outcomes
             .iter()
             .map(|of| Outcome {
@@ -353,10 +354,10 @@ fn describe<'a>(
                 times: of.times,
             })
             .collect(),
-        last_positive_outcomes: dealings.answered.iter().map(|(offer, at)| names.at(*offer, *at)).collect(),
-        caps: dealings.cap_uses.iter().map(|of| names.cap_use(of)).collect(),
-        reservations: dealings.reservations.iter().map(|held| names.reservation(held)).collect(),
-        policy_holds: dealings
+        last_positive_outcomes: interactions.answered.iter().map(|(offer, at)| names.at(*offer, *at)).collect(),
+        caps: interactions.cap_uses.iter().map(|of| names.cap_use(of)).collect(),
+        reservations: interactions.reservations.iter().map(|held| names.reservation(held)).collect(),
+        policy_holds: interactions
             .policy_holds
             .iter()
             .map(|hold| PolicyHeld {
@@ -366,24 +367,24 @@ fn describe<'a>(
                 expires_at: iso(hold.expires_at),
             })
             .collect(),
-        mandatory: dealings.mandatory.as_ref().map(|(day, offers)| Mandatory {
+        mandatory: interactions.mandatory.as_ref().map(|(day, offers)| Mandatory {
             day: period(*day),
             offer_ids: offers.iter().map(|offer| names.offer(*offer)).collect(),
         }),
-        withheld: dealings.ghosts.iter().map(|(ghost, at)| names.at(ghost.offer, *at)).collect(),
-        decisions: names.decisions(dealings),
-        idempotency_keys: dealings.keyed.iter().map(|keyed| names.key(keyed)).collect(),
-        metrics: Metrics { catalog: names.catalog, counted: Some(&dealings.metrics), now },
-        metric_series: dealings.metrics.series().iter().map(|series| names.series(series)).collect(),
-        experiments: dealings.trials.participations().iter().map(|part| names.experiment(part)).collect(),
-        page_offers: dealings
+        withheld: interactions.ghosts.iter().map(|(ghost, at)| names.at(ghost.offer, *at)).collect(),
+        decisions: names.decisions(interactions),
+        idempotency_keys: interactions.keyed.iter().map(|keyed| names.key(keyed)).collect(),
+        metrics: Metrics { catalog: names.catalog, counted: Some(&interactions.metrics), now },
+        metric_series: interactions.metrics.series().iter().map(|series| names.series(series)).collect(),
+        experiments: interactions.trials.participations().iter().map(|part| names.experiment(part)).collect(),
+        page_offers: interactions
             .pages
             .iter()
             .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
             .collect(),
-        orders: dealings.orders.iter().map(|order| mark(order.hash, None, order.until)).collect(),
-        bucketing_ids: dealings.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
-        merged: dealings
+        orders: interactions.orders.iter().map(|order| mark(order.hash, None, order.until)).collect(),
+        bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
+        merged: interactions
             .merges
             .arrivals()
             .iter()

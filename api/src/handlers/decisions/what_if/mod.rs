@@ -7,7 +7,7 @@ mod trial;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::ports::offload::{self, Lane};
+use proffer_cluster::ports::offload::{self, Pool};
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::Comparison;
@@ -20,8 +20,8 @@ use self::sample::Sample;
 pub(super) use self::sample::look;
 use self::trial::Trial;
 use crate::context::app::App;
-use crate::context::handler_error::Answered;
-use crate::context::request::{Asked, typed};
+use crate::context::handler_error::HandlerResult;
+use crate::context::request::{RequestContext, typed};
 use crate::limits::{TRACES_KEPT, WHAT_IF_CHANGES_MAX};
 use crate::problem::Problem;
 use crate::response::json;
@@ -59,22 +59,22 @@ record! {
 }
 
 /// `POST /api/v1/what-if`.
-pub async fn what_if(asked: Arc<Asked>) -> Answered {
-    let body: WhatIf = typed(&asked.json()?)?;
-    let ops = read_changes(&asked.view.catalog, &body.changes)?;
+pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body: WhatIf = typed(&ctx.json()?)?;
+    let ops = read_changes(&ctx.view.catalog, &body.changes)?;
     let flow = body.decision_flow_key.map(|key| key.0);
     if let Some(profiles) = &body.profiles {
         if !body.traces.is_empty() {
             return Err(Problem::invalid("/profiles", "give traces or profiles, not both").into());
         }
-        let crowd = profiles.crowd(&asked)?;
-        let trying = Arc::clone(&asked);
-        let trial = offloaded(&asked.app, move || Trial::new(&trying, ops, flow.as_deref())).await??;
-        return Ok(sample::answer(&asked, crowd, trial)?);
+        let spec = profiles.spec(&ctx)?;
+        let trying = Arc::clone(&ctx);
+        let trial = offloaded(&ctx.app, move || Trial::new(&trying, ops, flow.as_deref())).await??;
+        return Ok(sample::answer(&ctx, spec, trial)?);
     }
-    let traces = read_traces(&asked, &body.traces)?;
-    let trying = Arc::clone(&asked);
-    let report = offloaded(&asked.app, move || {
+    let traces = read_traces(&ctx, &body.traces)?;
+    let trying = Arc::clone(&ctx);
+    let report = offloaded(&ctx.app, move || {
         let trial = Trial::new(&trying, ops, flow.as_deref())?;
         let mut found = Comparison::default();
         trial.compare(&traces, &mut found);
@@ -85,16 +85,16 @@ pub async fn what_if(asked: Arc<Asked>) -> Answered {
 
 /// Does what takes long where it holds nobody up.
 async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    offload::call(&*app.config.offload, Lane::Background, work).await.map_err(|lost| {
+    offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
         tracing::error!(%lost, "a change could not be tried out");
         Problem::Internal
     })
 }
 
-fn read_traces(asked: &Asked, texts: &[String]) -> Result<Vec<Trace>, Problem> {
-    let keys = &asked.app.config.token_keys;
+fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Problem> {
+    let keys = &ctx.app.config.token_keys;
     if texts.is_empty() {
-        let kept = asked.app.traces.of(asked.tenant());
+        let kept = ctx.app.traces.of(ctx.tenant());
         return Ok(kept.iter().filter_map(|kept| traces::open(keys, &kept.text)).collect());
     }
     if texts.len() > TRACES_KEPT {
@@ -103,7 +103,7 @@ fn read_traces(asked: &Asked, texts: &[String]) -> Result<Vec<Trace>, Problem> {
     let mut faults = Faults::new();
     let mut read = Vec::with_capacity(texts.len());
     for (index, text) in texts.iter().enumerate() {
-        match traces::open(keys, text).filter(|trace| trace.recorded.request.tenant == *asked.tenant()) {
+        match traces::open(keys, text).filter(|trace| trace.recorded.request.tenant == *ctx.tenant()) {
             Some(trace) => read.push(trace),
             None => faults.within("traces", |faults| {
                 faults.add_at(&index.to_string(), "is no trace that this cluster made");

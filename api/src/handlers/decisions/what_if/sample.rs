@@ -15,8 +15,8 @@ use super::offloaded;
 use super::report::Report;
 use super::trial::Trial;
 use crate::context::app::App;
-use crate::context::request::Asked;
-use crate::handlers::decisions::batch_run::{Crowd, Step, Walk, Wanted};
+use crate::context::request::RequestContext;
+use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Step, Wanted};
 use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
 use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_MAX, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
 use crate::problem::Problem;
@@ -38,28 +38,28 @@ record! {
 
 impl Sample {
     /// The customers, if what is asked of them can be answered.
-    pub(super) fn crowd(&self, asked: &Asked) -> Result<Crowd, Problem> {
+    pub(super) fn spec(&self, ctx: &RequestContext) -> Result<BatchSpec, Problem> {
         if !(1..=WHAT_IF_PROFILES_MAX).contains(&self.limit) {
             let message = format!("must be from 1 to {WHAT_IF_PROFILES_MAX}");
             return Err(Problem::invalid("/profiles/limit", message));
         }
         let segment = self.segment.as_ref().map(|segment| Arc::clone(&segment.0));
         let wanted = Wanted { request: &self.request, pointer: "/profiles/request", dry_run: true };
-        let crowd = Crowd::new(asked, String::new(), segment, &wanted)?;
-        Ok(crowd.sampled(u64::from(self.limit)))
+        let spec = BatchSpec::new(ctx, String::new(), segment, &wanted)?;
+        Ok(spec.sampled(u64::from(self.limit)))
     }
 }
 
-/// Streams what is found of `crowd`.
+/// Streams what is found of `spec`.
 ///
 /// # Errors
 /// Too many such calls are under way.
-pub(super) fn answer(asked: &Arc<Asked>, crowd: Crowd, trial: Trial) -> Result<Response, Problem> {
-    let place = asked.app.fairness.admit_batch(asked.tenant())?;
+pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, trial: Trial) -> Result<Response, Problem> {
+    let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let sampling = Sampling {
-        app: Arc::clone(&asked.app),
+        app: Arc::clone(&ctx.app),
         trial: Arc::new(trial),
-        walk: Walk::new(crowd, WHAT_IF_PROFILES_PROGRESS),
+        batch_run: BatchRun::new(spec, WHAT_IF_PROFILES_PROGRESS),
         waiting: Vec::new(),
         found: Comparison::default(),
         is_over: false,
@@ -70,7 +70,7 @@ pub(super) fn answer(asked: &Arc<Asked>, crowd: Crowd, trial: Trial) -> Result<R
 struct Sampling {
     app: Arc<App>,
     trial: Arc<Trial>,
-    walk: Walk,
+    batch_run: BatchRun,
     /// Decisions that are not compared yet.
     waiting: Vec<Trace>,
     found: Comparison,
@@ -111,7 +111,7 @@ impl Lines for Sampling {
 impl Sampling {
     /// To the next line.
     async fn go_on(&mut self) -> Result<Option<Bytes>, Problem> {
-        while let Some(step) = self.walk.next().await {
+        while let Some(step) = self.batch_run.next().await {
             match step {
                 Step::Progress(progress) => return Ok(Some(line(&Word::from(progress)))),
                 Step::Decided(_, answer) => {

@@ -10,7 +10,7 @@ use proffer_engine::keys::{FlowKey, Revision};
 use proffer_engine::snapshot::Snapshot;
 
 use super::report::Report;
-use crate::context::request::Asked;
+use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
 pub(super) struct Trial {
@@ -28,18 +28,18 @@ impl Trial {
     ///
     /// # Errors
     /// As the writes would be refused; or there is no such flow then, or it decides nothing.
-    pub(super) fn new(asked: &Asked, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
-        let view = Arc::clone(&asked.view);
-        let mut trial = Catalog::trial(asked.tenant().clone(), TenantCatalog::clone(&view.catalog));
-        let actor = Actor { key: None, ..asked.actor() };
+    pub(super) fn new(ctx: &RequestContext, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
+        let view = Arc::clone(&ctx.view);
+        let mut trial = Catalog::trial(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
+        let actor = Actor { key: None, ..ctx.actor() };
         let revision = Revision(view.revision.0 + 1);
         for op in ops {
-            let command = CommandV1 { tenant: asked.tenant().clone(), actor: actor.clone(), at: asked.now(), op };
+            let command = CommandV1 { tenant: ctx.tenant().clone(), actor: actor.clone(), at: ctx.now(), op };
             trial.apply(revision, &Command::V1(command))?;
         }
-        let changed = trial.tenant(asked.tenant()).ok_or(Problem::Internal)?.clone();
+        let changed = trial.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
         let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;
-        let snapshot = Snapshot::compile(asked.tenant(), &changed, revision);
+        let snapshot = Snapshot::compile(ctx.tenant(), &changed, revision);
         Ok(Trial { view, changed, snapshot, flow })
     }
 

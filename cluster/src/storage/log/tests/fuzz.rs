@@ -58,15 +58,15 @@ fn any_files(bytes: &[u8]) {
     on_paused_runtime(async {
         let host = Host::new();
         for number in 1..=1 + choices.below(3) as u64 {
-            let home = format::Home { log_id: 5, segment: number };
+            let segment_id = format::SegmentId { log_id: 5, segment: number };
             let mut file = Vec::new();
             if choices.flag() {
                 let head_bytes = choices.pick(&[48, 0, u64::MAX]).saturating_add(choices.below(3) as u64);
-                format::Header { version: 1, home, previous_len: choices.below(300) as u64, head_bytes }
+                format::Header { version: 1, segment_id, previous_len: choices.below(300) as u64, head_bytes }
                     .write(&mut file);
             }
             for _ in 0..choices.below(4) {
-                frame(&mut choices, &mut file, home);
+                frame(&mut choices, &mut file, segment_id);
             }
             let length = choices.below(40);
             file.extend((0..length).map(|_| choices.byte()));
@@ -88,11 +88,11 @@ fn any_files(bytes: &[u8]) {
 /// Frames with any numbers in them, sound or not, as one segment.
 fn segment(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
-    let home = format::Home { log_id: 5, segment: 3 };
+    let segment_id = format::SegmentId { log_id: 5, segment: 3 };
     let mut file = Vec::new();
-    format::Header { version: 1, home, previous_len: 0, head_bytes: 48 }.write(&mut file);
+    format::Header { version: 1, segment_id, previous_len: 0, head_bytes: 48 }.write(&mut file);
     while !choices.is_over() {
-        frame(&mut choices, &mut file, home);
+        frame(&mut choices, &mut file, segment_id);
     }
     let _ = scan::scan(&file, 3, choices.flag());
     let mut damaged = file.clone();
@@ -105,7 +105,7 @@ fn segment(bytes: &[u8]) {
 }
 
 /// Appends a frame whose checksums are right and whose numbers need not be.
-fn frame(choices: &mut Choices<'_>, file: &mut Vec<u8>, home: format::Home) {
+fn frame(choices: &mut Choices<'_>, file: &mut Vec<u8>, segment_id: format::SegmentId) {
     let offset = file.len() as u64;
     let number = |choices: &mut Choices<'_>| match choices.below(8) {
         0 => u64::MAX,
@@ -113,7 +113,7 @@ fn frame(choices: &mut Choices<'_>, file: &mut Vec<u8>, home: format::Home) {
         _ => choices.below(8) as u64,
     };
     match choices.below(8) {
-        0 => format::write_mark(file, home, offset, offset.min(number(choices).saturating_mul(40))),
+        0 => format::write_mark(file, segment_id, offset, offset.min(number(choices).saturating_mul(40))),
         kind => {
             let kinds = [
                 format::Kind::Entry,
@@ -125,7 +125,7 @@ fn frame(choices: &mut Choices<'_>, file: &mut Vec<u8>, home: format::Home) {
             ];
             let kind = kinds[kind % kinds.len()];
             let payload: Vec<u8> = (0..choices.below(12)).map(|_| choices.byte() % 4).collect();
-            format::write_record(file, home, offset, (GroupId(number(choices)), number(choices), kind), &payload);
+            format::write_record(file, segment_id, offset, (GroupId(number(choices)), number(choices), kind), &payload);
         }
     }
 }

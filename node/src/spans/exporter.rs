@@ -29,12 +29,12 @@ use crate::limits::{
 
 /// Tells a collector of spans, until it is told to finish or dropped.
 #[derive(Debug)]
-pub struct Telling {
+pub struct OtlpExporter {
     finish: oneshot::Sender<()>,
     ended: JoinHandle<()>,
 }
 
-impl Telling {
+impl OtlpExporter {
     /// Sends what still waits, if the collector takes it soon.
     pub async fn finish(self) {
         // It ends by itself in no other way.
@@ -46,7 +46,7 @@ impl Telling {
 }
 
 /// Tells the collector at `traces` of all spans that the tracer ends.
-pub(super) fn start(traces: &Uri) -> anyhow::Result<(SdkTracer, Telling)> {
+pub(super) fn start(traces: &Uri) -> anyhow::Result<(SdkTracer, OtlpExporter)> {
     let exporter = SpanExporter::builder().with_http().with_http_client(Connections(client::http(None)?));
     let mut exporter = exporter.with_endpoint(traces.to_string()).build()?;
     let resource = Resource::builder().with_service_name("proffer").build();
@@ -58,7 +58,7 @@ pub(super) fn start(traces: &Uri) -> anyhow::Result<(SdkTracer, Telling)> {
     let provider = SdkTracerProvider::builder().with_resource(resource).with_span_processor(Queue { sender, lost });
     // What is not to be told of is no span.
     let tracer = provider.with_sampler(Sampler::AlwaysOn).build().tracer("proffer");
-    Ok((tracer, Telling { finish, ended }))
+    Ok((tracer, OtlpExporter { finish, ended }))
 }
 
 async fn tell(

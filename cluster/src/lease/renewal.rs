@@ -15,7 +15,7 @@ use crate::types::error::Error;
 use crate::types::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
 
 /// See the module.
-pub(crate) struct Tenure {
+pub(crate) struct LeaseHolder {
     lease: Lease,
     views: Arc<Views>,
     own: Arc<dyn Clock>,
@@ -26,10 +26,10 @@ pub(crate) struct Tenure {
     wanted: Notify,
 }
 
-impl Tenure {
+impl LeaseHolder {
     /// No lease yet, for a node that decides under `views` and has this clock.
     pub(crate) fn new(own: Arc<dyn Clock>, views: Arc<Views>) -> Self {
-        Tenure {
+        LeaseHolder {
             lease: Lease::new(Arc::clone(&own)),
             views,
             clock: Arc::new(ClusterClock::new(Arc::clone(&own))),
