@@ -1,4 +1,4 @@
-//! Every limit of the HTTP face, named. Limits that a tenant can set are settings, those of authored text lie in `engine`.
+//! Every limit of the HTTP interface, named. Limits that a tenant can set are settings, those of authored text lie in `engine`.
 
 use std::time::Duration;
 

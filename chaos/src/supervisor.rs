@@ -42,7 +42,7 @@ impl ReservedPort {
     }
 }
 
-/// See the module. Nodes are numbered from 0; the first has founded the cluster.
+/// Nodes are numbered from 0; the first has founded the cluster.
 #[derive(Debug)]
 pub struct Cluster {
     binary: PathBuf,

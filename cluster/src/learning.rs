@@ -132,7 +132,7 @@ impl Board {
     }
 }
 
-/// See the module.
+/// The tallies of all shards as this node knows them, and the tables learned from them.
 pub(crate) struct Learning {
     board: Mutex<Board>,
     learned: ArcSwap<BTreeMap<TenantId, Arc<Learned>>>,

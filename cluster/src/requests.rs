@@ -1,4 +1,4 @@
-//! What is asked of the cluster and what it answers: the types of the front door.
+//! What is asked of the cluster and what it answers: the requests and results of the handle.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct Call {
     pub deadline: Instant,
     /// Counts once under this key.
     pub idempotency: Option<CallKey>,
-    /// An earlier decision of the same customer whose unshown units are given back in the same turn.
+    /// An earlier decision of the same customer whose unshown units are given back in the same batch.
     pub supersedes: Option<DecisionId>,
     /// Decide, but record and take nothing.
     pub dry_run: bool,

@@ -1,4 +1,4 @@
-//! What profiles cost in memory (architecture.md §10): heap bytes of a shard of 100,000, by count of every allocation. The
+//! What profiles cost in memory: heap bytes of a shard of 100,000, by count of every allocation. The
 //! numbers do not depend on optimisation: `cargo test -p proffer-engine --bench memory` prints the same.
 
 use proffer_engine::keys::{

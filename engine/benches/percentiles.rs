@@ -1,4 +1,4 @@
-//! Percentiles of a decision (criterion gives means): the rows of architecture.md §10. Words after `--` select rows by
+//! Percentiles of a decision (criterion gives means): one row for each workload. Words after `--` select rows by
 //! what they print, the environment's `DECISIONS` says how many decisions a row makes (a profiler wants more).
 
 #![expect(clippy::disallowed_methods, reason = "a bench measures real time")]

@@ -1,4 +1,4 @@
-//! The decide workload (architecture.md §10), made from a seed by catalogue commands: 20 attributes, three indexable
+//! The decide workload, made from a seed by catalogue commands: 20 attributes, three indexable
 //! conditions per offer with distinct thresholds, a wide slot (half of the offers, about 16 % of them eligible), PRIE-U,
 //! eight policies of five types, profile caps on every fifth offer, ten exposures in each profile.
 

@@ -9,7 +9,7 @@ use bincode::enc::{Encode, EncoderImpl};
 
 use crate::limits::DECODED_LEVELS_MAX;
 
-/// Largest single encoded thing: one peer frame (architecture.md §2). [`decode`] counts what the value takes in memory
+/// Largest single encoded thing: one peer frame. [`decode`] counts what the value takes in memory
 /// ([`claims`], and room for the items of lists before they are read), so a smaller encoding can be too large to read.
 pub const MAX_ENCODED_BYTES: usize = 16 * 1024 * 1024;
 

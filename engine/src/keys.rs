@@ -1,4 +1,4 @@
-//! Keys: small numbers given to authored things at creation and never reused (architecture.md §7). State, log entries and
+//! Keys: small numbers given to authored things at creation and never reused. State, log entries and
 //! escrow speak keys; a position in a snapshot never leaves that snapshot.
 
 use std::fmt;
@@ -53,7 +53,7 @@ key! {
     /// One cap of one offer (its `capId`): survives edits of the limit; a new one is given when `per`, `window`, `countOn`,
     /// `scope` or the placement changes.
     CapKey(u32);
-    /// An outcome type: 0–9 are the built-in ones in the order of domain.md §5, custom ones follow.
+    /// An outcome type: 0–9 are the built-in ones in a fixed order, custom ones follow.
     OutcomeKey(u16);
     /// A name interned in one shard's symbol table (attribute, column or segment name).
     Symbol(u32);

@@ -8,7 +8,7 @@ use crate::time::{DAY_MS, SECOND_MS};
 pub const RETENTION_MS: i64 = 400 * DAY_MS;
 /// Impressions in a profile's history. Of more within [`RETENTION_MS`], older ones of the same thing are counted together.
 pub const EXPOSURES_PER_PROFILE: usize = 4_096;
-/// Entries in each other list of a profile's dealings: outcomes, reservations, holds, decisions, opt-outs, ghosts, cap uses,
+/// Entries in each other list of a profile's interactions: outcomes, reservations, holds, decisions, opt-outs, ghosts, cap uses,
 /// answered keys. What happens at the limit: see profile/room.rs.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
 /// Outcomes of a profile's decisions that are remembered so that each counts once; and as many lapsed units.
@@ -131,7 +131,7 @@ pub const COMPUTED_DEPTH_MAX: usize = 64;
 pub const COLLECTION_OFFERS_MAX: usize = 10_000;
 /// Columns of one schema.
 pub const SCHEMA_FIELDS_MAX: usize = 500;
-/// Rows of one reference schema (domain.md §5).
+/// Rows of one reference schema.
 pub const REFERENCE_ROWS_MAX: usize = 100_000;
 /// Bytes of all reference rows of one tenant, as counted when they are read: every node holds them, and a snapshot of the catalogue does.
 pub const REFERENCE_BYTES_MAX: usize = 128 * 1_024 * 1_024;

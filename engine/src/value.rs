@@ -9,7 +9,7 @@ use bincode::{Decode, Encode};
 
 use crate::codec::Nesting;
 
-/// A JSON-shaped value. Numbers are finite `f64` (one number type, domain.md §3): whoever constructs a value from
+/// A JSON-shaped value. Numbers are finite `f64` (one number type): whoever constructs a value from
 /// outside refuses NaN and infinities. Cloning is O(1): text, lists and maps are shared.
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub enum Value {

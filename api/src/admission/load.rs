@@ -14,7 +14,7 @@ use crate::problem::Problem;
 /// More than there are connections.
 const ANY: usize = 1 << 20;
 
-/// See the module.
+/// Limits the number of calls that the node takes on at a time.
 #[derive(Debug, Default)]
 pub struct Load {
     open: AtomicUsize,

@@ -1,4 +1,4 @@
-//! What the composition root decides for the HTTP face.
+//! What the composition root decides for the HTTP interface.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::problem::Problem;
 pub enum HandlerError {
     /// The client is told this.
     Problem(Problem),
-    /// This node leads the customer's shard.
+    /// The node given here leads the customer's shard.
     Elsewhere(u64),
     /// The customer's shard is not led here, nor elsewhere as far as is known: nothing was begun.
     NotLed(String),

@@ -24,7 +24,7 @@ pub trait LeaderDirectory: Send + Sync + 'static {
     /// All other nodes that are known.
     fn others(&self) -> Vec<u64>;
 
-    /// Has another node answer a call, which may have `forwarded_from` from another node already, on the lane that takes both it and its answer.
+    /// Has another node answer a call, which another node may have forwarded already, on the lane that takes both it and its answer.
     ///
     /// [`Error::NotLed`]: there is no way to it now, nothing was begun. [`Error::Unknown`]: it may have been.
     fn forward(

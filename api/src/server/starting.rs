@@ -1,4 +1,4 @@
-//! The HTTP face of a node that is still recovering: the process lives, but decides nothing yet.
+//! The HTTP interface of a node that is still recovering: the process lives, but decides nothing yet.
 
 use std::sync::OnceLock;
 

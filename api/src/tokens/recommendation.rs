@@ -1,4 +1,4 @@
-//! `recommendationId`: what was decided, in the hands of the client (domain.md §5). A decision that takes nothing need not be
+//! `recommendationId`: what was decided, in the hands of the client. A decision that takes nothing need not be
 //! stored, because its id says all that an outcome needs; the MAC says that it was us who decided it.
 //!
 //! Layout before base64url: format (1 byte), key id (4, big endian), [`Token`] by `engine::codec`, MAC (16).

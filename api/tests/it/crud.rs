@@ -1,4 +1,4 @@
-//! Create, read, update, delete, list, import (domain.md §1).
+//! Create, read, update, delete, list, import.
 
 use axum::http::StatusCode;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! The HTTP face against a node in memory, called as a tower service: what a client sees.
+//! The HTTP interface against a node in memory, called as a tower service: what a client sees.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 

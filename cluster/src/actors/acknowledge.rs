@@ -128,7 +128,7 @@ mod tests {
     use crate::ports::clock::ManualClock;
     use crate::types::founding::Founding;
 
-    /// A meta group's surroundings, with shards that nobody leads.
+    /// A meta group's context, with shards that nobody leads.
     fn context(shards: u16) -> Context {
         let views = Arc::new(Views::new());
         let clock = Arc::new(ManualClock::new(proffer_engine::time::Timestamp(0)));

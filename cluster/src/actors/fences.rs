@@ -14,7 +14,7 @@ use crate::meta::leader::Context;
 use crate::types::limits::TELL_SHARDS_AGAIN_MS;
 use crate::types::task;
 
-/// See the module.
+/// Tells every shard of the newest fence and of the cluster's feature level.
 pub(super) struct Fences {
     newest: watch::Sender<News>,
 }

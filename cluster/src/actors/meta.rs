@@ -23,7 +23,7 @@ use crate::types::task;
 
 /// Messages of the meta group's actor.
 pub(crate) enum MetaMsg {
-    /// Something waits at the door.
+    /// Something waits in the inbox.
     Work,
     /// Apply a committed entry.
     Apply { position: Position, commands: Vec<Command>, reply: oneshot::Sender<Vec<MetaOutcome>> },
@@ -252,7 +252,7 @@ impl MetaBody {
             ready.fence.into_iter().for_each(|fence| self.fences.raise(fence));
             task::spawn_in(&mut self.tasks, acknowledge(self.context.clone(), ready));
         }
-        // Last, so that whoever waits for the leases from this turn on is looked at.
+        // Last, so that whoever waits for the leases from this batch on is looked at.
         if self.leader.see_to_leases() {
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
             task::spawn_in(&mut self.tasks, async move {

@@ -1,4 +1,4 @@
-//! The actor of a shard: one turn at a time, and a tracked task for each proposal.
+//! The actor of a shard: one batch at a time, and a tracked task for each proposal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::types::task;
 
 /// Messages of a shard's actor.
 pub(crate) enum ShardMsg {
-    /// Something waits at the door, or is to be gone on with.
+    /// Something waits in the inbox, or is to be gone on with.
     Work,
     /// Apply a committed entry.
     Apply { position: Position, commands: Vec<Command>, reply: oneshot::Sender<Vec<Outcome>> },
@@ -205,7 +205,7 @@ impl ShardBody {
         self.leader.follow(leader);
         match (leader, self.context.inbox.is_open()) {
             (Some(leader), false) => {
-                // The door's waker sends the first `Work`.
+                // The inbox's waker sends the first `Work`.
                 self.summoned = true;
                 let woken = myself.clone();
                 self.context.inbox.open(leader.replica, Arc::new(move || drop(woken.cast(ShardMsg::Work))));
@@ -259,7 +259,7 @@ impl ShardBody {
                 let _ = myself.cast(ShardMsg::Proposed(proposed));
             });
         }
-        // Only now is the door's next call a reason to come again: what came before has been looked at.
+        // Only now is the inbox's next call a reason to come again: what came before has been looked at.
         if self.context.inbox.rest() && !self.summoned && may_read && !self.leader.is_held_up() {
             self.summoned = true;
             let _ = myself.cast(ShardMsg::Work);

@@ -36,7 +36,7 @@ pub struct MetaCommandV1 {
     pub op: MetaOp,
 }
 
-/// The deeds.
+/// The commands.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MetaOp {
     /// The first entry of a cluster: what is fixed for its whole life.

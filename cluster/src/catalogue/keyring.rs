@@ -8,7 +8,8 @@ use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
 use subtle::ConstantTimeEq;
 
-/// See the module. One half of a MAC finds its holder, the other is compared in constant time: how long that takes tells nobody how near a
+/// The holders of API keys, by MAC.
+/// One half of a MAC finds its holder, the other is compared in constant time: how long that takes tells nobody how near a
 /// guess came.
 #[derive(Debug, Default)]
 pub(crate) struct Keyring(BTreeMap<[u8; 16], ([u8; 16], Arc<Identity>)>);

@@ -1,4 +1,4 @@
-//! Global accounts as they are read: the ledger's side and the shards', put together (architecture.md §4).
+//! Global accounts as they are read: the ledger's side and the shards', put together.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Writes of many profiles at once: split by shard, each shard's share chunk by chunk behind its own door, waiting its turn. Rows that
+//! Writes of many profiles at once: split by shard, each shard's share chunk by chunk through its own inbox, waiting its turn. Rows that
 //! all share go through the catalogue, a part of an entry at a time. And lists of whom there is.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::types::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLE
 use crate::types::task;
 use crate::types::throttle::Work;
 
-/// Bytes of a bulk write in one command, or in one turn of a shard.
+/// Bytes of a bulk write in one command, or in one batch of a shard.
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 impl Handle {

@@ -18,7 +18,7 @@ use crate::types::limits::BULK_WAIT_MS;
 impl Handle {
     /// What came of an experiment, or of a slice of it; with `versus`, among the treated, of those whom a challenger scores (treatment) and of the others. All shards are asked at once, each where it is led, for what is
     /// committed: everything that was acknowledged before is in it, each thing once. A shard that cannot be asked, or has not counted, in four
-    /// fifths of the time left is named. O(profiles) of every shard, on copies outside their turns, one such count at a time in each.
+    /// fifths of the time left is named. O(profiles) of every shard, on copies outside their batches, one such count at a time in each.
     ///
     /// # Errors
     /// See [`Error`].

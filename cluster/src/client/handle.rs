@@ -1,4 +1,4 @@
-//! The front door: what `api` and `node` see of the cluster. Calls about one customer lie in `customers`, those about many in `bulk`.
+//! The handle: the interface of the cluster for `api` and `node`. Calls about one customer lie in `customers`, those about many in `bulk`.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -341,7 +341,7 @@ impl Handle {
     }
 
     /// Whether any profile has an impression or outcome of the offer: asks all shards. O(profiles), on copies outside the shards'
-    /// turns.
+    /// batches.
     ///
     /// # Errors
     /// [`Error::Unavailable`] and the like if one shard cannot answer.

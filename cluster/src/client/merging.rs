@@ -22,7 +22,7 @@ use crate::types::error::Error;
 use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
 use crate::types::sharding::Router;
 
-/// See the module.
+/// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
     pub(crate) leader_client: LeaderClient,
     pub(crate) router: Router,

@@ -1,4 +1,4 @@
-//! Runs long decisions, dry runs and explanations outside the shards' turns, and counts those that exceed their work budget.
+//! Runs long decisions, dry runs and explanations outside the shards' batches, and counts those that exceed their work budget.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -1,4 +1,4 @@
-//! Deciding outside a shard's turn, on a copy of what it reads: dry runs, and the long way of explaining a decision.
+//! Deciding outside a shard's batch, on a copy of what it reads: dry runs, and the long way of explaining a decision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) struct Inputs {
     pub(crate) present: Option<Timestamp>,
 }
 
-/// A decision as a turn leaves it.
+/// A decision that is made but not yet explained or answered.
 #[derive(Debug)]
 pub(crate) struct Raw {
     pub(crate) decided: Decided,
@@ -58,7 +58,7 @@ pub(crate) struct Raw {
 }
 
 impl Inputs {
-    /// Decides as the turn did, with the larger budget of an explanation.
+    /// Decides as the batch did, with the larger budget of an explanation.
     fn decide_explained(&self) -> Decision {
         let look = self.pending.view(&self.state);
         let id = self.profile_id();

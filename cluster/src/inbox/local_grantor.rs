@@ -9,7 +9,7 @@ use crate::inbox::meta_request::LeaseRequest;
 use crate::lease::{Grant, Grantor, Renew, Report};
 use crate::ports::propose::Pending;
 
-/// See the module.
+/// Gets the lease from this node's own meta leader.
 pub(crate) struct LocalGrantor(pub(crate) Arc<MetaInbox>);
 
 impl Grantor for LocalGrantor {

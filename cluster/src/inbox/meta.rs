@@ -93,7 +93,7 @@ impl MetaInbox {
         self.wake_signal.is_up()
     }
 
-    /// A recovered actor stands behind the door from now on.
+    /// A recovered actor serves the inbox from now on.
     pub(crate) fn open(&self, waker: Waker) {
         self.lease_signal.open(Arc::clone(&waker));
         self.wake_signal.open(waker);

@@ -1,7 +1,7 @@
-//! The way into a shard: admission before anything is sent, and the queue that a turn takes from.
+//! The way into a shard: admission before anything is sent, and the queue that a batch takes from.
 //!
 //! ractor's mailboxes are unbounded and first come, first served. So calls wait here, counted, and the actor gets one wake-up
-//! for all of them: an entry to apply never stands behind more than one turn's worth of decisions.
+//! for all of them: an entry to apply never stands behind more than one batch's worth of decisions.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,16 +24,16 @@ use crate::types::limits::{
 pub(crate) struct ShardInbox {
     waiting: Mutex<Waiting>,
     wake_signal: WakeSignal,
-    /// Moving estimate of one deed's cost, in nanoseconds.
+    /// Moving estimate of one command's cost, in nanoseconds.
     write_ns: AtomicU64,
-    /// The replica that stood behind the door last.
+    /// The replica that served the inbox last.
     behind: AtomicU64,
     /// Replicas with lower ids are of a generation that was lost, and so are lower terms.
     founder: AtomicU64,
     term_floor: AtomicU64,
     /// One for each call that may be open: admitted, and not answered.
     places: Arc<Semaphore>,
-    /// Whether a merge is not over, as of what the replica behind the door has applied.
+    /// Whether a merge is not over, as of what the replica behind the inbox has applied.
     merging: AtomicBool,
     /// How many profiles that replica has.
     profiles: AtomicU64,
@@ -79,7 +79,7 @@ impl ShardInbox {
         }
     }
 
-    /// The replica behind the door has applied this.
+    /// The replica behind the inbox has applied this.
     pub(crate) fn note(&self, state: &ShardState) {
         self.merging.store(state.is_merging(), Ordering::Relaxed);
         self.profiles.store(state.profile_count(), Ordering::Relaxed);
@@ -105,17 +105,17 @@ impl ShardInbox {
         Arc::clone(&self.counting).lock_owned().await
     }
 
-    /// Whether a recovered actor stands behind the door, and is not of a generation that was lost.
+    /// Whether a recovered actor serves the inbox, and is not of a generation that was lost.
     pub(crate) fn is_up(&self) -> bool {
         self.wake_signal.is_up() && !self.is_lost()
     }
 
-    /// Whether an actor stands behind the door, whatever it is of.
+    /// Whether an actor serves the inbox, whatever it is of.
     pub(crate) fn is_open(&self) -> bool {
         self.wake_signal.is_up()
     }
 
-    /// A recovered actor stands behind the door from now on, which leads as this replica.
+    /// A recovered actor serves the inbox from now on, which leads as this replica.
     pub(crate) fn open(&self, replica: u64, waker: Waker) {
         self.behind.store(replica, Ordering::SeqCst);
         self.wake_signal.open(waker);
@@ -132,7 +132,7 @@ impl ShardInbox {
         self.founder.load(Ordering::SeqCst)
     }
 
-    /// Whether what stood behind the door last is of a generation that was lost: its answers are none.
+    /// Whether what served the inbox last is of a generation that was lost: its answers are none.
     fn is_lost(&self) -> bool {
         self.behind.load(Ordering::SeqCst) < self.founder()
     }
@@ -289,7 +289,7 @@ impl Waiting {
 pub struct ShardGauges {
     /// Which.
     pub shard: ShardId,
-    /// Calls that wait for its turn.
+    /// Calls that wait in its inbox.
     pub waiting: usize,
     /// Calls admitted and not answered, whatever they wait for.
     pub open: usize,

@@ -74,7 +74,7 @@ pub(crate) enum ShardRequest {
 }
 
 impl ShardRequest {
-    /// How many deeds of about the same cost it is.
+    /// How many commands of about the same cost it is.
     pub(crate) fn writes(&self) -> usize {
         match self {
             ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_) | ShardRequest::Notice(_) => 1,
@@ -218,7 +218,7 @@ impl CustomerEvent {
     }
 }
 
-/// Deeds that need no catalogue: applied in order.
+/// Commands that need no catalogue: applied in order.
 pub(crate) struct WriteRequest {
     pub(crate) ops: Vec<ShardOp>,
     /// `None`: the cluster's own, which does not lapse.

@@ -1,4 +1,4 @@
-//! Wakes an actor once for all that waits at its door. It outlives the actor: what waits is not lost when that is restarted.
+//! Wakes an actor once for all that waits in its inbox. It outlives the actor: what waits is not lost when that is restarted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 /// Wakes the actor.
 pub(crate) type Waker = Arc<dyn Fn() + Send + Sync>;
 
-/// One door's bell.
+/// Wakes the actor that serves one inbox.
 #[derive(Default)]
 pub(crate) struct WakeSignal {
     // Locked to look at it only, never while it is called.
@@ -19,12 +19,12 @@ pub(crate) struct WakeSignal {
 }
 
 impl WakeSignal {
-    /// Whether a recovered actor stands behind the door.
+    /// Whether a recovered actor serves the inbox.
     pub(crate) fn is_up(&self) -> bool {
         self.up.load(Ordering::SeqCst)
     }
 
-    /// A recovered actor stands behind the door from now on; it is woken.
+    /// A recovered actor serves the inbox from now on; it is woken.
     pub(crate) fn open(&self, waker: Waker) {
         *self.lock() = Some(Arc::clone(&waker));
         self.woken.store(true, Ordering::SeqCst);
@@ -39,9 +39,9 @@ impl WakeSignal {
         self.wake_forwarder();
     }
 
-    /// Who is woken from now on while no actor stands behind the door. Only the first is taken.
+    /// Who is woken from now on while no actor serves the inbox. Only the first is taken.
     pub(crate) fn when_closed(&self, forwarder: Waker) {
-        // One courier serves a node for as long as it runs.
+        // One forwarder serves a node for as long as it runs.
         let _ = self.forwarder.set(forwarder);
     }
 

@@ -1,4 +1,4 @@
-//! Cluster time (architecture.md §4): the leader's clock as the newest grant carried it, moved on by the node's own `boottime`.
+//! Cluster time: the leader's clock as the newest grant carried it, moved on by the node's own `boottime`.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -2,7 +2,7 @@
 //! new its catalogue has to be.
 //!
 //! `holder` is every node's side, `granter` the leader's; both are pure, time comes in. `cluster_clock` tells the time that grants
-//! carry. `lease_holder` keeps a node's lease renewed.
+//! carry. `renewal` keeps a node's lease renewed.
 
 mod cluster_clock;
 mod granter;

@@ -14,7 +14,7 @@ use crate::ports::clock::Clock;
 use crate::types::error::Error;
 use crate::types::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
 
-/// See the module.
+/// Holds this node's catalogue lease and keeps it renewed.
 pub(crate) struct LeaseHolder {
     lease: Lease,
     views: Arc<Views>,

@@ -21,7 +21,7 @@ use crate::transport::Peers;
 use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, GENERATION_GRACE_MS, HOSTING_RETRY_MS, HOSTING_ROUND_MS};
 
-/// See the module.
+/// Starts and destroys this node's replicas as the roster says.
 pub(crate) struct Hosting {
     pub(crate) node: u64,
     pub(crate) identity_store: Arc<NodeIdentityStore>,

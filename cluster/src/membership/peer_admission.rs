@@ -1,4 +1,4 @@
-//! Who is let in: nodes that the roster knows by this disk, whose replicas are where they were, and disks that are of no cluster yet.
+//! Admits peers: nodes that the roster knows by this disk and whose replicas are where they were, and disks that are of no cluster yet.
 
 use std::sync::Arc;
 

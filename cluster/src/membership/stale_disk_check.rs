@@ -27,7 +27,7 @@ impl Reach {
     }
 }
 
-/// See the module.
+/// Remembers how far other nodes' replicas had come, to recognise an older copy of a disk.
 #[derive(Default)]
 pub(crate) struct StaleDiskCheck {
     seen: Mutex<BTreeMap<u64, Reach>>,

@@ -1,5 +1,5 @@
-//! A node that may not decide, lacks what others have of the catalogue, or whose clock is wrong, hands over what it leads to nodes that do better (docs/adr/0013); and so does
-//! one that is about to end.
+//! Hands this node's leaderships to healthier nodes when it may not decide, its catalogue is behind, its clock is wrong, or it is about to
+//! end (docs/adr/0013).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Lacking {
     }
 }
 
-/// See the module.
+/// Hands this node's leaderships to others when it cannot serve them.
 #[derive(Clone)]
 pub(crate) struct StepDown {
     pub(crate) lease_holder: Arc<LeaseHolder>,

@@ -43,7 +43,7 @@ impl Sight<'_> {
     }
 }
 
-/// See the module.
+/// Grants catalogue leases for the meta leader.
 pub(super) struct LeaseGranter {
     granter: Granter,
     /// Who waits for the next round.

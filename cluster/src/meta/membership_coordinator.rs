@@ -20,7 +20,7 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::PLANNER_ROUND_MS;
 
-/// What the keeper needs of its node.
+/// The parts of the node that the coordinator uses.
 #[derive(Clone)]
 pub(crate) struct Whereabouts {
     /// What this node says of itself.

@@ -1,4 +1,4 @@
-//! How a command becomes part of a group's log: the one door through which replicated state changes.
+//! How a command becomes part of a group's log: the only way through which replicated state changes.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -128,7 +128,7 @@ impl SnapshotStore {
         offload::call(&*self.offload, Pool::Bulk, load).await.map_err(io::Error::other)?
     }
 
-    /// The pieces of a snapshot, which lies on this shelf afterwards.
+    /// The pieces of a snapshot, which lies in this store afterwards.
     async fn take_in(
         &self,
         meta: &SnapshotMeta,
@@ -178,7 +178,7 @@ pub(super) struct RaftMachine {
 }
 
 impl RaftMachine {
-    /// Over a machine that stands where `snapshot` (the newest on the shelf) says.
+    /// Over a machine that stands where `snapshot` (the newest in the store) says.
     pub(super) fn new(
         machine: AnyStateMachine,
         snapshot_store: SnapshotStore,

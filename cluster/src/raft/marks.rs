@@ -12,7 +12,7 @@ use crate::ports::propose::Pieces;
 use crate::types::limits::MARK_KEPT_MS;
 use crate::types::task;
 
-/// See the module.
+/// The states that a replica keeps for comparison after a mark.
 #[derive(Default)]
 pub(super) struct Marks {
     kept: Mutex<Option<(Position, Pieces)>>,

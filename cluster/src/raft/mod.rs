@@ -4,7 +4,7 @@
 //! and vote in the node's write-ahead log, `machine` stands between openraft and the actor that is the state machine, `replica`
 //! runs one member of a group, and `port` is its propose port. `network` turns openraft's messages into `wire` messages for the
 //! other members, `receiving` answers theirs; `members` changes who they are, `hand_over` who leads; `survey` tells what a replica left,
-//! `source` hands it on to the one that begins its group anew; `marks` keeps states that are to be compared; `gauges` tells how one
+//! `force_recover` hands it on to the one that begins its group anew; `marks` keeps states that are to be compared; `gauges` tells how one
 //! stands; `pace` is how fast snapshots leave a node.
 
 mod appender;

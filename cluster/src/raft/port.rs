@@ -10,7 +10,7 @@ use super::replica::Replica;
 use super::types::{Commands, Results};
 use crate::ports::propose::{Committed, Pending, Propose, Proposed};
 
-/// See the module.
+/// The propose port of a replica.
 pub(crate) struct Port<C, R> {
     replica: Arc<Replica>,
     wrap: fn(Vec<C>) -> Commands,

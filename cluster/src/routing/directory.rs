@@ -47,7 +47,7 @@ struct Heard {
     itself_at: Option<Instant>,
 }
 
-/// See the module.
+/// The leader of each group, as far as this node has heard.
 pub(crate) struct Directory {
     own: u64,
     claims: Mutex<BTreeMap<u64, Heard>>,

@@ -12,7 +12,7 @@ use crate::types::group::Group;
 use crate::types::limits::LEASE_ANSWER_MS;
 use crate::types::task;
 
-/// See the module.
+/// Gets this node's lease from the meta leader: locally, directly or through a relay.
 pub(crate) struct NearestGrantor {
     leader_client: LeaderClient,
     /// Counts relays: one that has no way to the leader either is not asked twice in a row.

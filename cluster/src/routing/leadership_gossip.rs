@@ -1,4 +1,4 @@
-//! Telling every node what this one leads: at once when that changes, and again a few times a second.
+//! Announces to every node which groups this one leads: at once when that changes, and again a few times a second.
 
 use std::sync::Arc;
 use std::time::Duration;

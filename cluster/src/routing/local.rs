@@ -30,7 +30,7 @@ use crate::types::memory::Memory;
 
 use super::failure::Failure;
 
-/// The doors of this node.
+/// The inboxes of this node.
 pub(crate) struct Local {
     pub(crate) shards: Vec<Arc<ShardInbox>>,
     pub(crate) meta: Arc<MetaInbox>,
@@ -148,7 +148,7 @@ impl Local {
         }
     }
 
-    /// Counts over all profiles of a shard, on a copy and outside its turn.
+    /// Counts over all profiles of a shard, on a copy and outside its batch.
     async fn scan(
         &self,
         inbox: &ShardInbox,

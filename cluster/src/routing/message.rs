@@ -76,7 +76,7 @@ pub(crate) struct ToRecover {
 pub(crate) enum ToShard {
     /// The ledger's totals. Safe to lose.
     Notice { generation: u64, messages: Vec<EscrowMessage>, booked: Vec<EscrowReport> },
-    /// Deeds of the cluster's own: fences, recalls.
+    /// Commands of the cluster's own: fences, recalls.
     Order(Vec<ShardOp>),
     /// A share of a tenant's bulk write.
     Write { tenant: TenantId, ops: Vec<ShardOp> },

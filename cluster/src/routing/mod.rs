@@ -63,18 +63,18 @@ enum Answerer {
     Closed,
 }
 
-/// See the module.
+/// Sends a request to the node that leads a group, which may be this one.
 #[derive(Clone)]
 pub(crate) struct LeaderClient {
     pub(crate) local: Arc<Local>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) ways: PeerLinks,
-    /// What answers forwarded calls. It asks this node, and so owns its post: a node that ends lets go of it.
+    /// What answers forwarded calls. It asks this node, and so owns its leader client: a node that ends lets go of it.
     answerer: Arc<Mutex<Answerer>>,
 }
 
 impl LeaderClient {
-    /// Between the doors of this node and those of others.
+    /// Between the inboxes of this node and those of others.
     pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, ways: PeerLinks) -> Self {
         LeaderClient { local, directory, ways, answerer: Arc::default() }
     }
@@ -211,7 +211,7 @@ impl LeaderClient {
         if look >= deadline {
             return false;
         }
-        // Doors open and close without a word to the directory: it is looked again in any case.
+        // Inboxes open and close without a word to the directory: it is looked again in any case.
         let _ = timeout_at(look, changes.changed()).await;
         true
     }

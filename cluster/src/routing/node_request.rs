@@ -1,4 +1,4 @@
-//! What any node may be asked to do, the one that asks too.
+//! Requests that any node serves, the sender included.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the cluster itself left at doors that are not led here is brought to where they are.
+//! Forwards the cluster's own requests that wait in a local inbox to the node that leads the group.
 
 use std::sync::Arc;
 use std::time::Duration;

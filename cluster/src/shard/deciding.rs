@@ -1,4 +1,4 @@
-//! A turn's deeds that need the catalogue: decisions, outcomes, and what is read.
+//! A batch's commands that need the catalogue: decisions, outcomes, and what is read.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -96,7 +96,7 @@ impl ShardLeader {
         if let Some(earlier) = request.call.supersedes
             && first_call(&self.pending.view(&self.state), &id, &request.call, now).is_none()
         {
-            // Given back first, in the same turn: this decision reads the overlay, and so finds the units.
+            // Given back first, in the same batch: this decision reads the overlay, and so finds the units.
             let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
             let op = ShardOp::Release(Release { tenant, customer, decision: earlier, ranks: Vec::new() });
             self.write(op, Origin::Own, leader);

@@ -22,7 +22,7 @@ use crate::inbox::shard_request::Notice;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, SOFT_SHARES};
 
-/// One shard's dealings with the ledger.
+/// One shard's client of the ledger.
 pub(crate) struct EscrowClient {
     shard: ShardId,
     /// Written since the last report.

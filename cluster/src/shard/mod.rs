@@ -1,4 +1,4 @@
-//! A shard: profiles and escrow as one state machine, and the turn of its leader.
+//! A shard: profiles and escrow as one state machine, and the loop of its leader.
 
 mod deciding;
 pub(crate) mod escrow_client;

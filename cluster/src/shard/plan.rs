@@ -1,4 +1,4 @@
-//! Makes the plan of a decision: its answer and what it takes. A short one is made in the shard's turn, a long one on a copy (docs/adr/0043).
+//! Makes the plan of a decision: its answer and what it takes. A short one is made in the shard's batch, a long one on a copy (docs/adr/0043).
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

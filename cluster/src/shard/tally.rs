@@ -1,15 +1,15 @@
-//! One call made of many deeds: answered once, when the last of them is settled.
+//! One call made of many commands: answered once, when the last of them is settled.
 
 use std::sync::{Arc, Mutex};
 
 use crate::inbox::shard_request::Reply;
 use crate::types::error::Error;
 
-/// One deed's part in the count of its call.
+/// One command's part in the count of its call.
 pub(crate) struct Tally {
-    // Shared by the deeds of one call, all of them in one actor's hands: never contended.
+    // Shared by the commands of one call, all of them in one actor's hands: never contended.
     count: Arc<Mutex<Count>>,
-    /// Which of the call's deeds.
+    /// Which of the call's commands.
     index: usize,
 }
 
@@ -23,7 +23,7 @@ struct Count {
 }
 
 impl Tally {
-    /// The parts of a call's `asked` deeds, in order. A call of none is answered at once.
+    /// The parts of a call's `asked` commands, in order. A call of none is answered at once.
     pub(crate) fn of_each(asked: usize, reply: Reply<usize>) -> impl Iterator<Item = Arc<Self>> {
         let mut count = Count { asked, applied: 0, open: asked, tries: 0, refused: Vec::new(), reply: Some(reply) };
         if asked == 0 {
@@ -45,7 +45,7 @@ impl Tally {
         count.close_one();
     }
 
-    /// It is not known what became of one of the deeds; it is tried again.
+    /// It is not known what became of one of the commands; it is tried again.
     pub(crate) fn doubt(&self) {
         if let Some(reply) = &mut self.count.lock().expect("no holder panics").reply {
             reply.doubt();
@@ -57,7 +57,7 @@ impl Tally {
         self.count.lock().expect("no holder panics").reply.as_ref().is_none_or(Reply::is_abandoned)
     }
 
-    /// Counts one more attempt at one of the deeds; says how many there were of each.
+    /// Counts one more attempt at one of the commands; says how many there were of each.
     pub(crate) fn count_try(&self) -> u8 {
         let mut count = self.count.lock().expect("no holder panics");
         count.tries += 1;

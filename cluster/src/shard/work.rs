@@ -1,4 +1,4 @@
-//! What a turn has in its hands: work to do, deeds on their way into the log, answers that wait for it.
+//! The state of a batch: work to do, commands on their way into the log, answers that wait for it.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct PendingCommand {
     pub(super) joined: bool,
 }
 
-/// Who waits for a deed.
+/// Who waits for a command.
 pub(super) enum Origin {
     Decide(Box<DecideRequest>, Box<Raw>),
     Respond(Box<RecordRequest>),

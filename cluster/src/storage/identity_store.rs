@@ -9,7 +9,7 @@ use crate::ports::disk::Disk;
 use crate::ports::offload::{self, Offload, Pool};
 use crate::storage::identity::{self, Belonging, DiskIdentity, IdentityError};
 
-/// See the module.
+/// The node's identity file. A change is durable before it takes effect.
 pub(crate) struct NodeIdentityStore {
     // Held while the disk is written to, so that a later change never lies under an earlier one.
     identity: Mutex<DiskIdentity>,

@@ -45,7 +45,7 @@ pub enum Reads {
     /// A quorum has acknowledged the leader so lately that no other leads yet: costs nothing, and counts on clocks that run evenly.
     #[default]
     Lease,
-    /// A quorum is asked for each turn of reads, after they came: a round trip more, and no clock.
+    /// A quorum is asked for each batch of reads, after they came: a round trip more, and no clock.
     Quorum,
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Largest payload of one log record. Entries are at most 256 KiB (architecture.md §2); the rest is headroom.
+/// Largest payload of one log record. Entries are at most 256 KiB; the rest is headroom.
 pub const LOG_RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Most bytes written and synced together.
 pub const LOG_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -43,7 +43,7 @@ pub const SNAPSHOTS_KEPT: usize = 2;
 /// Longest name of a file on a [`Disk`](crate::ports::disk::Disk).
 pub const FILE_NAME_BYTES_MAX: usize = 100;
 
-/// Most calls that may wait for one shard (architecture.md §3).
+/// Most calls that may wait for one shard.
 pub const SHARD_WAITING_MAX: usize = 256;
 /// Most calls of one shard that are admitted and not answered yet, whatever they wait for.
 pub const SHARD_OPEN_MAX: usize = 4_096;
@@ -53,7 +53,7 @@ pub const WAITERS_SWEEP_MS: u64 = 1_000;
 pub const OWN_RETRY_MS: u64 = 1_000;
 /// Most estimated work that may wait for one shard, in nanoseconds: 5 ms.
 pub const SHARD_WORK_NS_MAX: u64 = 5_000_000;
-/// What the estimate of one deed starts with, in nanoseconds.
+/// What the estimate of one command starts with, in nanoseconds.
 pub const WORK_NS_START: u64 = 20_000;
 /// Share of a shard's room that bulk writes may use, as a divisor.
 pub const BULK_SHARE_DIVISOR: usize = 4;
@@ -65,15 +65,15 @@ pub const RETRY_AFTER_BUSY_MS: u64 = 50;
 pub const RETRY_AFTER_START_MS: u64 = 1_000;
 /// How long a bulk write waits before it asks a busy shard again, in milliseconds.
 pub const BULK_WAIT_MS: u64 = 2;
-/// Calls decided in one turn before the mailbox is looked at again.
+/// Calls decided in one batch before the mailbox is looked at again.
 pub const BATCH_REQUESTS_MAX: usize = 16;
-/// Largest entry that a proposer makes of what is waiting (architecture.md §2).
+/// Largest entry that a proposer makes of what is waiting.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 /// Commands in one entry.
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
 /// Bytes added to each of the commands' own when an entry is made.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// How often a decision is made again because `apply` refused what it takes (architecture.md §3).
+/// How often a decision is made again because `apply` refused what it takes.
 pub const CONTENTION_TRIES: u8 = 3;
 /// How often a call is proposed again because the leader changed or the log refused.
 pub const PROPOSE_TRIES: u8 = 8;
@@ -86,13 +86,13 @@ pub const GENERATION_GRACE_MS: i64 = 5_000;
 pub const SURVEY_MS: u64 = 1_000;
 /// Longest name of who wants a group begun anew.
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
-/// Longest wait of a decision for escrow, in milliseconds (architecture.md §4).
+/// Longest wait of a decision for escrow, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
 /// Caps of one decision that are remembered as missing units.
 pub const MISSES_MAX: usize = 4_096;
 /// A customer is listed before they are erased. A restore takes erasures from this long before its backup.
 pub const ERASURE_SLACK_MS: i64 = 5_000;
-/// Steps of a decision within a shard's turn. One that needs more is made on a background thread.
+/// Steps of a decision within a shard's batch. One that needs more is made on a background thread.
 pub const BATCH_STEPS_MAX: u32 = 20_000;
 /// Rules of one tenant that the metric of exceeded budgets names. Further ones count as `other`.
 pub const OVER_BUDGET_RULES_MAX: usize = 20;
@@ -156,7 +156,7 @@ pub const DRAIN_MS_MAX: u64 = 10_000;
 pub const NODES_MAX: usize = 256;
 /// Removed nodes whose disks are remembered, so that they are not let in again.
 pub const REMOVED_NODES_MAX: usize = 1_024;
-/// Shards whose members are changed at the same time (architecture.md §3).
+/// Shards whose members are changed at the same time.
 pub const SHARDS_MOVING_MAX: usize = 2;
 /// Shards whose leader alone is changed in one round of the planner.
 pub const LEADERS_MOVED_PER_ROUND: usize = 16;
@@ -164,7 +164,7 @@ pub const LEADERS_MOVED_PER_ROUND: usize = 16;
 pub const PLANNER_ROUND_MS: u64 = 200;
 /// A node that was not heard for so long is gone, as far as an operator who removes it is concerned, in milliseconds.
 pub const NODE_GONE_MS: u64 = 2_000;
-/// What a node holds that was not heard for so long is replaced while there is a quorum, in milliseconds (architecture.md §3).
+/// What a node holds that was not heard for so long is replaced while there is a quorum, in milliseconds.
 pub const REPLACE_AFTER_MS: u64 = 600_000;
 /// The most that one look adds to how long a node was not heard: a process that was stopped itself does not count that.
 pub const SILENCE_STEP_MS_MAX: u64 = 1_000;
@@ -204,7 +204,7 @@ pub const DRAIN_POLL_MS: u64 = 5;
 pub const TICK_DUE_MAX: usize = 2_048;
 /// How often a decision is made again because an offer in it was excluded before the answer left the node.
 pub const EXCLUDED_TRIES: u8 = 3;
-/// Commands formed and not yet proposed: beyond, callers wait in the door.
+/// Commands queued and not yet proposed: beyond, callers wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// How soon a call that needs a newer catalogue looks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
@@ -217,7 +217,7 @@ pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 pub const COMMIT_NEWS_MS: u64 = 20;
 /// Writes of one replica that may wait for its writer.
 pub const APPENDS_WAITING_MAX: usize = 256;
-/// Bytes of a snapshot in one message (architecture.md §2).
+/// Bytes of a snapshot in one message.
 pub const SNAPSHOT_PART_BYTES_MAX: usize = 256 * 1024;
 /// So many customers of a shard are listed at a time, and those of the part of it in which they are reached.
 pub const CUSTOMERS_PAGE: usize = 1_000;

@@ -1,6 +1,6 @@
 //! Gives a tenant's costly work a duty cycle while other tenants are busy (docs/limits.md).
 //!
-//! Low priority alone does not protect them: such work also takes the log, the shards' turns and the processors' caches.
+//! Low priority alone does not protect them: such work also takes the log, the shards' batches and the processors' caches.
 //! So a pause follows each piece of work. It grows with the work's duration and with the calls that others made meanwhile.
 //!
 //! Calls about customers differ too much for a threshold: an attacker would stay just below it. So they pay by their processor time.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-/// Timing profile of a cluster (architecture.md §3). All its nodes have the same, and refuse a node that has another: what a leader may
+/// Timing profile of a cluster. All its nodes have the same, and refuse a node that has another: what a leader may
 /// answer without asking rests on how long the others wait before they elect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Timing {

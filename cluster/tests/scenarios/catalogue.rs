@@ -1,4 +1,4 @@
-//! The catalogue's leader in hand: what goes first, what waits, and what never runs in a turn.
+//! The catalogue's leader in hand: what goes first, what waits, and what never runs in a batch.
 
 use std::sync::Arc;
 use std::time::Duration;

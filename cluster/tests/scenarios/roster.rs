@@ -1,4 +1,4 @@
-//! The catalogue's leader as the keeper of the roster: nodes join, operators drain and remove, groups report.
+//! The catalogue's leader as the membership coordinator: nodes join, operators drain and remove, groups report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

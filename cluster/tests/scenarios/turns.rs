@@ -1,4 +1,4 @@
-//! A shard's leader in hand: each turn, each answer of its log and each instant as the test wants it.
+//! A shard's leader in hand: each batch, each answer of its log and each instant as the test wants it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl Bench {
         self.leader.proposed(Proposed::Applied(Committed { position, results }));
     }
 
-    /// Turns and commits until nothing is left to do.
+    /// Runs batches and commits until nothing is left to do.
     fn settle(&mut self) {
         loop {
             let commands = self.run_batch();

@@ -5,7 +5,7 @@ use bincode::{Decode, Encode};
 use crate::keys::CapKey;
 use crate::time::Span;
 
-/// One account's totals from the ledger to a shard (architecture.md §4: cumulative, so loss, doubling and reordering need
+/// One account's totals from the ledger to a shard (cumulative, so loss, doubling and reordering need
 /// nothing more).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowMessage {

@@ -84,7 +84,7 @@ pub enum Op {
         kind: EntityKind,
         /// Its id.
         id: String,
-        /// Also remove what hangs on it (domain.md §2).
+        /// Also remove what hangs on it.
         force: bool,
         /// Whether a shard holds an impression or outcome of it (offers); found by the caller before the command.
         has_history: bool,
@@ -270,7 +270,7 @@ impl EntityKind {
 }
 
 choice! {
-    /// What an API key may do (domain.md §9).
+    /// What an API key may do.
     pub enum Role {
         /// Recommend, respond, release, profiles.
         Channel => "channel",

@@ -1,4 +1,4 @@
-//! Holdout: which customers an experiment withholds offers from (domain.md §4).
+//! Holdout: which customers an experiment withholds offers from.
 
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;

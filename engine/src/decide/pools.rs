@@ -22,7 +22,7 @@ struct Pool {
     left: Vec<u64>,
 }
 
-/// See the module.
+/// The offers that survive the stages, for each spot.
 pub(crate) struct Pools<'a, 'b> {
     case: &'b Case<'a>,
     evaluation: &'b FlowEvaluation<'a>,

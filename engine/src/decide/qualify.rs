@@ -52,7 +52,7 @@ pub(crate) struct FlowEvaluation<'a> {
 }
 
 impl<'a> FlowEvaluation<'a> {
-    /// A track of which only flow and facts are looked at.
+    /// An evaluation of which only flow and facts are looked at.
     pub(crate) fn bare(flow: &'a Flow, world: RequestFacts<'a>) -> Self {
         FlowEvaluation {
             flow,
@@ -303,7 +303,7 @@ fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: &'a [(crate::keys:
     }
 }
 
-/// Finds what fails the hard rules of the track's flow.
+/// Finds what fails the hard rules of the evaluation's flow.
 pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scratch: &mut Scratch) {
     evaluation.fail = scratch.take(case.snapshot.words());
     let creatives = |part: &Part| part.segment.contents.items().len();

@@ -1,5 +1,5 @@
 //! Traces: everything a decision read but the catalogue, and what it came to. With the catalogue of its revision it is decided again
-//! to the same bytes, anywhere (domain.md §10, docs/adr/0019).
+//! to the same bytes, anywhere (docs/adr/0019).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -71,7 +71,7 @@ enum Stored {
     V3(Recorded, Tallies, Vec<(SchemaKey, ReferenceRow)>),
 }
 
-/// See the module.
+/// The inputs and the result of one decision, from which it can be replayed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Trace {
     /// What was read of one shard and one request, and the decision.

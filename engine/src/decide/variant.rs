@@ -1,4 +1,4 @@
-//! Which of several creatives of one offer a customer sees (domain.md §1, creative).
+//! Which of several creatives of one offer a customer sees.
 
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;

@@ -1,4 +1,4 @@
-//! How large an expression may be, and what it may produce (domain.md §3).
+//! How large an expression may be, and what it may produce.
 
 /// Longest source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 4_096;

@@ -1,4 +1,4 @@
-//! Results of an experiment (domain.md §4): what came of treated and of held-out customers, compared.
+//! Results of an experiment: what came of treated and of held-out customers, compared.
 //!
 //! The unit is the customer: each counts once, whatever was proposed how often, and what they brought counts together.
 

@@ -1,4 +1,4 @@
-//! What has been learned from outcomes (domain.md §8): tallies of all shards together, and the propensities and effects that follow from them.
+//! What has been learned from outcomes: tallies of all shards together, and the propensities and effects that follow from them.
 //!
 //! Pure, as everything here: who counts, sends and adds up is told in docs/adr/0020.
 

@@ -1,7 +1,7 @@
 //! P of an offer: how often such a proposition has come to something.
 //!
 //! `P = (k + 10 · prior) / (n + 10)` for n ≥ 1. The prior is that of the offer's category where its n ≥ 20, else that of all offers
-//! where their n ≥ 10, else what a model says, else 0.5; each is smoothed with 10 times the next (domain.md §8).
+//! where their n ≥ 10, else what a model says, else 0.5; each is smoothed with 10 times the next.
 
 use super::index::Index;
 use super::online_regression::OnlineRegressions;

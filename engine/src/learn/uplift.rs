@@ -17,7 +17,7 @@ use crate::profile::strata::{Cohort, Cohorts, StratumKey};
 pub const LEAST: u64 = 100;
 /// How many customers' worth an offer's own rate counts in a stratum.
 const SMOOTHING: f64 = 10.0;
-/// ε: an effect that is certainly smaller is none (domain.md §8).
+/// ε: an effect that is certainly smaller is none.
 const NEGLIGIBLE: f64 = 0.01;
 
 /// What an offer changes, for somebody.

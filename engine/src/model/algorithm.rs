@@ -1,4 +1,4 @@
-//! Models: what is expected of an offer before outcomes tell (domain.md §8, docs/adr/0021) and for whom once they do (docs/adr/0026), and for whom it
+//! Models: what is expected of an offer before outcomes tell (docs/adr/0021) and for whom once they do (docs/adr/0026), and for whom it
 //! changes anything (docs/adr/0024).
 
 use crate::fields::fault::Faults;

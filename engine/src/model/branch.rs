@@ -1,4 +1,4 @@
-//! Nodes that stand for others: conditionals and calls of flows (domain.md §4).
+//! Nodes that stand for others: conditionals and calls of flows.
 
 use crate::fields::record::record;
 use crate::model::flow::{FlowConfig, FlowNode, Node};

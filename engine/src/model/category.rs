@@ -1,4 +1,4 @@
-//! Categories and sub-categories, and the custom-field schema a category gives its offers (domain.md §3, seed 001).
+//! Categories and sub-categories, and the custom-field schema a category gives its offers.
 
 use crate::fields::record::{choice, record};
 use crate::model::{Ref, Status};

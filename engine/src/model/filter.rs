@@ -1,4 +1,4 @@
-//! Filters of flows: conditions on offer, customer and request, joined by and/or to any depth (domain.md §4).
+//! Filters of flows: conditions on offer, customer and request, joined by and/or to any depth.
 
 use bincode::Decode;
 use bincode::de::Decoder;

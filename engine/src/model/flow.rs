@@ -1,4 +1,4 @@
-//! Decision flows: versioned pipelines of nodes (domain.md §4).
+//! Decision flows: versioned pipelines of nodes.
 
 use bincode::de::Decoder;
 use bincode::error::DecodeError;

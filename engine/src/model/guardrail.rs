@@ -1,4 +1,4 @@
-//! Guardrails: what must hold of every candidate of a tenant, whatever the flow (domain.md §4).
+//! Guardrails: what must hold of every candidate of a tenant, whatever the flow.
 
 use crate::fields::record::{choice, record};
 use crate::model::{Percent, Status};

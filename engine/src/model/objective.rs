@@ -1,4 +1,4 @@
-//! Several aims of a flow weighed against each other (domain.md §4, `optimize`).
+//! Several aims of a flow weighed against each other (`optimize`).
 
 use crate::fields::record::record;
 

@@ -1,4 +1,4 @@
-//! Offers: what can be proposed (domain.md §2).
+//! Offers: what can be proposed.
 
 use std::collections::BTreeMap;
 
@@ -315,7 +315,7 @@ record! {
 }
 
 record! {
-    /// Overrides of the tenant's fatigue settings (domain.md §6).
+    /// Overrides of the tenant's fatigue settings.
     pub struct FatigueOverride {
         /// Hours in which an exposure's weight halves, > 0.
         pub half_life_hours: Option<f64> => "halfLifeHours" = None,

@@ -1,4 +1,4 @@
-//! Contact policies: has this profile been contacted too much? (domain.md §4)
+//! Contact policies: has this profile been contacted too much?
 
 use crate::expr::operator::Operator;
 use crate::expr::{Condition, Name};

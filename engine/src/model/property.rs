@@ -1,4 +1,4 @@
-//! Values that a flow puts beside each proposition (domain.md §4, `set_properties`).
+//! Values that a flow puts beside each proposition (`set_properties`).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Qualification rules: may this profile get this offer? (domain.md §4)
+//! Qualification rules: may this profile get this offer?
 
 use crate::expr::operator::{OnMissing, Operator};
 use crate::expr::{Condition, Name, Namespace};

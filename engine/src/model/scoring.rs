@@ -1,4 +1,4 @@
-//! A score by an expression (domain.md §4, method `expression`).
+//! A score by an expression (method `expression`).
 
 use crate::expr::{self, Namespace};
 use crate::fields::record::{choice, record};

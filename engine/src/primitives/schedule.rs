@@ -1,4 +1,4 @@
-//! Opening hours: when an offer may be proposed, and when a contact policy lets contact through (domain.md §2, §4).
+//! Opening hours: when an offer may be proposed, and when a contact policy lets contact through.
 
 use crate::model::policy::ContactWindow;
 use crate::time::{CalendarFrame, Timestamp};

@@ -1,4 +1,4 @@
-//! The arithmetic of scores (domain.md §4), shared by the kernel and the naive evaluation so that both give the same bits.
+//! The arithmetic of scores, shared by the kernel and the naive evaluation so that both give the same bits.
 //!
 //! A score is `exp(Σ w·ln f + ln match + ln fatigue + ln boost)`, summed in exactly that order in `f64`, terms of weight 0
 //! left out. Ranking compares the log-sum; only the answer takes its exp. All transcendental functions are `libm`'s:
@@ -127,7 +127,7 @@ pub fn score(log_score: f64) -> f64 {
     libm::exp(log_score).min(f64::MAX)
 }
 
-/// The fatigue factor `1 / (1 + strength · value)` (domain.md §6).
+/// The fatigue factor `1 / (1 + strength · value)`.
 pub fn fatigue_factor(strength: f64, value: f64) -> f64 {
     1.0 / (1.0 + strength * value)
 }

@@ -57,7 +57,7 @@ pub struct Took {
     pub first_answer: Option<Arc<FirstAnswer>>,
 }
 
-/// See [`Outcome::Responded`]; fields as on the wire (domain.md §5). `recorded` is always true.
+/// See [`Outcome::Responded`]; fields as on the wire. `recorded` is always true.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Responded {
     /// The key was answered before: this is that answer, nothing was counted again.

@@ -1,5 +1,5 @@
 //! Commands of a shard: everything `apply` needs, times, limits and calendar spans included, so that replicas need neither
-//! clock nor catalogue (architecture.md §3, §4).
+//! clock nor catalogue.
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ pub struct Position {
     pub index: u64,
 }
 
-/// The deeds.
+/// The commands.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum ShardOp {
     /// Replace attributes and segments of a profile; `None` leaves that part alone.
@@ -112,9 +112,9 @@ pub enum ShardOp {
     },
     /// Commands are applied as from this feature level on; every node can it.
     Level(Level),
-    /// A deed that metrics look at.
+    /// A command that metrics look at.
     Measured(Box<Measured>),
-    /// A deed that enrols its customer in an experiment.
+    /// A command that enrols its customer in an experiment.
     Enrolled(Box<Enrolled>),
     /// A step of a merge of two profiles.
     Merge(Box<Merge>),
@@ -144,7 +144,7 @@ pub enum ShardOp {
 }
 
 impl ShardOp {
-    /// The same deed, which enrols its customer too if it is a take. Nothing else enrols.
+    /// The same command, which enrols its customer too if it is a take. Nothing else enrols.
     #[must_use]
     pub fn enrolling(self, enrolment: Enrolment) -> Self {
         let measured = match self {

@@ -153,7 +153,7 @@ pub enum EmptyReason {
     Holdout,
 }
 
-/// Distinct offers left after each step, over the union of all slots (domain.md §5).
+/// Distinct offers left after each step, over the union of all slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Funnel {
     /// After status, schedule, exclusion, inventory, collection, creative match.

@@ -1,4 +1,4 @@
-//! What a shard has counted for learning (domain.md §8): propositions shown, and those answered with good news.
+//! What a shard has counted for learning: propositions shown, and those answered with good news.
 
 use std::collections::BTreeMap;
 

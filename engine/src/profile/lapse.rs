@@ -58,7 +58,7 @@ impl Profile {
         self.exposures.push(exposure);
     }
 
-    /// Frees what is empty (most profiles have no dealings most of the time) and notes when something falls due.
+    /// Frees what is empty (most profiles have no interactions most of the time) and notes when something falls due.
     pub(crate) fn tidy(&mut self) {
         self.rows.shrink_to_fit();
         if let Some(interactions) = self.interactions.as_mut() {

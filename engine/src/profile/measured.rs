@@ -1,4 +1,4 @@
-//! Commands around deeds: what happened, with what each metric makes of it, and with the customer's place in an experiment.
+//! Commands that wrap others: what happened, with what each metric makes of it, and with the customer's place in an experiment.
 
 use bincode::{Decode, Encode};
 
@@ -14,7 +14,7 @@ use crate::profile::orders::{Counter, Order};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::trials::Enrolment;
 
-/// A deed, and what metrics count if it is done.
+/// A command, and what metrics count if it is done.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Measured {
     /// What is done.
@@ -25,7 +25,7 @@ pub struct Measured {
     pub gone: Vec<MetricKey>,
 }
 
-/// A deed, and the place in an experiment that its customer takes if it is done.
+/// A command, and the place in an experiment that its customer takes if it is done.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Enrolled {
     /// What is done; metrics may make nothing of it.
@@ -34,7 +34,7 @@ pub struct Enrolled {
     pub enrolments: Vec<Enrolment>,
 }
 
-/// The deeds that metrics look at.
+/// The commands that metrics look at.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MeasuredOp {
     /// A decision that is shown at once.

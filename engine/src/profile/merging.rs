@@ -538,7 +538,7 @@ fn is_sealed(profile: &Profile, merge: MergeId) -> bool {
     away.is_some_and(|away| away.merge == merge && matches!(away.leaving, Leaving::Sealed(_)))
 }
 
-// Kept out of the bytes of dealings, as metrics are.
+// Kept out of the bytes of interactions, as metrics are.
 impl Encode for Merges {
     fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
         Ok(())

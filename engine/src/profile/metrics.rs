@@ -406,7 +406,7 @@ impl<'a> GroupRef<'a> {
     }
 }
 
-// Kept out of the bytes of dealings, which are as they were before there were metrics.
+// Kept out of the bytes of interactions, which are as they were before there were metrics.
 impl Encode for Metrics {
     fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
         Ok(())

@@ -1,4 +1,4 @@
-//! Recording what happened to a proposition (domain.md §5, `respond`).
+//! Recording what happened to a proposition (`respond`).
 
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;

@@ -260,7 +260,7 @@ impl ShardState {
     }
 
     /// Bytes a profile costs beside what the channel sends of it (id, attributes, segments and rows), its place in the
-    /// table included; lists within its dealings are not followed.
+    /// table included; lists within its interactions are not followed.
     pub fn interaction_bytes(&self, id: &ProfileId) -> usize {
         let Some(profile) = self.profile(id) else { return 0 };
         let chunk = &self.chunks[chunk_of(hash_of(&id.tenant, &id.customer.0))];

@@ -1,4 +1,4 @@
-//! One profile: attributes, history and dealings, and the questions a decision asks of them. Sparse: everything here is
+//! One profile: attributes, history and interactions, and the questions a decision asks of them. Sparse: everything here is
 //! what *this* customer has seen or done, so a decision costs what the history costs, not what the catalogue costs.
 //!
 //! Fatigue, recency and every contact policy read the one [`Profile::exposures`] history (docs/adr/0007): there is no second
@@ -27,7 +27,7 @@ use crate::value::Value;
 /// Named values, sorted by symbol.
 pub type Named = Box<[(Symbol, Value)]>;
 
-/// One person: what the shard owns of them (domain.md §7).
+/// One person: what the shard owns of them.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Profile {
     /// `customer.*`, sorted by symbol.
@@ -367,7 +367,7 @@ impl Profile {
         self.exposures.iter().rev().find(|seen| seen.offer == offer).map(Exposure::at)
     }
 
-    /// Unanswered exposures of `offer`, each weighing `2^(-age / half_life)`, summed oldest first (domain.md §6).
+    /// Unanswered exposures of `offer`, each weighing `2^(-age / half_life)`, summed oldest first.
     pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
         let answered = self.answered_at(offer);
         let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);

@@ -1,4 +1,4 @@
-//! What a customer is and did in experiments (domain.md §4): arm, first proposition or ghost of each offer, and what came of them
+//! What a customer is and did in experiments: arm, first proposition or ghost of each offer, and what came of them
 //! within the window that it opened.
 //!
 //! Everything here is said by commands: an [`Enrolment`] opens windows, an outcome is heard in those that are open. Results are
@@ -382,7 +382,7 @@ impl ShardState {
     }
 }
 
-// Kept out of the bytes of dealings, which are as they were before there were results.
+// Kept out of the bytes of interactions, which are as they were before there were results.
 impl Encode for Trials {
     fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
         Ok(())

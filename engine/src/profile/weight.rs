@@ -27,7 +27,7 @@ use crate::profile::trials::{Opened, Participation, Reaction};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Most that dealings within their limits weigh.
+/// Most that interactions within their limits weigh.
 const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + EXPOSURES_PER_PROFILE * size_of::<(Exposure, u32)>()
     + OLDER_PER_PROFILE * size_of::<(Counted, u32)>()

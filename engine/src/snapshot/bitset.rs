@@ -1,4 +1,4 @@
-//! Dense bitsets as slices of `u64`, bit `i` in word `i / 64`. At these sizes they beat compressed ones (architecture.md §7):
+//! Dense bitsets as slices of `u64`, bit `i` in word `i / 64`. At these sizes they beat compressed ones:
 //! ten thousand offers are 157 words.
 //!
 //! Loops over whole bitsets belong here. Each is compiled twice, for AVX2 and for any processor, and its first call picks one

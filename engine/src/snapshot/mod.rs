@@ -1,4 +1,4 @@
-//! The catalogue compiled for deciding: immutable, one per tenant, swapped whole (architecture.md §7).
+//! The catalogue compiled for deciding: immutable, one per tenant, swapped whole.
 //!
 //! A [`Snapshot`] is a large segment of offers, a small one of what changed since, and overlay bits for status and emergency
 //! exclusion; beside them what belongs to the tenant and not to an offer ([`shared`]). [`update`] makes the next snapshot

@@ -217,7 +217,8 @@ struct ThresholdKey {
     missing_passes: bool,
 }
 
-/// See the module. Built by [`Builder`].
+/// An inverted index over the conditions of rules.
+/// Built by [`Builder`].
 #[derive(Clone, Debug, Default)]
 pub struct PredicateIndex {
     thresholds: Arc<[Thresholds]>,

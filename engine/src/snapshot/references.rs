@@ -16,7 +16,8 @@ pub struct ReferenceSource {
     pub fields: Vec<String>,
 }
 
-/// See the module. By number of the source.
+/// The reference tables that a snapshot reads.
+/// By number of the source.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct References(Box<[Reference]>);
 

@@ -1,5 +1,5 @@
 //! A set of offers compiled: positions in descending score, columns by position, bitsets over positions. A snapshot has a
-//! large one and a small one of what changed since (architecture.md §7).
+//! large one and a small one of what changed since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -241,7 +241,8 @@ pub struct TypedContent {
     pub open: Members,
 }
 
-/// See the module. Columns are shared: a clone copies pointers, and a snapshot that differs in some columns has the others
+/// A set of compiled offers.
+/// Columns are shared: a clone copies pointers, and a snapshot that differs in some columns has the others
 /// in common with the last one.
 #[derive(Clone, Debug)]
 pub struct Segment {

@@ -115,7 +115,7 @@ pub struct Route {
     pub(crate) flow: Option<usize>,
 }
 
-/// See the module.
+/// The parts of a snapshot other than its offers.
 #[derive(Clone, Debug)]
 pub struct Shared {
     pub(crate) calendar: Calendar,

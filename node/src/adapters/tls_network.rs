@@ -21,7 +21,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::limits::{PEER_HANDSHAKE_TIMEOUT, PEER_HANDSHAKES_MAX};
 use crate::tls::PeerTls;
 
-/// See the module. Addresses are `host:port`.
+/// The network port over TLS.
+/// Addresses are `host:port`.
 pub struct TlsNetwork {
     address: SocketAddr,
     certificates: Arc<ArcSwap<PeerTls>>,

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a span says which route, node and stage, how long, and what status; nothing that a client sent but its W3C Trace Context.
 //!
-//! Map: here is which calls are followed and how one node continues what another began, [`telling`] the way to the collector.
+//! Map: here is which calls are followed and how one node continues what another began, `exporter` the way to the collector.
 
 pub mod exporter;
 

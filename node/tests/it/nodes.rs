@@ -27,7 +27,8 @@ const NODES_MAX: u16 = 5;
 /// Elections want a core: one cluster at a time.
 pub static ALONE: Mutex<()> = Mutex::const_new(());
 
-/// See the module. Nodes are numbered from 0; the first has founded the cluster.
+/// The processes of a cluster under test.
+/// Nodes are numbered from 0; the first has founded the cluster.
 pub struct Nodes {
     // The processes end before their data goes and another cluster begins.
     running: Vec<Option<Node>>,

@@ -86,7 +86,7 @@ impl SimDisk {
     }
 
     /// Inverts a bit of a file whose name begins so; which file and where, if there is one. Not in what the last sync has added: in a log, nobody
-    /// can tell that from what was being written when the power went (architecture.md §6: there is no mark above it yet).
+    /// can tell that from what was being written when the power went (there is no mark above it yet).
     pub fn rot(&self, prefix: &str, draws: &Draws) -> Option<(String, u64)> {
         let files: Vec<(String, Synced)> = {
             let synced = self.synced.lock().expect("no holder panics");

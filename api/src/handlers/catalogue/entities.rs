@@ -1,4 +1,4 @@
-//! Create, read, update, delete and list: the same for every kind of entity (domain.md §1).
+//! Create, read, update, delete and list: the same for every kind of entity.
 
 use std::sync::Arc;
 

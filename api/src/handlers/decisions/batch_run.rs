@@ -30,7 +30,7 @@ use crate::wire::value::Json;
 /// Whom it is decided for, and what is asked for each.
 pub(super) struct BatchSpec {
     ctx: Arc<RequestContext>,
-    /// Tells the calls of one crowd from those of another.
+    /// Tells the calls of one batch run from those of another.
     id: String,
     segment: Option<Arc<str>>,
     request: Members,
@@ -221,7 +221,7 @@ pub(super) struct Progress {
     pub(super) share: f64,
 }
 
-/// What comes next on the way through a crowd.
+/// The next step of a batch run.
 pub(super) enum Step {
     /// Now and then.
     Progress(Progress),
@@ -235,7 +235,7 @@ pub(super) enum Step {
     Done(Progress),
 }
 
-/// The way through a crowd. What is under way ends when it is dropped.
+/// A batch run in progress. What is under way ends when it is dropped.
 pub(super) struct BatchRun {
     spec: Arc<BatchSpec>,
     /// Where the listings go on, a shard after the other in turn: none has more to do than the others.

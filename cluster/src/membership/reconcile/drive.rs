@@ -76,7 +76,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Contex
 
 struct Stuck;
 
-/// What one loop remembers from turn to turn.
+/// What one loop remembers between its rounds.
 struct Drive {
     group: Group,
     caught_up: CaughtUp,

@@ -1,4 +1,4 @@
-//! The meta leader's turn: changes are tried on a copy of the catalogue, what is accepted is proposed, and a change is
+//! The meta leader's loop: changes are tried on a copy of the catalogue, what is accepted is proposed, and a change is
 //! acknowledged when the snapshot that holds it decides on this node and the shards know what they must.
 //!
 //! Knows neither actors nor logs, as the shard's.
@@ -216,7 +216,7 @@ impl MetaLeader {
         }
     }
 
-    /// The door is closed: whoever came through it before is answered.
+    /// The inbox is closed: whoever came through it before is answered.
     pub(crate) fn turn_away(&self) {
         while let Some(Admitted { request, room: _room }) = self.context.inbox.next_call() {
             request.fail(Error::NotLed { reason: "the catalogue".to_owned() });
@@ -334,7 +334,7 @@ impl MetaLeader {
     }
 }
 
-/// Shuts the doors of shards that were begun anew to what is of a generation before. O(shards that were).
+/// Closes the inboxes of shards that were begun anew to what is of a generation before. O(shards that were).
 fn bar_lost_generations(roster: &Roster, inboxes: &[Arc<ShardInbox>]) {
     for (group, recovery) in roster.recoveries() {
         let Group::Shard(shard) = group else { continue };

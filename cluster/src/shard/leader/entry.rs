@@ -1,4 +1,4 @@
-//! Deeds: foreseen on what is pending, formed into entries, proposed one entry at a time, and begun again where the log did not take them.
+//! Commands: applied speculatively, collected into entries, proposed one entry at a time, and begun again where the log did not take them.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -52,7 +52,7 @@ impl ShardLeader {
         Some((self.in_flight.iter().map(|pending_command| Arc::clone(&pending_command.command)).collect(), leader))
     }
 
-    /// Answers everybody whose entry is under way with what is foreseen.
+    /// Answers everybody whose entry is under way with the speculative outcome.
     pub(super) fn answer_in_flight(&mut self) {
         let take = |pending_command: &mut PendingCommand| {
             (std::mem::replace(&mut pending_command.origin, Origin::Doubted), pending_command.expected.clone())
@@ -71,7 +71,7 @@ impl ShardLeader {
         self.not_applied(formed, reason);
     }
 
-    /// The log wrote nothing of these deeds and never will.
+    /// The log wrote nothing of these commands and never will.
     pub(super) fn not_applied(&mut self, writes: impl IntoIterator<Item = PendingCommand>, reason: &str) {
         let error = Error::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_START_MS };
         for pending_command in writes {
@@ -101,7 +101,7 @@ impl ShardLeader {
                     Some(_) | None => self.start_over(),
                 }
             }
-            // What was formed on top of these deeds is begun again after them.
+            // What was queued on top of these commands is begun again after them.
             Proposed::Refused(Reason::NotLeader(leader)) => {
                 self.back_off();
                 self.follow(leader);
@@ -253,7 +253,7 @@ impl ShardLeader {
         }
     }
 
-    /// Begins deeds again that the log did not take.
+    /// Begins commands again that the log did not take.
     pub(super) fn retry(&mut self, writes: Vec<PendingCommand>) {
         let mut again = VecDeque::new();
         for mut pending_command in writes {
@@ -273,7 +273,7 @@ impl ShardLeader {
         self.redo = again;
     }
 
-    /// Answers whoever waits for an applied deed.
+    /// Answers whoever waits for an applied command.
     pub(super) fn settle(&mut self, origin: Origin, outcome: Outcome) {
         match (origin, outcome) {
             (Origin::Decide(request, raw), outcome) => self.answer_applied_decision(request, raw, outcome),
@@ -307,7 +307,7 @@ impl ShardLeader {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
-    /// `apply` refused, foreseen or in the log.
+    /// `apply` refused, speculatively or in the log.
     pub(in crate::shard) fn reconsider(
         &mut self,
         origin: Origin,

@@ -1,4 +1,4 @@
-//! The leader's turn (architecture.md §3): decide on committed state with everything pending over it, propose what is taken,
+//! The leader's loop: decide on committed state with everything pending over it, propose what is taken,
 //! answer what has committed.
 //!
 //! Knows neither actors nor logs: it is handed asks, entries and what became of proposals, and says what to propose next. It
@@ -149,7 +149,7 @@ impl ShardLeader {
         (self.applied, self.due) = (position, self.state.next_due());
         self.post_evidence();
         if !ours {
-            // Somebody else's entry: what was foreseen on the state before it need not come true.
+            // Somebody else's entry: what was applied speculatively to the state before it need not come true.
             self.start_over();
         }
         if self.leader.is_some() {
@@ -198,7 +198,7 @@ impl ShardLeader {
         let Some(leader) = self.leader else { return false };
         for _ in 0..BATCH_REQUESTS_MAX {
             if self.queued_bytes >= QUEUED_BYTES_MAX {
-                // The log is slower than the callers: they wait in the door, where they are counted.
+                // The log is slower than the callers: they wait in the inbox, where they are counted.
                 return false;
             }
             let Some(work) = self.redo.pop_front().or_else(|| self.context.inbox.next().map(Work::ShardRequest)) else {
@@ -220,7 +220,7 @@ impl ShardLeader {
         self.state.level()
     }
 
-    /// Takes what waits at the door in, to be done when it is confirmed that this replica leads: what comes later is not covered by that.
+    /// Takes what waits in the inbox in, to be done when it is confirmed that this replica leads: what comes later is not covered by that.
     /// Whether there is anything.
     pub(crate) fn stage(&mut self) -> bool {
         if self.is_held_up() {

@@ -104,7 +104,7 @@ impl ShardLeader {
         }
     }
 
-    /// Answers whoever waits for a deed that was not done.
+    /// Answers whoever waits for a command that was not done.
     pub(in crate::shard) fn fail(&mut self, origin: Origin, error: &Error) {
         match origin {
             Origin::Decide(request, _) => request.reply.send(Err(error.clone())),

@@ -154,7 +154,7 @@ pub struct Entry {
 struct Shared {
     index: Index,
     segments: BTreeMap<u64, u64>,
-    /// Also looked at without the lock, in every turn of every shard.
+    /// Also looked at without the lock, in every batch of every shard.
     disk_full: Arc<AtomicBool>,
     failed: Option<String>,
     /// Bytes written since it was opened.

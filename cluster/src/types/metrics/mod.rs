@@ -1,5 +1,5 @@
-//! What operators watch: counted while calls are answered ([`ShardMeter`]), or looked at when somebody asks ([`Gauges`]). What it is
-//! called, and how it is written, is the business of the layer above.
+//! Counters, histograms and stage timers for operators. `inbox::meter` counts a shard's calls with them, `client::gauges` reads the
+//! node's state on demand, and `api` names and formats both.
 //!
 //! Invariant: nothing here is read by whatever decides. (What tenants count of their customers are *behavioural* metrics:
 //! `engine/src/profile/metrics.rs`.)

@@ -8,7 +8,7 @@ use tracing::{Level, Span, debug_span, span_enabled};
 /// What happens to a decision, or what it waits for. A decision that is made again goes through some of them twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// It waits for its shard's turn.
+    /// It waits in its shard's inbox.
     Queue,
     /// It is made.
     Decide,
@@ -52,7 +52,7 @@ pub(crate) struct StageTimer {
     took: Times,
     /// The span of the stage.
     span: Span,
-    /// The span in which the decision was asked for: a shard's turn is in none.
+    /// The span in which the decision was asked for: a shard's batch is in none.
     call: Span,
 }
 

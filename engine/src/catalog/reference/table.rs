@@ -11,7 +11,8 @@ pub type ReferenceRow = Arc<[Value]>;
 /// Rows of a chunk before it is parted.
 const CHUNK_ROWS_MAX: usize = 256;
 
-/// See the module. A clone costs a pointer; a change after it copies the list of chunks and the chunks that it changes, no row.
+/// The rows of a reference schema.
+/// A clone costs a pointer; a change after it copies the list of chunks and the chunks that it changes, no row.
 #[derive(Clone, Debug, Default)]
 pub struct ReferenceTable {
     /// Place of the column that names rows.

@@ -55,7 +55,7 @@ pub(crate) fn restrain(
 /// `left &= !(blocked & !lifted)`.
 fn clear(left: &mut [u64], blocked: &LazyBitset, lifted: &LazyBitset) {
     if lifted.is_blank() {
-        // A blank sheet has no words to clear by.
+        // An unwritten bitset has no words to clear by.
         return bitset::and_not(left, blocked.read());
     }
     bitset::and_not_except(left, blocked.read(), lifted.read());

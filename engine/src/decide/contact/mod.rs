@@ -56,7 +56,7 @@ impl Contact<'_> {
     }
 }
 
-/// Finds what the policies of the track's flow bar in every slot of an answer of `most` propositions or fewer.
+/// Finds what the policies of the evaluation's flow bar in every slot of an answer of `most` propositions or fewer.
 pub(crate) fn look<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>, most: usize, scratch: &mut Scratch) {
     let Some(number) = evaluation.flow.policies else { return };
     let words = case.snapshot.words();
