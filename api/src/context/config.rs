@@ -15,7 +15,7 @@ use crate::limits::REQUEST_TIMEOUT;
 use crate::spans::Spans;
 use crate::tokens::recommendation::TokenKeys;
 
-/// Configuration of [`crate::router`].
+/// Configuration of [`crate::interface()`].
 #[derive(Clone)]
 pub struct Config {
     /// Time of commands and of the expiry of ids.

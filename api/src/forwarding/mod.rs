@@ -1,6 +1,6 @@
 //! Calls about one customer are answered by the node that leads the customer's shard, whichever node is asked.
 //!
-//! A handler says whom its call is about ([`RequestContext::require_leader`]). Where another node leads, the call goes there **whole** and its answer
+//! A handler says whom its call is about (`RequestContext::require_leader`). Where another node leads, the call goes there **whole** and its answer
 //! comes back as bytes: a decision is rendered where it was made. The node that was asked (the *entry*) waits while nobody leads,
 //! and asks again after a link broke if the call may be repeated. A node in between does neither: it answers at once that it
 //! does not lead, or passes the call on if it knows who does and it has been forwarded once only.

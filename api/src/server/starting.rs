@@ -18,7 +18,7 @@ use crate::limits::STARTING_RETRY_AFTER_MS;
 use crate::problem::Problem;
 use crate::server::middleware::label;
 
-/// Answers for a node until its [`crate::router`] can.
+/// Answers for a node until its [`crate::interface()`] can.
 #[derive(Debug)]
 pub struct Starting {
     request_ids: RequestIds,

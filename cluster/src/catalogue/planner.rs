@@ -1,5 +1,5 @@
 //! What should become of the roster, and the next entries towards it: a pure function, so that every leader of the meta group plans the
-//! same. Few groups change at a time; which replicas they get is decided by [`placement`](crate::catalogue::placement).
+//! same. Few groups change at a time; which replicas they get is decided by [`placement`].
 //!
 //! Nodes that are drained or silent give up what they hold, as long as that leaves no group with fewer replicas than there are nodes
 //! for; where it would, they keep it and give up their leaderships only. Nodes that are removed keep nothing.

@@ -107,7 +107,7 @@ impl Config {
 pub enum Durability {
     /// The entry is synced: it outlives a power cut.
     Fsync,
-    /// The entry is written: it outlives the process, and not a power cut. States ([`Log::save_state`]) are synced all the same.
+    /// The entry is written: it outlives the process, and not a power cut. States (`Log::save_state`) are synced all the same.
     Memory,
 }
 

@@ -1,6 +1,6 @@
 //! The expression language: one for computed fields, expression rules, filters and ranking formulas.
 //!
-//! [`parse`] makes an [`Ast`], [`check`] finds the type errors that can be known, [`compile()`] resolves names to slots and
+//! [`parse`] makes an [`Ast`], [`check()`] finds the type errors that can be known, [`compile()`] resolves names to slots and
 //! folds constants into a [`Program`], which evaluates against an [`Environment`] without hashing a name or reading text.
 //! [`compare`] holds the comparisons that rule conditions share with the language.
 //!

@@ -1,6 +1,6 @@
 //! What a shard owns of its profiles, as a pure state machine: commands in, outcomes out.
 //!
-//! [`apply::apply`] runs a [`command::ShardCommand`] on [`writer::StateWriter`]: the committed [`shard::ShardState`], or the leader's
+//! [`apply::apply`] runs a [`command::ShardCommand`] on [`access::StateWriter`]: the committed [`shard::ShardState`], or the leader's
 //! [`pending::Pending`] view of what is proposed and not yet committed. The same code on both, so they agree.
 //!
 //! Invariant: `apply` and what it calls know no catalogue: what they need of it comes in the command. Only [`planning`],

@@ -1,7 +1,7 @@
 //! The catalogue compiled for deciding: immutable, one per tenant, swapped whole.
 //!
 //! A [`Snapshot`] is a large segment of offers, a small one of what changed since, and overlay bits for status and emergency
-//! exclusion; beside them what belongs to the tenant and not to an offer ([`shared`]). [`update`] makes the next snapshot
+//! exclusion; beside them what belongs to the tenant and not to an offer ([`shared`]). `update` makes the next snapshot
 //! from the last one at the cost of the change.
 //!
 //! Invariant: nothing here changes after it is made. Positions never leave a snapshot; what leaves is keys.

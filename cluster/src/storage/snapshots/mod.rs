@@ -10,7 +10,7 @@
 //! kept for each group. The whole-file hash is checked before a byte of it is used; a newest file that fails it is set aside
 //! under a name ending in `.bad`, the older one is used, and the caller is told.
 //!
-//! All calls block: make them on [`Lane::Bulk`](crate::ports::offload::Lane::Bulk).
+//! All calls block: make them on [`Pool::Bulk`](crate::ports::offload::Pool::Bulk).
 
 mod format;
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Models, compiled (docs/adr/0021): what each is here, how estimators add up in [`estimator`], what follows of that from the offers
-//! alone in [`tails`], what a decision makes of it in [`asked`]; models that part customers ([`parting`]) to learn from them: for P in [`learner`], for uplift
-//! in [`strata`].
+//! Models, compiled (docs/adr/0021): what each is here, how estimators add up in `estimator`, what follows of that from the offers
+//! alone in `tails`, what a decision makes of it in `asked`; models that part customers (`parting`) to learn from them: for P in `learner`, for uplift
+//! in `strata`.
 
 mod asked;
 mod estimator;
