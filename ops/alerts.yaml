@@ -1,5 +1,5 @@
-# Alert rules for Prometheus: `rule_files: [alerts.yaml]`, with a scrape job called `proffer` (docs/metrics.md).
-# `promtool check rules alerts.yaml` checks them. What to do about each stands under its name in docs/runbooks.md.
+# Alert rules for Prometheus: `rule_files: [alerts.yaml]`, with a scrape job called `proffer` (docs/reference/metrics.md).
+# `promtool check rules alerts.yaml` checks them. What to do about each stands under its name in docs/operations/runbooks.md.
 groups:
   - name: proffer
     rules:
@@ -9,7 +9,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          runbook: docs/runbooks.md#proffernodedown
+          runbook: docs/operations/runbooks.md#proffernodedown
 
       - alert: ProfferNotReady
         expr: proffer_ready == 0
@@ -17,7 +17,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} runs, and cannot decide everything"
-          runbook: docs/runbooks.md#proffernotready
+          runbook: docs/operations/runbooks.md#proffernotready
 
       # A node that was cut off knows no leader of anything: it counts when all say so.
       - alert: ProfferShardUnled
@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "nobody leads {{ $value }} groups: their customers get no decisions"
-          runbook: docs/runbooks.md#proffershardunled
+          runbook: docs/operations/runbooks.md#proffershardunled
 
       - alert: ProfferNoSpareNode
         expr: max(proffer_spare_nodes) == 0 and count(proffer_ready) > 2
@@ -34,7 +34,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the next node that is lost stops a part of the cluster"
-          runbook: docs/runbooks.md#proffernosparenode
+          runbook: docs/operations/runbooks.md#proffernosparenode
 
       - alert: ProfferPeerLost
         expr: proffer_peer_up == 0
@@ -42,14 +42,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no connection to {{ $labels.node }}"
-          runbook: docs/runbooks.md#profferpeerlost
+          runbook: docs/operations/runbooks.md#profferpeerlost
 
       - alert: ProfferLeadersUnsteady
         expr: max by (shard) (changes(proffer_raft_term[15m])) > 5
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.shard }} has changed its leader {{ $value }} times in 15 minutes"
-          runbook: docs/runbooks.md#profferleadersunsteady
+          runbook: docs/operations/runbooks.md#profferleadersunsteady
 
       # What was in the log five minutes ago is not applied here yet.
       - alert: ProfferReplicaBehind
@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} lacks {{ $value }} entries of group {{ $labels.shard }}"
-          runbook: docs/runbooks.md#profferreplicabehind
+          runbook: docs/operations/runbooks.md#profferreplicabehind
 
       - alert: ProfferNoCatalogueLease
         expr: proffer_catalog_lease == 0
@@ -66,7 +66,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} decides nothing: it holds no catalogue lease"
-          runbook: docs/runbooks.md#proffernocataloguelease
+          runbook: docs/operations/runbooks.md#proffernocataloguelease
 
       - alert: ProfferCatalogueBehind
         expr: proffer_catalog_revision < scalar(max(proffer_catalog_revision offset 1m))
@@ -74,7 +74,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} decides by a catalogue that is older than a minute"
-          runbook: docs/runbooks.md#proffercataloguebehind
+          runbook: docs/operations/runbooks.md#proffercataloguebehind
 
       - alert: ProfferCatalogueBroken
         expr: proffer_catalog_broken_tenants > 0
@@ -82,7 +82,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} tenants are decided for by an older catalogue on {{ $labels.instance }}"
-          runbook: docs/runbooks.md#proffercataloguebroken
+          runbook: docs/operations/runbooks.md#proffercataloguebroken
 
       - alert: ProfferDiskFull
         expr: proffer_log_disk_full == 1
@@ -90,7 +90,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} can write nothing: its disk is full"
-          runbook: docs/runbooks.md#profferdiskfull
+          runbook: docs/operations/runbooks.md#profferdiskfull
 
       - alert: ProfferLogSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(proffer_log_sync_seconds_bucket[5m]))) > 0.05
@@ -98,7 +98,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "one in a hundred syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
-          runbook: docs/runbooks.md#profferlogslow
+          runbook: docs/operations/runbooks.md#profferlogslow
 
       - alert: ProfferShedding
         expr: sum by (instance, queue) (rate(proffer_shed_total[5m])) > 1
@@ -106,7 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} calls a second: too many wait for {{ $labels.queue }}"
-          runbook: docs/runbooks.md#proffershedding
+          runbook: docs/operations/runbooks.md#proffershedding
 
       - alert: ProfferConnectionsRefused
         expr: increase(proffer_http_connections_refused_total[5m]) > 0
@@ -114,7 +114,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no place for some connections"
-          runbook: docs/runbooks.md#profferconnectionsrefused
+          runbook: docs/operations/runbooks.md#profferconnectionsrefused
 
       - alert: ProfferErrors
         expr: sum(rate(proffer_http_responses_total{code=~"5.."}[5m])) / sum(rate(proffer_http_responses_total[5m])) > 0.01
@@ -122,14 +122,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of all requests fail"
-          runbook: docs/runbooks.md#proffererrors
+          runbook: docs/operations/runbooks.md#proffererrors
 
       - alert: ProfferPanic
         expr: increase(proffer_http_panics_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "a request made {{ $labels.instance }} panic"
-          runbook: docs/runbooks.md#profferpanic
+          runbook: docs/operations/runbooks.md#profferpanic
 
       - alert: ProfferDecisionsSlow
         expr: histogram_quantile(0.99, sum by (le) (rate(proffer_http_request_seconds_bucket{route="/api/v1/recommend"}[5m]))) > 0.05
@@ -137,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "one in a hundred recommendations takes {{ $value | humanizeDuration }}"
-          runbook: docs/runbooks.md#profferdecisionsslow
+          runbook: docs/operations/runbooks.md#profferdecisionsslow
 
       - alert: ProfferTableFilling
         expr: max by (tenant, table) (proffer_table_used{table!="traces"} / proffer_table_limit) > 0.8
@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its {{ $labels.table }}"
-          runbook: docs/runbooks.md#proffertablefilling
+          runbook: docs/operations/runbooks.md#proffertablefilling
 
       - alert: ProfferMemoryFilling
         expr: proffer_memory_bytes / proffer_memory_limit_bytes > 0.8
@@ -153,7 +153,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory"
-          runbook: docs/runbooks.md#proffermemoryfilling
+          runbook: docs/operations/runbooks.md#proffermemoryfilling
 
       - alert: ProfferWorkBudgetExceeded
         expr: rate(proffer_work_budget_exceeded_total[5m]) > 0
@@ -161,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.rule }} of {{ $labels.tenant }} takes too much work: calls are refused"
-          runbook: docs/runbooks.md#profferworkbudgetexceeded
+          runbook: docs/operations/runbooks.md#profferworkbudgetexceeded
 
       - alert: ProfferConnectionsFilling
         expr: proffer_http_connections / proffer_http_connections_limit > 0.8
@@ -169,4 +169,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections"
-          runbook: docs/runbooks.md#profferconnectionsfilling
+          runbook: docs/operations/runbooks.md#profferconnectionsfilling

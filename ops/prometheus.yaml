@@ -1,4 +1,4 @@
-# Prometheus for a cluster with TLS: docs/operations.md tells how the files beside it are made.
+# Prometheus for a cluster with TLS: docs/operations/cluster.md tells how the files beside it are made.
 global: {scrape_interval: 15s}
 rule_files: [alerts.yaml]
 scrape_configs:

@@ -1,4 +1,4 @@
-//! Divides a node between tenants (docs/limits.md).
+//! Divides a node between tenants (docs/reference/limits.md).
 //!
 //! A tenant that is alone gets everything. Beside another, it runs a few calls at a time at full priority. The rest of its calls
 //! get the processor time that is left, and its costly calls are throttled.

@@ -1,4 +1,4 @@
-//! `GET /metrics`: what operators watch, in Prometheus' text format. What each is for stands in `docs/metrics.md`, which a test holds to
+//! `GET /metrics`: what operators watch, in Prometheus' text format. What each is for stands in `docs/reference/metrics.md`, which a test holds to
 //! this.
 
 mod encoder;

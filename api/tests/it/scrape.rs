@@ -1,4 +1,4 @@
-//! `/metrics`, and that what is written about it is true: `docs/metrics.md`, the dashboard, the alerts and their runbooks.
+//! `/metrics`, and that what is written about it is true: `docs/reference/metrics.md`, the dashboard, the alerts and their runbooks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -150,7 +150,7 @@ async fn a_node_that_was_cut_off_still_tells_whom_it_knew() {
 #[tokio::test]
 async fn the_page_names_every_metric_with_its_type_and_labels_and_no_other() {
     let scrape = Scrape::of(&busy().await).await;
-    let page = read("docs/metrics.md");
+    let page = read("docs/reference/metrics.md");
     let code = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     let mut documented = BTreeMap::new();
     for row in page.lines().filter(|line| line.starts_with("| `proffer_")) {
@@ -230,12 +230,12 @@ async fn every_alert_asks_for_what_there_is_and_has_a_runbook() {
         let text = |value: &Yaml| value.as_str().unwrap_or_else(|| panic!("{rule:?}")).to_owned();
         let name = text(&rule["alert"]);
         check(&text(&rule["expr"]), &scrape);
-        let anchor = format!("docs/runbooks.md#{}", name.to_lowercase());
+        let anchor = format!("docs/operations/runbooks.md#{}", name.to_lowercase());
         assert_eq!(text(&rule["annotations"]["runbook"]), anchor);
         assert!(["critical", "warning"].contains(&&*text(&rule["labels"]["severity"])), "{name}");
         alerts.push(name);
     }
-    let page = read("docs/runbooks.md");
+    let page = read("docs/operations/runbooks.md");
     let headings: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("## ")).collect();
     assert_eq!(alerts, headings, "in the same order");
 }

@@ -1,4 +1,4 @@
-//! The tenants' use of their quotas, and the node's use of its memory (docs/limits.md).
+//! The tenants' use of their quotas, and the node's use of its memory (docs/reference/limits.md).
 
 use std::sync::Arc;
 use std::time::Duration;

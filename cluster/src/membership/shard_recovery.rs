@@ -190,7 +190,7 @@ fn without_meta(error: Error) -> Error {
         return error;
     }
     let reason = "the catalogue, without which no shard is begun anew; if its majority too is lost for good, see \
-                  recover-meta in docs/operations.md";
+                  recover-meta in docs/operations/recovery.md";
     Error::NotLed { reason: reason.to_owned() }
 }
 
@@ -250,6 +250,6 @@ mod tests {
     #[test]
     fn an_error_for_want_of_the_catalogues_majority_says_what_to_do() {
         let Error::NotLed { reason } = without_meta(crate::routing::not_led("the catalogue")) else { panic!() };
-        assert!(reason.contains("docs/operations.md"), "{reason}");
+        assert!(reason.contains("docs/operations/recovery.md"), "{reason}");
     }
 }

@@ -1,4 +1,4 @@
-//! Gives a tenant's costly work a duty cycle while other tenants are busy (docs/limits.md).
+//! Gives a tenant's costly work a duty cycle while other tenants are busy (docs/reference/limits.md).
 //!
 //! Low priority alone does not protect them: such work also takes the log, the shards' batches and the processors' caches.
 //! So a pause follows each piece of work. It grows with the work's duration and with the calls that others made meanwhile.

@@ -271,7 +271,7 @@ async fn without_the_catalogues_majority_no_shard_is_begun_anew_and_it_is_said_w
         }
     });
     let reason = refused.await.expect("it is refused");
-    assert!(reason.contains("docs/operations.md"), "{reason}");
+    assert!(reason.contains("docs/operations/recovery.md"), "{reason}");
 }
 
 /// The replica of shard 0 that a cluster begins with, and one that is placed later.

@@ -1,4 +1,4 @@
-//! A tenant's quotas, and its use of the catalogue's tables (docs/limits.md).
+//! A tenant's quotas, and its use of the catalogue's tables (docs/reference/limits.md).
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, for_kind};

@@ -1,4 +1,4 @@
-//! Comparisons of values, shared by expressions and conditions (docs/conditions.md).
+//! Comparisons of values, shared by expressions and conditions (docs/reference/conditions.md).
 //!
 //! A comparison is true, false or unknown (`None`), as in SQL. Nothing is converted: different types give unknown.
 

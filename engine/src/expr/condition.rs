@@ -1,4 +1,4 @@
-//! `operator value`: the test that rules, filters, policies and metrics put to one attribute (docs/conditions.md).
+//! `operator value`: the test that rules, filters, policies and metrics put to one attribute (docs/reference/conditions.md).
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Counts the steps of a decision against its budget (docs/limits.md).
+//! Counts the steps of a decision against its budget (docs/reference/limits.md).
 //!
 //! A step is one instruction of an expression, or about as much work. An operation pays before it runs. Once the budget is spent,
 //! everything yields null at once, and the caller discards the result.

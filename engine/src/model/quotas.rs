@@ -1,4 +1,4 @@
-//! The share of a cluster that one tenant may use (docs/limits.md).
+//! The share of a cluster that one tenant may use (docs/reference/limits.md).
 
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
@@ -77,7 +77,7 @@ impl ShardTable {
 /// The use of one table by one tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUse {
-    /// Its name in docs/limits.md.
+    /// Its name in docs/reference/limits.md.
     pub table: &'static str,
     /// Entries or bytes.
     pub used: u64,

@@ -1,4 +1,4 @@
-//! A tenant's use of a shard's tables, and the check against its quotas (docs/limits.md).
+//! A tenant's use of a shard's tables, and the check against its quotas (docs/reference/limits.md).
 
 use std::ops::{Index, IndexMut};
 

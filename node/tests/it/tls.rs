@@ -1,4 +1,4 @@
-//! A cluster that speaks TLS to clients and among its nodes, by the commands of docs/operations.md.
+//! A cluster that speaks TLS to clients and among its nodes, by the commands of docs/operations/tls.md.
 
 use std::path::Path;
 use std::process::{Command, Output};

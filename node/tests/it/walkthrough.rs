@@ -1,4 +1,4 @@
-//! The commands of docs/operations.md that lead from nothing to a cluster, run as they stand there.
+//! The commands of docs/operations/cluster.md that lead from nothing to a cluster, run as they stand there.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -33,7 +33,7 @@ fn elsewhere(script: &str, first: u32) -> String {
 #[ignore = "slow: ops/test-long runs it"]
 async fn the_way_from_nothing_to_a_cluster_with_tls_is_as_the_document_says() {
     let _alone = ALONE.lock().await;
-    let document = include_str!("../../../docs/operations.md");
+    let document = include_str!("../../../docs/operations/cluster.md");
     // Other ports than the usual ones, which somebody may use. What a node listens at for others lies 100 higher.
     let first = 2_000 + std::process::id() % 1_000;
     let script = elsewhere(&commands(document, "From nothing to a cluster"), first);

@@ -1,4 +1,4 @@
-//! Quotas of tenants, and their use (docs/limits.md).
+//! Quotas of tenants, and their use (docs/reference/limits.md).
 
 use std::sync::Arc;
 

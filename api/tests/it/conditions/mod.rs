@@ -1,4 +1,4 @@
-//! The tables of docs/conditions.md are made from the cases that run here. `UPDATE_DOCS=1` writes them.
+//! The tables of docs/reference/conditions.md are made from the cases that run here. `UPDATE_DOCS=1` writes them.
 
 mod functions;
 mod operators;
@@ -12,7 +12,7 @@ fn check_table(name: &str, rows: &[Vec<String>]) {
     let _alone = PAGE.lock();
     let mut lines: Vec<String> = rows.iter().map(|row| format!("| {} |", row.join(" | "))).collect();
     lines.insert(1, format!("|{}", "---|".repeat(rows[0].len())));
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/conditions.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/conditions.md");
     let (page, mark) = (std::fs::read_to_string(path).unwrap(), format!("<!-- {name} -->\n"));
     let (before, rest) = page.split_once(&mark).unwrap();
     let (table, after) = rest.split_once("\n\n").unwrap();

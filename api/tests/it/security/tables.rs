@@ -227,5 +227,8 @@ async fn the_page_of_limits_agrees_with_a_node() {
         let series = format!(r#"proffer_table_limit{{tenant="default",table="{table}"}}"#);
         assert!(metrics.contains(&series), "{series}");
     }
-    assert_eq!(limits, include_str!("../../../../docs/limits.md").lines().filter_map(documented_limit).collect());
+    assert_eq!(
+        limits,
+        include_str!("../../../../docs/reference/limits.md").lines().filter_map(documented_limit).collect()
+    );
 }

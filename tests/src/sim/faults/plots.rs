@@ -215,7 +215,7 @@ impl Faults {
 
     /// A disk is copied; another time everything else is mended for a while, in which the disk is put back to that copy. While others cannot say how
     /// far its node had come, nobody can tell an older copy from a disk that is merely behind: where an operator puts one back, nothing else goes
-    /// wrong (docs/operations.md).
+    /// wrong (docs/operations/storage.md).
     pub(super) fn begin_old_copy(&mut self, world: &mut World, one: usize) -> bool {
         if let Entry::Vacant(place) = self.copies.entry(one) {
             place.insert(Arc::new(world.host(one).disk.copy()));
