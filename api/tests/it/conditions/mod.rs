@@ -31,7 +31,7 @@ fn row(cells: &[&str]) -> Vec<String> {
 async fn the_rules_brought_from_other_tools_decide_as_their_page_says() {
     let shop = Shop::open().await;
     let (_, rules) =
-        include_str!("../../../../docs/bring-your-rules.md").split_once("## The rules in Proffer").unwrap();
+        include_str!("../../../../docs/guide/bring-your-rules.md").split_once("## The rules in Proffer").unwrap();
     let lines: Vec<&str> = rules.lines().filter(|line| line.contains("| `{")).collect();
     assert!(lines.len() > 20);
     for line in lines {
