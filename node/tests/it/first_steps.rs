@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 
-use crate::process::{BINARY, Node};
+use crate::pages::run_examples;
+use crate::process::BINARY;
 
 fn run(line: &str) -> Output {
     Command::new(BINARY).args(line.split_whitespace()).output().expect("the binary runs")
@@ -50,20 +51,9 @@ fn the_demo_fits_100_columns_and_logs_no_warning() {
 }
 
 #[test]
-fn the_readmes_first_calls_and_the_everyday_tasks_work_as_they_stand() {
-    let node = Node::start(None);
+fn the_readmes_first_calls_print_what_it_shows() {
     let section =
         include_str!("../../../README.md").split("\n## ").find(|part| part.starts_with("First calls")).unwrap();
-    let guides = [section, include_str!("../../../docs/everyday-tasks.md")].concat();
-    let blocks: String = guides.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
-    let strict = format!(
-        "set -euo pipefail; curl() {{ command curl --fail-with-body \"$@\"; }}; proffer() {{ '{BINARY}' \"$@\"; }}\n"
-    );
-    let script = strict + &blocks.replace("http://127.0.0.1:7070", &node.url);
-    let directory = tempfile::tempdir().unwrap();
-    let mut bash = Command::new("bash");
-    let output = bash.args(["-c", &script]).current_dir(&directory).env("PROFFER_URL", &node.url).output().unwrap();
-    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success() && said.contains("\"duplicate\":false") && said.contains("2 proposed"), "{said}");
-    assert!(said.contains("Hi Ann, you save 4,90 €."), "{said}");
+    assert!(section.contains("```sh\n") && section.contains("```output\n"), "{section}");
+    run_examples(section).unwrap_or_else(|failure| panic!("README.md, First calls: {failure}"));
 }

@@ -17,6 +17,7 @@ mod malformed;
 mod minority;
 mod nodes;
 mod open_bandit;
+mod pages;
 mod process;
 mod race;
 mod recovery;
