@@ -89,7 +89,7 @@ impl Calendar {
         Some(Calendar { zone: bundled().get(zone_name).ok()?, week_start: self.week_start })
     }
 
-    /// What the clock on the wall shows at `at`, and the periods around it.
+    /// Returns the local wall-clock time at `at` and the periods that contain it.
     pub fn frame(&self, at: Timestamp) -> CalendarFrame {
         let local = self.local(at);
         let day = self.span_of(Period::Day, local.date());

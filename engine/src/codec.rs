@@ -22,7 +22,7 @@ const FULL_WIDTH: Configuration<LittleEndian, Fixint> = bincode::config::standar
 /// Items of a list take up to this many times what they claim once they are read (a `Value::Null` 24 bytes instead of 4).
 const ITEM_GROWTH_MAX: usize = 8;
 
-/// Why bytes could not be read as the type asked for.
+/// The reason why bytes could not be decoded as the requested type.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot decode {what}: {reason}")]
 pub struct DecodeError {
@@ -59,7 +59,7 @@ pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> V
     bytes
 }
 
-/// What [`decode`] counts a value for, once it is read. O(size), without memory.
+/// Returns the size that [`decode`] counts for a value once it is read. O(size), without allocating.
 pub fn claims<T: Encode>(value: &T) -> usize {
     let mut encoder = EncoderImpl::new(SizeWriter::default(), FULL_WIDTH);
     value.encode(&mut encoder).expect("all stored types are encodable");

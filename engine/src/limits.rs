@@ -35,7 +35,7 @@ pub const ROWS_PER_PROFILE: usize = 100;
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 /// Attribute, column and segment names of a tenant in one shard, whatever its quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
-/// Time for which an erasure is listed for whoever restores a backup.
+/// Time for which an erasure stays listed for use in a restore from backup.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
 /// The largest work budget of a decision that an operator can set, in steps.
 pub const DECISION_STEPS_MAX: u32 = 100_000_000;
@@ -69,7 +69,7 @@ pub const RECEPTION_DAYS: i64 = 30;
 /// Most that one customer's revenue counts for in an experiment, either side of 0, in micro-units: sums of squares over 10^8
 /// customers stay exact.
 pub const TRIAL_REVENUE_MAX: i64 = 1_000_000_000_000_000;
-/// So long an id leads to the profile that its own was merged into.
+/// Time for which the id of a merged profile resolves to the profile it was merged into.
 pub const MERGED_MS: i64 = 30 * DAY_MS;
 /// Profiles merged into one within that time.
 pub const MERGES_PER_PROFILE: usize = 1_000;
@@ -87,7 +87,7 @@ pub const PAST_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 pub const TRAIL_ENTRIES_MAX: usize = 10_000;
 /// Their encoded size at most: they are stored with the catalogue.
 pub const TRAIL_BYTES_MAX: usize = 4 * 1_024 * 1_024;
-/// So many of the things that changed with another stand in its entry of the audit trail.
+/// Maximum number of items that an audit trail entry lists as changed together with its subject.
 pub const TRAIL_ALSO_MAX: usize = 1_000;
 /// Ids in one record of an encoded catalogue.
 pub const IDS_PER_RECORD: usize = 4_096;
@@ -125,7 +125,7 @@ pub const CAPS_MAX: usize = 50;
 pub const SCOPES_MAX: usize = 100;
 /// Custom fields of one category.
 pub const CUSTOM_FIELDS_MAX: usize = 500;
-/// How many computed fields may build on each other, each reading the one before.
+/// Maximum length of a chain of computed fields in which each reads the one before.
 pub const COMPUTED_DEPTH_MAX: usize = 64;
 /// Explicit members of one collection.
 pub const COLLECTION_OFFERS_MAX: usize = 10_000;

@@ -63,8 +63,8 @@ impl Span {
     }
 }
 
-/// What the tenant's clock on the wall shows at one instant, and the periods around it. Computed once per decision (or
-/// reused while [`CalendarFrame::valid`] holds), so that no rule does calendar arithmetic.
+/// The tenant's local time at one instant, and the periods around it. Computed once per decision (or reused while [`CalendarFrame::valid`] holds), so
+/// that no rule does calendar arithmetic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CalendarFrame {
     /// The instants this frame's local fields hold for (one local minute).

@@ -9,8 +9,8 @@ use bincode::{Decode, Encode};
 
 use crate::codec::Nesting;
 
-/// A JSON-shaped value. Numbers are finite `f64` (one number type): whoever constructs a value from
-/// outside refuses NaN and infinities. Cloning is O(1): text, lists and maps are shared.
+/// A JSON-shaped value. Numbers are finite `f64` (one number type): code that constructs a value from external input rejects NaN and infinities.
+/// Cloning is O(1): text, lists and maps are shared.
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub enum Value {
     /// Missing or unknown; spreads through arithmetic and comparison.
@@ -93,7 +93,7 @@ impl Value {
         Value::Map(Arc::new(members))
     }
 
-    /// What kind of value this is, as a word for messages.
+    /// Returns the name of the value's kind, for use in messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Value::Null => "null",

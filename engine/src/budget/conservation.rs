@@ -1,4 +1,4 @@
-//! Whatever a network does to the messages between ledger and shards: no unit is made, none is lost for good.
+//! Conservation of units: no unit is created or permanently lost, whatever the network does to the messages between ledger and shards.
 
 use proptest::prelude::*;
 

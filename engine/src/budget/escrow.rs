@@ -36,10 +36,10 @@ pub struct EscrowAccount {
     soft: Option<SoftTerms>,
 }
 
-/// What a shard tells the ledger of an account. Totals only: it may be lost, doubled or overtaken.
+/// A shard's report to the ledger about an account. It holds only totals, so it may be lost, duplicated or reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowReport {
-    /// Which account.
+    /// The account that the report is about.
     pub account: AccountId,
     /// Largest total of grants received.
     pub granted_seen: u64,
@@ -57,7 +57,7 @@ pub struct EscrowReport {
     pub minted: u64,
     /// Newest terms it has heard of.
     pub version: u32,
-    /// What it has heard that other shards took, while it may count without a unit in hand; `None`: it no longer does.
+    /// Total that other shards took, as far as this shard knows, while it may count without holding a unit; `None`: it no longer may.
     pub soft: Option<u64>,
     /// Log time of the shard when it said so.
     pub as_of: Timestamp,
@@ -97,9 +97,9 @@ impl EscrowAccount {
         account
     }
 
-    /// What a new generation of a shard begins with, whose earlier one was lost in part. What is lost may have spent all that it was
-    /// granted and the ledger does not know to have come back: all of that counts as spent, at `spent_by` at the latest. `known` is what is
-    /// left of the account: of what it says, only what was counted beyond units in hand is believed, for that takes nothing from anybody.
+    /// Creates the account for a new generation of a shard whose previous generation was partly lost. The lost generation may have spent every
+    /// granted unit that the ledger has not seen returned. All those units count as spent, at `spent_by` at the latest. `known` is the surviving copy
+    /// of the account. Of its counts, only the total counted without holding units is trusted, because that takes no units from others.
     pub fn inherit(message: &EscrowMessage, given: Totals, known: Option<&EscrowAccount>, spent_by: Timestamp) -> Self {
         let Totals { granted, returned, minted } = given;
         let mut account =
@@ -153,8 +153,8 @@ impl EscrowAccount {
         self.granted_seen + self.minted - self.returned - self.reserved - self.spent - self.cooling_units()
     }
 
-    /// Of a soft account: what the shard knows to be left of the limit. `None` for a strict one, where [`EscrowAccount::free`]
-    /// is what may be taken.
+    /// Returns how much of a soft account's limit is left, as far as the shard knows. Returns `None` for a strict account, where
+    /// [`EscrowAccount::free`] is the amount that may be taken.
     pub fn left(&self) -> Option<u64> {
         let soft = self.soft?;
         let here = self.granted_seen + self.minted - self.returned;
@@ -253,8 +253,8 @@ impl EscrowAccount {
         self.settle(now);
     }
 
-    /// What time does: cooled units are free again, free units return after the period, and so does a rest that is
-    /// smaller than one action costs, and all that a soft account has no use for. After its period nothing is minted.
+    /// Applies the passage of time. Cooled units become free again. Free units are returned after the period, when they are fewer than one action
+    /// costs, or when a soft account does not need them. Nothing is minted after the period.
     pub fn settle(&mut self, now: Timestamp) {
         while self.cooling.front().is_some_and(|(due, _)| *due <= now) {
             self.cooling.pop_front();
@@ -267,7 +267,7 @@ impl EscrowAccount {
         }
     }
 
-    /// When [`EscrowAccount::settle`] has something to do.
+    /// Returns the time when [`EscrowAccount::settle`] next has work to do.
     pub fn due(&self) -> Option<Timestamp> {
         let moves = self.free() > 0 || self.soft.is_some();
         let end = (moves && self.span.until < Timestamp::FOREVER).then_some(self.span.until);

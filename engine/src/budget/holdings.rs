@@ -1,4 +1,4 @@
-//! All global accounts together: for whoever watches them, and not for whoever decides.
+//! Sums over all global accounts. They serve monitoring, not decisions.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::keys::ShardId;
 /// What shards hold is by their last reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdings {
-    /// How many accounts there are.
+    /// Number of accounts.
     pub accounts: u64,
-    /// Of these, how many have not one action left that somebody could take.
+    /// Number of accounts that have no action left to take.
     pub exhausted: u64,
     /// Actions left with the ledger.
     pub pool: u64,
@@ -59,7 +59,7 @@ impl Holdings {
     }
 }
 
-/// What shards were granted and have not counted: for whoever looks for units that nobody can take.
+/// Units that shards were granted and have not counted. Used to find stranded units.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Grants {
     /// Actions that each shard has, or will have when it hears of them.
@@ -71,7 +71,7 @@ pub struct Grants {
 /// Units on their way to a shard, or reports of them on their way back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Unseen {
-    /// Of which account.
+    /// The account that the units belong to.
     pub account: AccountId,
     /// To which shard.
     pub shard: ShardId,

@@ -39,7 +39,7 @@ pub struct Account {
     version: u32,
 }
 
-/// What an account is opened with.
+/// The parameters with which an account is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Terms {
     /// Units, or micro-units of money.
@@ -54,7 +54,7 @@ pub struct Terms {
     pub soft: bool,
 }
 
-/// Where an account is in its life.
+/// The lifecycle state of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum AccountState {
     /// Units are granted while its period lasts.
@@ -76,7 +76,7 @@ struct Given {
     loose: bool,
 }
 
-/// Why the ledger refused.
+/// The reason why the ledger refused an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerError {
     /// An account is opened once.
@@ -93,7 +93,7 @@ pub enum LedgerError {
     ForeignUnits,
 }
 
-/// Where the units of an account are, as the ledger and the shards see it.
+/// The distribution of an account's units, as the ledger and the shards see it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Whereabouts {
     /// With the ledger; negative after a limit was lowered below what is out, or a soft one was overshot.
@@ -156,7 +156,7 @@ impl Account {
         self.span
     }
 
-    /// Where it is in its life.
+    /// Returns the account's lifecycle state.
     pub fn state(&self) -> AccountState {
         self.state
     }
@@ -176,7 +176,7 @@ impl Account {
         self.pool() < i128::from(self.unit.get())
     }
 
-    /// What the ledger and each shard have told each other.
+    /// Returns the totals that the ledger has exchanged with each shard.
     pub fn totals(&self) -> impl Iterator<Item = (ShardId, Totals)> + '_ {
         self.shards.iter().map(|(shard, given)| {
             let Given { granted, returned_seen, minted_seen, .. } = *given;
@@ -220,7 +220,7 @@ impl Account {
         self.state != AccountState::Open || now >= self.span.until
     }
 
-    /// What `shard` is told of a soft account.
+    /// Returns the terms of a soft account to send to `shard`.
     fn soft_terms(&self, shard: ShardId) -> Option<SoftTerms> {
         if !self.soft {
             return None;
@@ -429,8 +429,7 @@ impl Ledger {
         }
     }
 
-    /// What `shard` has to be told of the account, as totals: may be sent any number of times. `None` if there is no such
-    /// account.
+    /// Returns the message with the account's totals for `shard`. It may be sent any number of times. Returns `None` if there is no such account.
     pub fn message(&self, id: AccountId, shard: ShardId, now: Timestamp) -> Option<EscrowMessage> {
         let account = self.accounts.get(&id)?;
         let others_starve = account.starving.iter().any(|(starving, until)| *starving != shard && now < *until);
@@ -484,14 +483,14 @@ impl Ledger {
         starving.filter(move |(_, until)| now < **until).map(|(shard, _)| *shard)
     }
 
-    /// What a shard was given of an account, as totals; `None` if there is no such account.
+    /// Returns the totals given to a shard from an account, or `None` if there is no such account.
     pub fn given(&self, id: AccountId, shard: ShardId) -> Option<Totals> {
         let given = self.accounts.get(&id)?.shards.get(&shard).copied().unwrap_or_default();
         Some(Totals { granted: given.granted, returned: given.returned_seen, minted: given.minted_seen })
     }
 
-    /// The shard lost its majority for good, and begins anew: what it was granted and is not known to have returned is spent
-    /// ([`EscrowAccount::inherit`]). Totals go on; what the lost generation said of its units and wishes holds no more. O(accounts).
+    /// Starts a new generation of a shard that permanently lost its majority. Units that it was granted and is not known to have returned count as
+    /// spent ([`EscrowAccount::inherit`]). Totals carry over. The lost generation's reports of its units and requests no longer apply. O(accounts).
     pub fn begin_generation(&mut self, shard: ShardId, now: Timestamp) {
         for (id, account) in &mut self.accounts {
             account.starving.remove(&shard);
@@ -525,7 +524,7 @@ impl Ledger {
         closed
     }
 
-    /// Where the account's units are, `shards` telling their own side. `None` if there is no such account.
+    /// Returns the distribution of the account's units, with `shards` supplying the shards' side. Returns `None` if there is no such account.
     pub fn whereabouts<'a>(
         &self,
         id: AccountId,

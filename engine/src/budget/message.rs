@@ -9,7 +9,7 @@ use crate::time::Span;
 /// nothing more).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowMessage {
-    /// Which account.
+    /// The account that the message is about.
     pub account: AccountId,
     /// Total ever granted to this shard.
     pub granted: u64,
@@ -19,7 +19,7 @@ pub struct EscrowMessage {
     pub unit: u64,
     /// Rolling window after which a spent unit is free again; 0 = never.
     pub cooling_ms: i64,
-    /// What the ledger asks back.
+    /// The units that the ledger recalls.
     pub recall: Recall,
     /// The ledger has seen everything settled: the shard may forget the account.
     pub closed: bool,
@@ -29,7 +29,7 @@ pub struct EscrowMessage {
     pub soft: Option<SoftTerms>,
 }
 
-/// What a shard has to know of a soft account to see that it is used up.
+/// The figures that a shard needs to detect that a soft account is exhausted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SoftTerms {
     /// Limit in force, in units or micro-units of money.
@@ -40,7 +40,7 @@ pub struct SoftTerms {
     pub returned_elsewhere: u64,
 }
 
-/// What the ledger asks back of a shard's free units.
+/// The part of a shard's free units that the ledger recalls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Recall {
     /// Nothing.
@@ -59,6 +59,6 @@ pub struct AccountId {
     pub tenant: u32,
     /// Cap.
     pub cap: CapKey,
-    /// Which period, counted from 0; rises, never reused.
+    /// Number of the period, counted from 0. It only increases and is never reused.
     pub ordinal: u32,
 }

@@ -22,22 +22,22 @@ pub struct ApiKey {
     pub id: String,
     /// Display name.
     pub name: String,
-    /// What it may do. They stay: who may replace its secret follows from them.
+    /// The key's roles. They never change, because they determine who may rotate its secret.
     pub roles: Vec<Role>,
-    /// When it was made.
+    /// Time when the key was created.
     pub created_at: Timestamp,
-    /// What lets its holder in.
+    /// The current secret, which authenticates the key's holder.
     pub secret: ApiSecret,
-    /// What did before and still does for a while, the newest first.
+    /// Previous secrets that remain valid for a while, newest first.
     pub earlier: Vec<ApiSecret>,
 }
 
-/// What is stored of a secret.
+/// The stored form of a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ApiSecret {
     /// Its MAC under the cluster's pepper.
     pub mac: [u8; 32],
-    /// When it was made.
+    /// Time when the secret was created.
     pub created_at: Timestamp,
     /// The first instant at which it lets nobody in; [`Timestamp::FOREVER`] if there is none.
     pub until: Timestamp,

@@ -22,7 +22,7 @@ use crate::model::rest::Rest;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
-/// Who makes a change, when, and as which revision.
+/// The author, time and revision of a change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp<'a> {
     pub(crate) actor: &'a Actor,

@@ -6,7 +6,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CapKey, PlacementKey};
 use crate::model::offer::{Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer};
 
-/// Where on the offer a cap is written.
+/// The place on the offer where a cap is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum CapOrigin {
     /// `caps[i]`.
@@ -28,7 +28,7 @@ pub enum CapOrigin {
 pub struct CapDefinition {
     /// Its `capId`: kept while scope, per, window, countOn and placement stay the same under one `key`.
     pub cap: CapKey,
-    /// Where it is written.
+    /// The place on the offer where the cap is defined.
     pub origin: CapOrigin,
     /// Its identity across edits, unique on the offer.
     pub key: String,
@@ -40,15 +40,15 @@ pub struct CapDefinition {
     pub cost: u64,
     /// Stretch of time.
     pub per: CapPer,
-    /// How the stretch moves. `Calendar` for lifetime caps, whose stretch does not.
+    /// The way the time window moves. `Calendar` for lifetime caps, whose window does not move.
     pub window: CapWindow,
-    /// What is counted.
+    /// The event that the cap counts.
     pub count_on: CountOn,
     /// Only propositions in this placement.
     pub placement: Option<PlacementKey>,
     /// Reserve at the decision, or count outcomes only.
     pub enforcement: Enforcement,
-    /// How long a proposition holds its unit; `None`: the channel's or tenant's time.
+    /// Time for which a proposition reserves its unit; `None`: the channel's or tenant's reservation time.
     pub reservation_seconds: Option<u32>,
     /// A profile cap that is younger than its offer. The profile's history counts for it too.
     pub is_backfilled: bool,

@@ -1,4 +1,4 @@
-//! What can be asked of the catalogue, as stored in the log.
+//! Commands to the catalogue, as stored in the log.
 
 use bincode::{Decode, Encode};
 
@@ -18,20 +18,20 @@ pub enum Command {
 /// One write by one actor to one tenant. Time and ids were chosen by the proposer: `apply` invents nothing.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct CommandV1 {
-    /// Whose catalogue.
+    /// The tenant whose catalogue the command addresses.
     pub tenant: TenantId,
-    /// Who asks.
+    /// The actor that issued the command.
     pub actor: Actor,
-    /// When it was proposed; becomes `createdAt` and `updatedAt`.
+    /// Time when the command was proposed; becomes `createdAt` and `updatedAt`.
     pub at: Timestamp,
-    /// What is asked.
+    /// The requested operation.
     pub op: Op,
 }
 
-/// Who makes a change, for the audit log and for writes that need the admin role.
+/// The author of a change. Used for the audit log and for writes that need the admin role.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Actor {
-    /// Name of the API key or system part, or `jwt:` and whom a token names.
+    /// Name of the API key or system component, or `jwt:` followed by the subject of a token.
     pub name: String,
     /// Whether the actor holds the admin role (mandatory offers need it).
     pub admin: bool,
@@ -60,7 +60,7 @@ pub enum Op {
     },
     /// Makes an entity.
     Create {
-        /// Of which kind.
+        /// The kind of the entity.
         kind: EntityKind,
         /// Its id, never used before. Categories ignore it: theirs is `cat_` + slug of the name.
         id: String,
@@ -69,7 +69,7 @@ pub enum Op {
     },
     /// Changes an entity: members given replace the stored ones whole, null resets to the default.
     Update {
-        /// Of which kind.
+        /// The kind of the entity.
         kind: EntityKind,
         /// Its id.
         id: String,
@@ -80,7 +80,7 @@ pub enum Op {
     },
     /// Removes an entity.
     Delete {
-        /// Of which kind.
+        /// The kind of the entity.
         kind: EntityKind,
         /// Its id.
         id: String,
@@ -119,7 +119,7 @@ pub enum Op {
     DeleteRows {
         /// Id of the schema.
         schema: String,
-        /// What the row is named by; `None`: all of them.
+        /// Name of the row to delete; `None`: all rows.
         name: Option<String>,
     },
     /// Gives an API key another secret.
@@ -154,13 +154,13 @@ pub struct NewApiKey {
     pub id: String,
     /// Display name.
     pub name: String,
-    /// What it may do.
+    /// The key's roles.
     pub roles: Vec<Role>,
     /// MAC of its secret under the cluster's pepper.
     pub mac: [u8; 32],
     /// The first instant at which it lets nobody in; [`Timestamp::FOREVER`] if there is none.
     pub expires_at: Timestamp,
-    /// A start brings it from a file, and may again: it is not taken anew once it is revoked.
+    /// Whether the key is loaded from a file at startup. A later start may load it again, but a revoked key is not recreated.
     pub is_from_file: bool,
 }
 
@@ -226,7 +226,7 @@ impl EntityKind {
         place.expect("every kind has its place")
     }
 
-    /// What one entity of this kind is called in a sentence.
+    /// Returns the noun for one entity of this kind, for use in a sentence.
     pub fn noun(self) -> &'static str {
         match self {
             EntityKind::Category => "category",
@@ -247,7 +247,7 @@ impl EntityKind {
         }
     }
 
-    /// What ids of this kind begin with, for proposers that make them.
+    /// Returns the prefix of ids of this kind, for proposers that generate ids.
     pub fn id_prefix(self) -> &'static str {
         match self {
             EntityKind::Category => "cat_",
@@ -270,7 +270,7 @@ impl EntityKind {
 }
 
 choice! {
-    /// What an API key may do.
+    /// A role, which determines what an API key may do.
     pub enum Role {
         /// Recommend, respond, release, profiles.
         Channel => "channel",

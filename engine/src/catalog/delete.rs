@@ -23,7 +23,7 @@ use crate::model::policy::{ContactPolicy, MutualExclusion, PolicyConfig};
 use crate::model::rule::{QualificationRule, Scope};
 use crate::model::{Entity, Ref, Status};
 
-/// How a delete is meant.
+/// The options of a deletion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish {
     pub(crate) force: bool,
@@ -55,7 +55,7 @@ pub(crate) fn delete<T: Authored>(
     Ok(Changed { id: id.to_owned(), kind: Some(T::KIND), also, new_caps: Vec::new(), effect })
 }
 
-/// What a deletion takes along.
+/// The dependents that a deletion also affects.
 #[derive(Default)]
 struct Cascade {
     /// Deleted with the target.
@@ -69,7 +69,7 @@ struct Done {
     effect: Vec<Touched>,
 }
 
-/// What becomes of each user of what is deleted.
+/// The effect of a deletion on an entity that uses the deleted one.
 enum Fate {
     /// It forbids the deletion.
     Blocks,

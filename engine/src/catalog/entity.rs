@@ -1,4 +1,4 @@
-//! What the kinds of entities differ in, as one trait; the transitions are generic over it.
+//! One trait for the differences between entity kinds. The transitions are generic over it.
 
 use std::sync::Arc;
 
@@ -37,10 +37,10 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// A row as it is stored; of an offer, without its caps.
     fn record(row: Arc<Entity<Self::Key, Self>>) -> crate::catalog::stored::Record;
 
-    /// What it can be referenced by, beside its id.
+    /// Returns the name by which the entity can be referenced, besides its id.
     fn name(&self) -> &str;
 
-    /// Where it is in its life.
+    /// Returns the entity's lifecycle status.
     fn status(&self) -> Status;
 
     /// A readable value for each required member: lets the other members be checked when that one is bad.
@@ -57,7 +57,7 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// Checks everything beyond the shape; fills in defaults and turns references into ids.
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings);
 
-    /// What it references. Stored references only: they resolve.
+    /// Returns everything that the entity references. Covers stored references only, which always resolve.
     fn references(&self, tenant: &TenantCatalog) -> Vec<Thing>;
 
     /// Brings derived lookups up to date: tags, keys.
@@ -66,7 +66,7 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// Brings dependent state up to date: caps, typed configs.
     fn settle(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
-    /// What a change from `before` to `after` makes stale. The tenant still, or already, holds what it references.
+    /// Collects what a change from `before` to `after` makes stale. The tenant still, or already, holds everything that the entity references.
     fn touched(
         tenant: &TenantCatalog,
         key: Self::Key,
@@ -178,7 +178,7 @@ macro_rules! for_kind {
 }
 pub(crate) use for_kind;
 
-/// What a check may look at.
+/// The data available to a check.
 pub(crate) struct Context<'a, T: Authored> {
     pub(crate) tenant: &'a TenantCatalog,
     pub(crate) actor: &'a Actor,
@@ -193,7 +193,7 @@ impl<T: Authored> Context<'_, T> {
     }
 }
 
-/// What checks found.
+/// The problems that checks found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// Wrong in itself (400).

@@ -1,5 +1,5 @@
-//! What the last changes of a tenant's catalogue replaced: the way back to what it was, so that decisions can be made again under it, on
-//! every node and after a restart. What was replaced is shared with who still has it; nothing is copied.
+//! The values that recent changes of a tenant's catalogue replaced. They allow an earlier revision to be reconstructed, so that decisions can be
+//! replayed under it, on every node and after a restart. Replaced values are shared with their other holders; nothing is copied.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     steps: VecDeque<Arc<Step>>,
-    /// What all steps claim.
+    /// Total number of bytes that the steps account for.
     bytes: usize,
-    /// What the command under way has replaced.
+    /// The records that the current command has replaced.
     open: Vec<Record>,
 }
 
@@ -37,7 +37,7 @@ struct Step {
     bytes: usize,
 }
 
-/// What is small of a catalogue at a revision.
+/// The revision of a catalogue and its key counters at that revision.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Before {
     revision: Revision,
@@ -58,7 +58,7 @@ pub(crate) struct PastSettings {
 }
 
 impl Before {
-    /// Of a catalogue that is about to change. O(1).
+    /// Captures the state of a catalogue that is about to change. O(1).
     pub(crate) fn of(tenant: &TenantCatalog) -> Self {
         let next = |kind: &EntityKind| for_kind!(*kind, Body => Body::table(tenant).memory().0);
         let next = EntityKind::ALL.iter().map(next).collect();
@@ -134,7 +134,7 @@ impl History {
         Some(())
     }
 
-    /// What is stored of it: each step's beginning, then what was replaced.
+    /// Returns the records to store: for each step its beginning, then the records that it replaced.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         self.steps
             .iter()

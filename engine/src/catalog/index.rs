@@ -1,4 +1,4 @@
-//! What points at what: derived from the tables, kept beside them, never stored.
+//! The index of references. It is derived from the tables, kept beside them and never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -195,7 +195,7 @@ impl Index {
         self.reads.keys().any(|name| wanted(name))
     }
 
-    /// How many different names would be read if these were too.
+    /// Returns the number of distinct names that would be read if `names` were read too.
     pub(crate) fn reads_with(&self, names: &BTreeSet<String>) -> usize {
         self.reads.len() + names.iter().filter(|name| !self.reads.contains_key(*name)).count()
     }

@@ -1,4 +1,4 @@
-//! What reads answer: whole objects, pages of them.
+//! Results of reads: whole objects and pages of them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::limits;
 use crate::model::{Entity, Status};
 use crate::value::Value;
 
-/// Which entities a list shows.
+/// Selects the entities that a list shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Only those in this status.
@@ -34,7 +34,7 @@ pub struct Filter {
 pub struct Page {
     /// Whole objects, in the order they were made.
     pub items: Vec<Value>,
-    /// Where to go on; `None` at the end.
+    /// Cursor of the next page; `None` on the last page.
     pub next_cursor: Option<String>,
 }
 
@@ -44,7 +44,7 @@ pub struct Page {
 pub struct BadCursor;
 
 impl EntityKind {
-    /// What a body of this kind looks like.
+    /// Returns the shape of a body of this kind.
     pub fn shape(self) -> Shape {
         for_kind!(self, Body => Body::shape())
     }

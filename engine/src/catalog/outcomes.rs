@@ -29,12 +29,12 @@ pub const CONVERSION: OutcomeKey = OutcomeKey(2);
 /// The key of `opt_out`.
 pub const OPT_OUT: OutcomeKey = OutcomeKey(4);
 
-/// What the system knows of an outcome type.
+/// The properties of an outcome type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OutcomeType {
     /// Number for state and log.
     pub key: OutcomeKey,
-    /// How it counts as evidence and for fatigue.
+    /// Determines how the outcome counts as evidence and for fatigue.
     pub sentiment: Sentiment,
 }
 
@@ -82,7 +82,7 @@ impl Outcomes {
         format!("outcome {:?} does not exist; the outcomes are {}", shown(word), known.join(", "))
     }
 
-    /// How many custom words have ever been given a key.
+    /// Returns the number of custom outcome names that have ever been assigned a key.
     pub(crate) fn custom_count(&self) -> usize {
         self.custom.len()
     }

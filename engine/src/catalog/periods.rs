@@ -1,5 +1,5 @@
-//! Which account of a calendar cap comes next: contiguous, never overlapping, computed once by the ledger's leader and
-//! committed as instants.
+//! Determines the next account of a calendar cap. Periods are contiguous and never overlap. The ledger's leader computes them once and commits them
+//! as instants.
 
 use crate::budget::ledger::Terms;
 use crate::catalog::caps::CapDefinition;
@@ -17,7 +17,7 @@ pub fn period_of(cap: &CapDefinition) -> Option<Period> {
     }
 }
 
-/// What an account of a global cap is opened with.
+/// Returns the terms with which an account of a global cap is opened.
 pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
     let cooling_ms = match (cap.window, cap.per) {
         (CapWindow::Calendar, CapPer::Lifetime | CapPer::Day | CapPer::Week | CapPer::Month)

@@ -111,7 +111,7 @@ fn said(error: &UnrollError) -> String {
     }
 }
 
-/// What all flows of a tenant together cost every offer and every request. O(flows).
+/// Checks the combined cost of all flows of a tenant per offer and per request. O(flows).
 fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let others = tenant.flows.iter().filter(|row| row.key != flow);
     let others = others.filter_map(|row| tenant.current_version(row.key)).map(|version| &version.config);
@@ -167,7 +167,7 @@ pub(crate) fn names_read(config: &FlowConfig) -> BTreeSet<String> {
     names
 }
 
-/// What a way through a flow scores by.
+/// The scoring used by a path through a flow.
 #[derive(Clone, Copy, PartialEq)]
 enum Scoring<'a> {
     Default,
@@ -339,7 +339,7 @@ fn check_experiment(experiment: &Experiment, faults: &mut Faults) {
     }
 }
 
-/// How many nodes these are with those in their branches.
+/// Returns the number of nodes, including the nodes in their branches.
 fn count(nodes: &[Value]) -> usize {
     nodes.iter().map(|node| 1 + branches_of(node).iter().map(|(_, nodes)| count(nodes)).sum::<usize>()).sum()
 }

@@ -6,7 +6,7 @@ use crate::catalog::command::EntityKind;
 use crate::fields::fault::{Fault, Faults};
 use crate::keys::{OfferKey, Revision};
 
-/// Why a command changed nothing. Encodable, because the proposer may sit on another node.
+/// The reason why a command changed nothing. It is encodable because the proposer may be on another node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
     /// The input is wrong: every fault found, with pointers into the body (400).
@@ -29,9 +29,9 @@ pub enum Refusal {
     /// The entity has another revision than the one expected (412).
     #[error("revision is {actual}, not {expected}")]
     RevisionMismatch {
-        /// What the caller expected.
+        /// The revision that the caller expected.
         expected: Revision,
-        /// What is stored.
+        /// The stored revision.
         actual: Revision,
     },
 }
@@ -65,7 +65,7 @@ impl Refusal {
     }
 }
 
-/// What an accepted command did.
+/// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Changed {
     /// Id of the entity, key or tenant written. For categories this is where the derived id is told.
@@ -74,9 +74,9 @@ pub struct Changed {
     pub kind: Option<EntityKind>,
     /// Other entities made, changed or deleted by the same command: the auto-created category, cascades.
     pub also: Vec<(EntityKind, String)>,
-    /// Of an edited offer: keys of the caps that count from 0 from now on.
+    /// Keys of the caps of an edited offer that count from 0 from now on.
     pub new_caps: Vec<String>,
-    /// What an incremental snapshot compiler has to look at again; empty = nothing that decisions read.
+    /// The parts that an incremental snapshot compiler must revisit. Empty if nothing that decisions read has changed.
     pub effect: Vec<Touched>,
 }
 
@@ -102,8 +102,8 @@ pub enum Touched {
     Overlay(OfferKey),
     /// The columns of one offer, with its creatives, caps and the rules scoped to it. It may be gone.
     Offer(OfferKey),
-    /// What belongs to no single offer: wide rules, policies, slots, collections, categories, flows, settings. Columns of
-    /// offers that follow from it are found by comparing.
+    /// Everything that belongs to no single offer: wide rules, policies, slots, collections, categories, flows, settings. Offer columns that depend
+    /// on these are found by comparison.
     Shared,
     /// More offers than can be listed, or a new tenant.
     Everything,

@@ -70,13 +70,13 @@ pub(crate) enum Record {
     Flow(Arc<Entity<FlowKey, DecisionFlow>>),
     /// A published version of the flow; versions come oldest first.
     Version(FlowKey, Arc<FlowVersion>),
-    /// Of a tenant that has any.
+    /// A guardrail. Present only if the tenant has any.
     Guardrail(Arc<Entity<GuardrailKey, Guardrail>>),
-    /// Of a tenant that has any.
+    /// A behavioral metric. Present only if the tenant has any.
     Metric(Arc<Entity<MetricKey, BehavioralMetric>>),
     /// Right after the tenant, where it is set.
     TracePercent(f64),
-    /// Of a tenant that has any.
+    /// An algorithm model. Present only if the tenant has any.
     Model(Arc<Entity<ModelKey, AlgorithmModel>>),
     /// Rows after this one were replaced by what followed this revision.
     Before(Before),
@@ -86,7 +86,7 @@ pub(crate) enum Record {
     Settings(Box<PastSettings>),
     /// More rows of a reference schema, by key.
     Rows(SchemaKey, Vec<ReferenceRow>),
-    /// How many changes there were, and the hash of the last.
+    /// The number of changes and the hash of the last one.
     Trail(u64, [u8; 32]),
     /// One of the last, oldest first.
     Noted(Arc<TrailEntry>),
@@ -282,7 +282,7 @@ struct Pending {
     guardrails: Vec<Entity<GuardrailKey, Guardrail>>,
     metrics: Vec<Entity<MetricKey, BehavioralMetric>>,
     models: Vec<Entity<ModelKey, AlgorithmModel>>,
-    /// What comes now was replaced.
+    /// Whether the following records are replaced values from the history.
     is_past: bool,
     reference: BTreeMap<SchemaKey, Vec<ReferenceRow>>,
 }

@@ -59,7 +59,7 @@ table_key!(
     ModelKey(u32)
 );
 
-/// What a reference stands for.
+/// The result of resolving a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolved<K> {
     /// Exactly this.
@@ -138,7 +138,7 @@ impl<K: TableKey, T> Table<K, T> {
         }
     }
 
-    /// What an incoming reference stands for: an id, else an exact name.
+    /// Resolves an incoming reference as an id, or else as an exact name.
     pub fn resolve(&self, reference: &Ref) -> Resolved<K> {
         match self.ids.get(reference.0.as_str()) {
             Some(key) => Resolved::Found(*key),
@@ -220,7 +220,7 @@ impl<K: TableKey, T> Table<K, T> {
         Some(row)
     }
 
-    /// What cannot be derived from the rows: the next key and the retired ids.
+    /// Returns the state that cannot be derived from the rows: the next key and the retired ids.
     pub(crate) fn memory(&self) -> (u32, &BTreeSet<String>) {
         (self.next, &self.retired)
     }

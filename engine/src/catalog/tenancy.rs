@@ -92,7 +92,7 @@ fn shown_tenant(id: &TenantId) -> &str {
     crate::catalog::entity::shown(&id.0)
 }
 
-/// What was written is no entity.
+/// Returns the result of a write to something that is not an entity.
 pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Changed {
     Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect }
 }

@@ -39,7 +39,7 @@ use crate::model::settings::Settings;
 use crate::primitives::score::LargestValues;
 use crate::time::Timestamp;
 
-/// What names an offer and is compiled with it.
+/// An entity that refers to an offer and is compiled with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OfferUser {
     /// Its content.
@@ -78,7 +78,7 @@ pub struct TenantCatalog {
     pub(crate) trail: Trail,
 }
 
-/// What a tenant holds beside its tables.
+/// A tenant's state outside its tables.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct TenantState {
     pub(crate) created_at: Timestamp,
@@ -90,7 +90,7 @@ pub(crate) struct TenantState {
     pub(crate) settings_updated_at: Timestamp,
     pub(crate) outcomes: Outcomes,
     pub(crate) api_keys: ApiKeys,
-    /// How many category ids were derived from each slug.
+    /// Number of category ids derived from each slug.
     pub(crate) category_slugs: BTreeMap<String, u32>,
 }
 
@@ -140,7 +140,7 @@ impl TenantCatalog {
         self.state.revision
     }
 
-    /// When the tenant was made.
+    /// Returns the time when the tenant was created.
     pub fn created_at(&self) -> Timestamp {
         self.state.created_at
     }

@@ -1,4 +1,5 @@
-//! Who changed what, when, and what it was before: a chain whose every entry seals all those before it (docs/adr/0031).
+//! The audit trail: the author, time, subject and previous value of each change. It is a chain in which every entry seals all earlier entries
+//! (docs/adr/0031).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
 choice! {
-    /// What was done.
+    /// The action that an audit entry records.
     pub enum Action {
         /// Something was made.
         Create => "create",
@@ -45,19 +46,19 @@ pub struct TrailEntry {
     pub number: u64,
     /// The catalogue revision that it made; one revision may hold several.
     pub revision: Revision,
-    /// When, by cluster time.
+    /// Time of the change, in cluster time.
     pub at: Timestamp,
-    /// Who: the name of an API key, `jwt:` and whom a token names, or a part of the system.
+    /// The author: the name of an API key, `jwt:` followed by the subject of a token, or a system component.
     pub actor: String,
     /// Id of that key.
     pub key: Option<String>,
-    /// What was done.
+    /// The action performed.
     pub action: Action,
     /// To what: the path segment of an entity's kind, `rows`, `settings`, `api-keys` or `tenants`.
     pub kind: String,
     /// Its id.
     pub id: String,
-    /// What else changed with it: kind and id of each, of very many the first.
+    /// Kind and id of each other entity that changed with it. If there are very many, only the first ones are listed.
     pub also: Vec<(EntityKind, String)>,
     /// The members that are other ones now, as they were.
     pub before: Value,
@@ -67,7 +68,7 @@ pub struct TrailEntry {
     pub previous: [u8; 32],
 }
 
-/// What is hashed, by version: a later one keeps the hashes of the earlier.
+/// The hashed content, by version. A later version keeps the hashes of the earlier ones.
 #[derive(Encode)]
 enum Sealed<'a> {
     V1(&'a TrailEntry),
@@ -90,7 +91,7 @@ pub struct Trail {
 }
 
 impl Trail {
-    /// How many changes there were, and the hash of the last.
+    /// Returns the number of changes and the hash of the last one.
     pub fn head(&self) -> (u64, [u8; 32]) {
         (self.count, self.head)
     }
@@ -100,7 +101,7 @@ impl Trail {
         self.entries.back()
     }
 
-    /// Those kept with a number above this, oldest first. O(log n + those taken).
+    /// Returns the retained entries with a number above `number`, oldest first. O(log n + entries taken).
     pub fn after(&self, number: u64) -> impl Iterator<Item = &Arc<TrailEntry>> {
         self.entries.range(self.entries.partition_point(|entry| entry.number <= number)..)
     }
@@ -127,7 +128,7 @@ impl Trail {
     }
 }
 
-/// What a command is about to change, as it is.
+/// Returns the current value of what a command is about to change.
 pub(crate) fn look(tenant: &TenantCatalog, op: &Op) -> Value {
     match op {
         Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) => Value::Null,
@@ -159,7 +160,7 @@ fn shown(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
     found.unwrap_or_default()
 }
 
-/// What is known of a key to everybody who may list it.
+/// Returns the fields of a key that are visible to every caller who may list it.
 fn key_shown(key: &ApiKey) -> Value {
     Value::map([
         ("name", Value::text(&key.name)),
@@ -173,7 +174,7 @@ fn key_shown(key: &ApiKey) -> Value {
 }
 
 impl TenantCatalog {
-    /// Who changed what of this tenant.
+    /// Returns the tenant's audit trail.
     pub fn trail(&self) -> &Trail {
         &self.trail
     }

@@ -13,7 +13,7 @@ use crate::model::flow::{FlowConfig, FlowNode, Node};
 #[derive(Clone, Copy)]
 pub(crate) struct InForce<'a> {
     tenant: &'a TenantCatalog,
-    /// What is about to be in force of a flow.
+    /// A flow and its configuration that is about to come into force.
     next: Option<(FlowKey, &'a FlowConfig)>,
 }
 
@@ -24,11 +24,11 @@ pub(crate) struct Step<'a> {
     pub(crate) flow: FlowKey,
     /// Its place among all nodes of that flow.
     pub(crate) place: u16,
-    /// What it does.
+    /// The node that the step executes.
     pub(crate) node: &'a Node,
 }
 
-/// What comes of unrolling.
+/// The result of unrolling a flow.
 #[derive(Debug, Default)]
 pub(crate) struct Unrolled<'a> {
     /// In the order in which they act.
@@ -39,7 +39,7 @@ pub(crate) struct Unrolled<'a> {
     pub(crate) open: Option<&'a Conditional>,
 }
 
-/// Why a flow cannot be unrolled.
+/// The reason why a flow cannot be unrolled.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum UnrollError {
     /// Flows that call each other, the first one again at the end.
@@ -65,7 +65,7 @@ impl<'a> InForce<'a> {
         InForce { tenant, next: Some((flow, config)) }
     }
 
-    /// What is in force of a flow.
+    /// Returns the flow's configuration in force.
     pub(crate) fn config(&self, flow: FlowKey) -> Option<&'a FlowConfig> {
         match self.next {
             Some((next, config)) if next == flow => Some(config),

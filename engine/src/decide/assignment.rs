@@ -1,4 +1,4 @@
-//! Who goes where when slots share offers so that their scores together are highest: an assignment problem.
+//! Solves the assignment problem: distributes shared offers among slots so that the total score is highest.
 //!
 //! Shared by the kernel and the naive evaluation, like the arithmetic of scores. Solved by augmenting paths of largest gain,
 //! each of which leaves a best choice of one more proposition. Worths are whole numbers, so sums are exact and do not depend on
@@ -63,7 +63,7 @@ pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -
     solving.chosen()
 }
 
-/// What lies between a slot and a thing.
+/// An edge between a slot and a thing that can fill it.
 struct Edge {
     place: usize,
     thing: usize,
@@ -79,7 +79,7 @@ struct Solving {
     taken_by: Vec<Option<usize>>,
 }
 
-/// What leads best to a slot or thing: the gain so far, and the edge.
+/// The best path to a slot or thing: the gain so far, and the edge.
 #[derive(Clone, Copy)]
 struct Reached {
     gain: i128,
@@ -168,7 +168,7 @@ impl Solving {
     }
 }
 
-/// What a candidate is worth in a slot: its score, then that there is one, then its place, then what tells equal ones apart.
+/// Returns the value of a candidate in a slot. In order of significance: its score, that it fills the slot, its rank, and a tie breaker.
 fn worth(candidate: &Candidate, index: usize, slot: u16, largest: f64) -> i128 {
     let share = if largest > 0.0 { candidate.score / largest } else { 0.0 };
     let steps = libm::floor(share * SCORE_STEPS) as i128;

@@ -14,18 +14,18 @@ pub(crate) struct Spotting<'a, 'b> {
     pub(crate) case: &'b Case<'a>,
     pub(crate) evaluation: &'b FlowEvaluation<'a>,
     pub(crate) spot: SlotScope,
-    /// What competes.
+    /// The offers that compete.
     pub(crate) candidate_set: CandidateSet,
     /// The content types that the placement takes, if not all.
     types: Option<&'b [Box<str>]>,
 }
 
-/// Which offers a slot is for.
+/// The set of offers that a slot is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CandidateSet {
     /// All.
     All,
-    /// Those of the collection with this number.
+    /// The offers of the collection with this number.
     Collection(usize),
     /// None: its collection is gone.
     None,
@@ -60,7 +60,7 @@ impl CandidateSet {
     }
 }
 
-/// What an offer would show in a spot.
+/// The content that an offer would show in a spot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Show<'a> {
     /// This.
@@ -185,12 +185,12 @@ impl<'a, 'b> Spotting<'a, 'b> {
         })
     }
 
-    /// What the offer at `global` shows here.
+    /// Returns the content that the offer at `global` shows in this spot.
     pub(crate) fn show(&self, global: u32) -> Show<'b> {
         self.show_by(global, true)
     }
 
-    /// What a fallback offer shows here: rules and the flow's way of matching do not bind it.
+    /// Returns the content that a fallback offer shows in this spot. Rules and the flow's matching mode do not apply to it.
     pub(crate) fn show_fallback(&self, global: u32) -> Show<'b> {
         self.show_with(global, false, PlacementMatchMode::Any)
     }

@@ -34,7 +34,7 @@ pub struct Scratch {
     pub steps: Option<u32>,
 }
 
-/// What a decision read of evidence that is counted apart for customers who are alike: a trace holds no more.
+/// The per-stratum evidence that a decision read, where a stratum is a group of similar customers. A trace holds no other such evidence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StrataRead {
     /// For τ.
@@ -43,13 +43,13 @@ pub struct StrataRead {
     pub learners: Vec<ModelKey>,
 }
 
-/// Whose strata a decision read τ of.
+/// Identifies the strata from which a decision read τ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TauRead {
     /// It did not read τ.
     #[default]
     None,
-    /// Those of this uplift model; without one: of flows that name none.
+    /// The strata of this uplift model; without a model, the strata of flows that name none.
     Of(Option<ModelKey>),
 }
 
@@ -71,7 +71,7 @@ impl Scratch {
         rows
     }
 
-    /// Whose strata the last decision read: a trace of it holds no others.
+    /// Returns the strata that the last decision read. Its trace holds no others.
     pub fn strata(&self) -> StrataRead {
         self.strata.clone()
     }
@@ -144,7 +144,7 @@ impl LazyBitset {
         self.words.clear();
     }
 
-    /// What was written: nothing, or all words.
+    /// Returns the written words: either none or all of them.
     pub(crate) fn read(&self) -> &[u64] {
         &self.words
     }
@@ -169,7 +169,7 @@ pub(crate) struct Seen {
     pub(crate) times: u32,
 }
 
-/// What a decision reads.
+/// The inputs of a decision.
 pub(crate) struct Case<'a> {
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) shared: &'a Shared,
@@ -181,9 +181,9 @@ pub(crate) struct Case<'a> {
     /// The tenant's calendar at that instant, for schedules.
     pub(crate) tenant_frame: &'a CalendarFrame,
     pub(crate) history: History,
-    /// What is known of how offers are received.
+    /// Learned statistics of how customers respond to offers.
     pub(crate) learned: &'a Learned,
-    /// What random draws derive from.
+    /// The seed of random draws.
     pub(crate) seed: u64,
     /// The work budget.
     pub(crate) steps: u32,
@@ -196,7 +196,7 @@ pub(crate) struct Case<'a> {
 pub(crate) struct History {
     /// Distinct offers, by key.
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
-    /// How many impressions are kept.
+    /// Number of impressions kept.
     past: u64,
     /// Whether they are all that counts: no impression has left the history, and no policy holds any.
     complete: bool,
@@ -220,13 +220,13 @@ impl<'a> Case<'a> {
         self.profile.and_then(Profile::bucketing_id).unwrap_or(&self.request.customer)
     }
 
-    /// What the customer's metrics are worth.
+    /// Returns the values of the customer's metrics.
     pub(crate) fn measures(&self) -> Measures<'a> {
         measures(self.snapshot, self.profile, self.request, self.at)
     }
 }
 
-/// What the metrics of a request's customer are worth.
+/// Returns the metric values of a request's customer.
 pub(crate) fn measures<'a>(
     snapshot: &'a Snapshot,
     profile: Option<&'a Profile>,
@@ -312,7 +312,7 @@ impl Case<'_> {
     }
 }
 
-/// Where a proposition would go.
+/// The channel and placement to which a proposition would go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlotScope {
     /// Or NONE.

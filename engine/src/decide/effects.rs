@@ -1,4 +1,4 @@
-//! What a decision takes: units of caps, holds of strict policies, mandatory counts, ghosts, implied impressions.
+//! The effects of a decision: units of caps, holds of strict policies, mandatory counts, ghosts, implied impressions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::snapshot::policies::{Policy, Restraint, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
 use crate::time::{SECOND_MS, Timestamp};
 
-/// What a proposition of the offer at `global` takes: a unit of each strict cap that counts there.
+/// Returns the units that a proposition of the offer at `global` takes: one of each strict cap that counts in this spot.
 pub(crate) fn takes(case: &Case<'_>, global: u32, spot: SlotScope) -> Vec<CapTake> {
     units(case, global, spot, |cap| cap.strict)
 }
@@ -293,8 +293,8 @@ fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, de
     found
 }
 
-/// What a policy counts where it binds a candidate. Nothing is counted by sub-category: strict policies that would have to
-/// are refused when they are written.
+/// Returns what a policy counts when it applies to a candidate. Nothing is counted by sub-category: strict policies that would need this are refused
+/// when they are written.
 fn counted_by(
     case: &Case<'_>,
     evaluation: &FlowEvaluation<'_>,

@@ -18,7 +18,7 @@ use crate::time::DAY_MS;
 /// Steps of finding the reason for one offer, beside one for each wide rule.
 const REASON_STEPS: u64 = 10;
 
-/// Why each offer is not answered: the reason of the slot in which it came furthest, the first of those.
+/// The reason why each offer is not in the response. It comes from the slot in which the offer got furthest, or the first such slot.
 #[derive(Debug)]
 pub(crate) struct Reasons {
     by_position: Vec<Option<RemovalReason>>,

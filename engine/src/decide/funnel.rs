@@ -7,7 +7,7 @@ use crate::snapshot::bitset;
 /// The steps that are counted: candidates, after qualification, after suppression, after contact policies.
 pub(crate) const STEPS: usize = 4;
 
-/// What each step has left so far.
+/// The offers that have survived each step so far.
 pub(crate) enum Counters {
     /// Nothing is counted.
     Off,

@@ -169,7 +169,7 @@ fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a Trial, boo
     global.filter(|(_, control)| *control).or_else(|| flow?.trial.as_ref().map(draw)).or(global)
 }
 
-/// Whose strata τ was looked up in, if it counts on any channel.
+/// Returns the strata in which τ was looked up, if τ counts on any channel.
 fn tau_read(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
     let Some(plan) = evaluation.world.plan.filter(|_| evaluation.world.uplift.get().is_some()) else {
         return TauRead::None;

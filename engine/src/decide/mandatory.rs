@@ -66,7 +66,7 @@ pub(crate) fn admit(
     }
 }
 
-/// Why an offer is not available at all.
+/// Returns the reason why an offer is not available at all.
 pub(crate) fn unavailable(case: &Case<'_>, global: u32) -> RemovalReason {
     let (part, position) = case.locate(global);
     if !part.live.has(position) {

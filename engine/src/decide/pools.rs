@@ -1,4 +1,4 @@
-//! What survives the stages: once per spot, because nothing but the collection tells slots of one spot apart, and it comes
+//! The offers that survive the stages. They are computed once per spot, because slots of one spot differ only in their collection, which is applied
 //! last.
 
 use smallvec::SmallVec;
@@ -17,7 +17,7 @@ use crate::snapshot::{Binding, bitset};
 /// Survivors of one spot, for all slots there.
 struct Pool {
     spot: SlotScope,
-    /// How many slots they are for.
+    /// Number of slots that the pool serves.
     slots: usize,
     left: Vec<u64>,
 }
@@ -26,7 +26,7 @@ struct Pool {
 pub(crate) struct Pools<'a, 'b> {
     case: &'b Case<'a>,
     evaluation: &'b FlowEvaluation<'a>,
-    /// What status, schedule and emergency exclusion leave.
+    /// The offers that pass the status, schedule and emergency exclusion checks.
     pub(crate) available: Vec<u64>,
     pub(crate) counters: Counters,
     /// Whether a global cap has run out.
@@ -97,7 +97,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         self.pools = pools;
     }
 
-    /// Those that compete for a slot; `None` where none may. To be asked once a slot.
+    /// Returns the offers that compete for a slot, or `None` if none may. Call it once per slot.
     pub(crate) fn competing(&mut self, lane: &OpenSlot, scratch: &mut Scratch) -> Option<Vec<u64>> {
         let pool = self.pools.iter_mut().find(|pool| lane.active && pool.spot == lane.spot)?;
         if pool.slots == 1 {

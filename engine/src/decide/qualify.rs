@@ -366,7 +366,7 @@ fn charge_indexed_rules(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) {
     });
 }
 
-/// Bars whom a failing rule binds. Listed offers and creatives are barred by their segment's index.
+/// Bars everything that a failing rule applies to. Listed offers and creatives are barred through their segment's index.
 fn bar(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &Scopes) {
     if evaluation.binds_everything(scopes) {
         evaluation.fail.fill(u64::MAX);

@@ -30,7 +30,7 @@ pub(crate) struct Ranked {
     pub(crate) global: u32,
 }
 
-/// How a slot's survivors are scored.
+/// Scores the offers that survive for a slot.
 pub(crate) struct Scorer<'a, 'b, 'c> {
     pub(crate) spotting: &'c Spotting<'a, 'b>,
     pub(crate) plan_number: usize,
@@ -97,7 +97,8 @@ impl Scorer<'_, '_, '_> {
         best
     }
 
-    /// Where the last of the wanted comes among equals; after all of them if there are not so many yet, or it is of another part.
+    /// Returns the tie-break rank of the last of the `want` best offers. Returns a rank after all others if there are fewer offers so far, or if that
+    /// offer belongs to another part.
     fn last_tie(&self, part: &Part, best: &[Ranked], want: usize) -> u32 {
         let position = best.get(want - 1).and_then(|last| part.position(last.global));
         position.map_or(u32::MAX, |position| part.segment.ties[position as usize])
@@ -115,7 +116,7 @@ impl Scorer<'_, '_, '_> {
         best.insert(place, ranked);
     }
 
-    /// Which comes first.
+    /// Compares two offers by ranking order.
     fn compare(&self, left: &Ranked, right: &Ranked) -> Ordering {
         right.log_score.total_cmp(&left.log_score).then_with(|| {
             let [(part, left), (other, right)] = [left, right].map(|ranked| self.spotting.case.locate(ranked.global));
@@ -340,7 +341,7 @@ impl Scorer<'_, '_, '_> {
         self.plan.formula_terms(program, &OfferFacts::new(&evaluation.world, case.shared, segment, position), &factors)
     }
 
-    /// What objectives make of the offer at `global`, if there are any.
+    /// Returns the score that the objectives give the offer at `global`, if there are any objectives.
     pub(crate) fn optimized(&self, segment: &Segment, global: u32, position: u32) -> Option<f64> {
         self.plan.objectives.as_ref()?;
         let offer = &segment.offers[position as usize].body;

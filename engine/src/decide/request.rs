@@ -1,4 +1,4 @@
-//! What a channel asks, with every name of the catalogue already resolved to its key.
+//! A channel's request, with every catalogue name already resolved to its key.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::value::Value;
 /// One decision asked for.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Request {
-    /// Whose catalogue.
+    /// The tenant whose catalogue is used.
     pub tenant: TenantId,
-    /// For whom.
+    /// The customer to decide for.
     pub customer: CustomerId,
-    /// Where; `None` when the request names no channel (placements and activities bring their own).
+    /// The channel; `None` when the request names no channel (placements and activities bring their own).
     pub channel: Option<ChannelKey>,
     /// The slots to fill, in answer order. Empty: one ranked list without slots.
     pub slots: Vec<SlotRequest>,
@@ -35,15 +35,15 @@ pub struct Request {
     pub exclude_creatives: Vec<CreativeKey>,
     /// Whether one offer may fill several slots.
     pub duplicates: Duplicates,
-    /// How slots share offers; `None`: as the flow says.
+    /// The way slots share offers; `None`: the flow's setting.
     pub arbitration: Option<Arbitration>,
-    /// How much of an explanation to make.
+    /// The level of detail of the explanation.
     pub explain: Explain,
     /// Whether the funnel's counters must be exact (they may be left at zero otherwise).
     pub counters: bool,
 }
 
-/// Where one offer may stand more than once in an answer.
+/// The scope within which one offer may appear more than once in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Duplicates {
     /// Nowhere.
@@ -69,13 +69,13 @@ impl Duplicates {
 /// One slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SlotRequest {
-    /// What names it.
+    /// The target that identifies the slot.
     pub target: SlotTarget,
     /// Most propositions in it, ≥ 1.
     pub limit: u32,
 }
 
-/// What names a slot.
+/// The target that identifies a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum SlotTarget {
     /// A placement: every general offer competes.
@@ -84,7 +84,7 @@ pub enum SlotTarget {
     Activity(ActivityKey),
 }
 
-/// How much of an explanation to make. Explaining never changes what is decided.
+/// The level of detail of an explanation. Explaining never changes the decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Explain {
     /// None.

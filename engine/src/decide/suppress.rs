@@ -14,7 +14,7 @@ use crate::profile::decision::RemovalReason;
 use crate::profile::state::Profile;
 use crate::snapshot::{CapPlan, bitset};
 
-/// What is suppressed in every slot, and what only in some.
+/// The offers suppressed in every slot, and those suppressed only in some slots.
 pub(crate) struct Suppression {
     /// By opt-outs from categories or everything.
     everywhere: LazyBitset,

@@ -22,13 +22,13 @@ use crate::profile::view::{EscrowView, Free, Instant, Subject};
 use crate::snapshot::{Binding, Snapshot};
 use crate::time::{CalendarFrame, Timestamp};
 
-/// What others taking its units again and again leave of a decision.
+/// The part of a decision that remains after other requests have repeatedly taken its units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Contention {
     /// They did not: all of it.
     #[default]
     None,
-    /// What takes no unit.
+    /// Only offers that take no unit remain.
     Units,
     /// Fallback offers: nothing that could be refused.
     Everything,
@@ -74,13 +74,13 @@ enum Stored {
 /// The inputs and the result of one decision, from which it can be replayed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Trace {
-    /// What was read of one shard and one request, and the decision.
+    /// The inputs read from one shard and one request, and the decision.
     pub recorded: Recorded,
     /// Rows that all customers share, of those the ones that were read.
     rows: Vec<(SchemaKey, ReferenceRow)>,
-    /// What P and τ followed from: shared with all that decided by it.
+    /// The learned statistics behind P and τ, shared with all decisions that used them.
     learned: Arc<Learned>,
-    /// What of that is stored for τ.
+    /// The part of the learned statistics that is stored for τ.
     strata: StrataRead,
 }
 
@@ -89,7 +89,7 @@ pub struct Trace {
 pub struct Recorded {
     /// The catalogue it was decided under.
     pub revision: Revision,
-    /// What was asked, with what `apply` refused among its excluded offers.
+    /// The request. Its excluded offers include those that `apply` refused.
     pub request: Request,
     /// Offers that `apply` refused: others had taken their last units.
     pub refused: Vec<OfferKey>,
@@ -97,30 +97,30 @@ pub struct Recorded {
     pub now: Timestamp,
     /// The tenant's calendar around it.
     pub frame: CalendarFrame,
-    /// What random draws derive from.
+    /// The seed of random draws.
     pub seed: u64,
     /// Names of the profile's symbols, which are counted from 0 here.
     names: Vec<Arc<str>>,
     /// The customer, without answered keys; `None` for one never seen.
     profile: Option<Profile>,
-    /// What their metrics counted.
+    /// The counts of the customer's metrics.
     metrics: Vec<Series>,
-    /// What the shard could spend, as far as it was looked at.
+    /// The units that the shard could spend, for the caps that were looked up.
     escrow: Vec<(CapKey, Option<Free>)>,
-    /// What others left of it.
+    /// The part of the decision that remained after contention.
     pub contention: Contention,
-    /// What it came to.
+    /// The resulting decision.
     pub decision: Decision,
 }
 
-/// Where two decisions differ first.
+/// The first difference between two decisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The place, as a path of members.
     pub path: String,
-    /// What the trace has there.
+    /// The value in the trace.
     pub recorded: String,
-    /// What was decided again.
+    /// The value in the replayed decision.
     pub replayed: String,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Noting<'a> {
         Noting { escrow, seen: RefCell::default() }
     }
 
-    /// What was looked up, by cap.
+    /// Returns the values that were looked up, by cap.
     pub fn into_seen(self) -> Vec<(CapKey, Option<Free>)> {
         self.seen.into_inner().into_iter().collect()
     }
@@ -153,7 +153,7 @@ impl EscrowView for Noting<'_> {
 /// An escrow as it was noted.
 struct Noted<'a> {
     seen: &'a [(CapKey, Option<Free>)],
-    /// What a cap has that was not looked up.
+    /// Supplies the free units of a cap that was not looked up.
     unseen: fn(CapKey) -> Option<Free>,
 }
 
@@ -170,20 +170,20 @@ fn plenty(cap: CapKey) -> Option<Free> {
     Some(Free::unlimited(cap))
 }
 
-/// What a decision read beside request and customer.
+/// The inputs of a decision other than the request and the customer.
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// When it was made.
+    /// Time when the decision was made.
     pub at: Instant,
-    /// What random draws derive from.
+    /// The seed of random draws.
     pub seed: u64,
     /// See [`Noting::into_seen`].
     pub escrow: Vec<(CapKey, Option<Free>)>,
     /// Offers that `apply` refused before.
     pub refused: Vec<OfferKey>,
-    /// What others left of it.
+    /// The part of the decision that remained after contention.
     pub contention: Contention,
-    /// What was known of how offers are received.
+    /// The learned statistics of how customers respond to offers, at the time of the decision.
     pub learned: Arc<Learned>,
     /// See [`Scratch::take_rows`].
     pub rows: Vec<(SchemaKey, ReferenceRow)>,
@@ -259,7 +259,7 @@ impl Trace {
         decide(snapshot, subject, &mut binding, &escrow, &self.learned, request, &at, *seed, &mut scratch)
     }
 
-    /// Where `decision` differs from the trace's, if its bytes do.
+    /// Returns where `decision` differs from the traced decision, if their bytes differ.
     pub fn difference(&self, decision: &Decision) -> Option<Difference> {
         if codec::encode(&self.recorded.decision) == codec::encode(decision) {
             return None;
@@ -289,7 +289,7 @@ impl Trace {
         })
     }
 
-    /// What the decision followed from: of strata, which are many, only those that it read.
+    /// Returns the tallies on which the decision was based. Strata are numerous, so only those that it read are included.
     fn tallies(&self) -> Tallies {
         let learned = self.learned.tallies();
         let strata = match self.strata.tau {

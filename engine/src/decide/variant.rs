@@ -1,4 +1,4 @@
-//! Which of several creatives of one offer a customer sees.
+//! Selects which of an offer's creatives a customer sees.
 
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;

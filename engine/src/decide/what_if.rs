@@ -1,5 +1,5 @@
-//! What if: recorded decisions made again under two catalogues, and what that would change. Nothing is read but traces and
-//! catalogues, so nothing can be counted.
+//! What-if analysis: replays recorded decisions under two catalogues and reports the differences. It reads only traces and catalogues, so nothing can
+//! be counted.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use crate::model::offer::{CapScope, CountOn, Enforcement};
 use crate::profile::decision::{Decision, Funnel, PropositionKind};
 use crate::snapshot::Snapshot;
 
-/// What decisions come to together.
+/// Totals over a set of decisions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Totals {
     /// Decisions that propose anything.
     pub filled: u64,
     /// Propositions, fallback ones included.
     pub propositions: u64,
-    /// Of these, fallback ones.
+    /// Number of fallback propositions among these.
     pub fallbacks: u64,
     /// Sum of the scores.
     pub score: f64,
@@ -27,9 +27,9 @@ pub struct Totals {
     pub budget_limited: u64,
     /// Sums of the funnels: `total_candidates`, `after_qualification`, `after_suppression`, `after_contact_policy`.
     pub funnel: [u64; 4],
-    /// How often each offer is proposed.
+    /// Number of times each offer is proposed.
     pub offers: BTreeMap<OfferKey, u64>,
-    /// What the propositions take of each global cap, once they are shown: units, or micro-units of money.
+    /// The amount that the propositions take from each global cap once they are shown: units, or micro-units of money.
     pub units: BTreeMap<CapKey, u64>,
 }
 
@@ -63,12 +63,12 @@ fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
     comes && cap.placement.is_none_or(|only| only == placement)
 }
 
-/// How decisions would move.
+/// A summary of how decisions would change.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
-    /// How many were made again.
+    /// Number of replayed decisions.
     pub decisions: u64,
-    /// How many of them propose other offers, or in another order.
+    /// Number of replayed decisions that propose different offers, or the same offers in a different order.
     pub changed: u64,
     /// As the catalogue is.
     pub before: Totals,
@@ -76,10 +76,10 @@ pub struct Comparison {
     pub after: Totals,
 }
 
-/// What decides.
+/// The catalogue and flow under which decisions are replayed.
 #[derive(Clone, Copy, Debug)]
 pub struct Under<'a> {
-    /// What was authored.
+    /// The catalogue as authored.
     pub catalog: &'a TenantCatalog,
     /// The same, compiled.
     pub snapshot: &'a Snapshot,

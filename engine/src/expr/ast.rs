@@ -40,13 +40,13 @@ impl NodeId {
 /// One node and where it was written.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// What it is.
+    /// The kind of the node.
     pub kind: NodeKind,
-    /// Where: the operator of an operation, the first character of everything else.
+    /// Position in the source: the operator of an operation, or the first character of any other node.
     pub position: Position,
 }
 
-/// What a node is.
+/// The kind of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeKind {
     /// Number, string, boolean or null.
@@ -138,7 +138,7 @@ impl BinaryOperator {
         }
     }
 
-    /// How tightly it binds: `||` least, `* / %` most.
+    /// Returns the operator's precedence: `||` is lowest, `* / %` are highest.
     pub fn precedence(self) -> u8 {
         match self {
             BinaryOperator::Or => LOOSEST,

@@ -8,7 +8,7 @@ use super::functions::Function;
 use super::names::Name;
 use crate::value::Value;
 
-/// What is known of a value. Null is a member of every type.
+/// The static type of a value. Null is a member of every type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Type {
     /// Nothing is known.
@@ -31,7 +31,7 @@ impl Type {
         self == other || matches!(self, Type::Any | Type::Null) || matches!(other, Type::Any | Type::Null)
     }
 
-    /// What a value is that comes from either side.
+    /// Returns the type of a value that may have either type.
     fn join(self, other: Type) -> Type {
         match (self, other) {
             (Type::Null, known) | (known, Type::Null) => known,
@@ -74,7 +74,7 @@ pub struct TypeError {
     pub line: u32,
     /// Character in the line, from 1.
     pub column: u32,
-    /// What is wrong, as a lower-case sentence without a full stop.
+    /// Description of the error, as a lower-case sentence without a full stop.
     pub message: String,
 }
 

@@ -11,7 +11,7 @@ use crate::keys::Slot;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// What a name stands for.
+/// The source that a name resolves to.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
     /// A fact of the request or the profile.
@@ -24,7 +24,7 @@ pub enum Source {
 
 /// Resolves names while compiling.
 pub trait Resolver {
-    /// What `name` stands for. Asked once per occurrence, in the order of the source.
+    /// Resolves `name`. Called once per occurrence, in source order.
     fn resolve(&mut self, name: &Name) -> Source;
 }
 
@@ -142,7 +142,7 @@ pub(super) fn compile_with(ast: &Ast, resolver: &mut dyn Resolver, folding: Fold
     emitter.finish()
 }
 
-/// What compiling knows of a node.
+/// The compiler's knowledge of a node.
 enum Part {
     /// Its value.
     Known(Value),

@@ -19,7 +19,7 @@ use crate::value::Value;
 /// Steps of calling a function, beside those of reading its texts.
 const CALL_STEPS: u64 = 2;
 
-/// Where a program's inputs come from. What is missing is null.
+/// Supplies the inputs of a program. A missing input is null.
 pub trait Environment {
     /// A fact of the request or the profile.
     fn fact(&self, slot: Slot) -> &Value;

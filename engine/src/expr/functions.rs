@@ -75,7 +75,7 @@ pub enum Function {
     Year,
 }
 
-/// What one argument may be.
+/// The types that one argument accepts.
 pub(super) type Accepts = &'static [Type];
 
 const ANYTHING: Accepts = &[Type::Any];
@@ -156,7 +156,7 @@ impl Function {
         }
     }
 
-    /// How many arguments it takes.
+    /// Returns the allowed number of arguments.
     pub fn arity(self) -> RangeInclusive<usize> {
         match self {
             Function::Min | Function::Max | Function::Coalesce | Function::Concat => 1..=usize::MAX,
@@ -184,7 +184,7 @@ impl Function {
         }
     }
 
-    /// What argument `index` may be; null always may.
+    /// Returns the types that argument `index` accepts. Null is always accepted.
     pub(super) fn accepts(self, index: usize) -> Accepts {
         match self {
             Function::Min
@@ -215,7 +215,7 @@ impl Function {
         }
     }
 
-    /// What it yields, or null; `None` for coalesce, which yields what its arguments are.
+    /// Returns the type of the result, which may also be null. Returns `None` for coalesce, whose result has the type of its arguments.
     pub(super) fn yields(self) -> Option<Type> {
         Some(match self {
             Function::Min

@@ -83,7 +83,7 @@ fn tree(bytes: &[u8]) {
     examine(&source, &surroundings);
 }
 
-/// What holds for every source.
+/// Checks the properties that hold for every source.
 fn examine(source: &str, surroundings: &Surroundings) {
     let ast = match parse(source) {
         Ok(ast) => ast,

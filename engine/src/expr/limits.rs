@@ -1,4 +1,4 @@
-//! How large an expression may be, and what it may produce.
+//! Limits on the size of an expression and of its results.
 
 /// Longest source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 4_096;

@@ -8,13 +8,13 @@ use super::parser::parse;
 /// A dotted name, split at its first dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
-    /// Where to look.
+    /// The namespace to look in.
     pub namespace: Namespace,
-    /// What to look for: everything after the first dot, or the whole of a bare name.
+    /// The path to look up: everything after the first dot, or the whole of a bare name.
     pub path: String,
 }
 
-/// What stands before the first dot of a name.
+/// The part of a name before its first dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Namespace {
     /// Nothing: a custom field of the offer, or a variable the caller knows (`P`, `tau`).

@@ -43,7 +43,7 @@ choice! {
 }
 
 choice! {
-    /// What a condition does when its attribute is missing.
+    /// The behavior of a condition when its attribute is missing.
     pub enum OnMissing {
         /// Fails (ours, also for neq and not_in).
         Fail => "fail",

@@ -11,7 +11,7 @@ use super::limits::{DEPTH_MAX, NODES_MAX, SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
 use super::names::Name;
 use crate::value::Value;
 
-/// Why a text is not an expression.
+/// The reason why a text is not an expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct SyntaxError {
@@ -19,7 +19,7 @@ pub struct SyntaxError {
     pub line: u32,
     /// Its place in the line in characters, from 1.
     pub column: u32,
-    /// What is wrong, as a lower-case sentence without a full stop.
+    /// Description of the error, as a lower-case sentence without a full stop.
     pub message: String,
 }
 
@@ -52,11 +52,11 @@ const START: Position = Position { line: 1, column: 1 };
 type Parsed<T = NodeId> = Result<T, SyntaxError>;
 
 struct Parser<'t, 's> {
-    /// What is still to read.
+    /// The lexemes that remain to be read.
     lexemes: &'t [Lexeme<'s>],
-    /// Where the source ends.
+    /// Position of the end of the source.
     end: Position,
-    /// What was read, in post-order.
+    /// The nodes parsed so far, in post-order.
     nodes: Vec<Node>,
     /// Constructs that are open around the next token.
     depth: usize,

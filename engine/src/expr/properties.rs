@@ -1,4 +1,4 @@
-//! What holds for every expression.
+//! Properties that hold for every expression.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -19,7 +19,7 @@ pub(super) const NAMES: [&str; 6] = ["customer.a", "context.b.c", "offer.d", "e"
 pub(super) struct Surroundings(pub(super) [Value; NAMES.len()]);
 
 impl Surroundings {
-    /// What a name stands for; null if it is not known.
+    /// Returns the value of a name, or null if the name is unknown.
     pub(super) fn value_of(&self, name: &Name) -> Value {
         let known = NAMES.iter().position(|known| *known == name.to_string());
         known.map_or(Value::Null, |index| self.0[index].clone())

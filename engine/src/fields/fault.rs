@@ -1,4 +1,4 @@
-//! What is wrong with an input, and where: every fault of a bad write is collected before anything is answered.
+//! Faults of an input and their locations. All faults of a bad write are collected before the response is sent.
 
 use std::fmt;
 
@@ -7,9 +7,9 @@ use bincode::{Decode, Encode};
 /// One fault of an input: an RFC 6901 JSON pointer into it and a sentence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Fault {
-    /// Where: `""` is the whole document, `/caps/0/limit` a member.
+    /// Location of the fault: `""` is the whole document, `/caps/0/limit` a member.
     pub pointer: String,
-    /// What, as a lower-case sentence without a full stop.
+    /// Description of the fault, as a lower-case sentence without a full stop.
     pub message: String,
 }
 
@@ -72,7 +72,7 @@ impl Faults {
         }
     }
 
-    /// How many faults so far.
+    /// Returns the number of faults so far.
     pub fn count(&self) -> usize {
         self.found.len()
     }

@@ -17,7 +17,7 @@ pub trait Field: Sized {
     /// The value that reads back as `self`.
     fn write(&self) -> Value;
 
-    /// What can be read.
+    /// Returns the shape of the values that can be read.
     fn shape() -> Shape;
 }
 

@@ -1,4 +1,4 @@
-//! What values look like on the wire, told by the declarations that read them: for whoever describes the interface to its callers.
+//! The shapes of values on the wire, derived from the declarations that read them. They are used to describe the interface to its callers.
 
 use crate::value::Value;
 
@@ -79,9 +79,9 @@ pub struct Member {
     pub name: &'static str,
     /// Its doc attributes, as they stand in the source.
     pub docs: &'static str,
-    /// What it looks like.
+    /// The shape of the member's value.
     pub shape: Shape,
-    /// What holds if it is absent; `None`: it is required.
+    /// The value used if the member is absent; `None`: the member is required.
     pub default: Option<Value>,
 }
 

@@ -3,7 +3,7 @@
 
 use crate::keys::OfferKey;
 
-/// What is drawn: different purposes of one decision draw independently.
+/// The purpose of a random draw. Different purposes of one decision draw independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// P of an offer from what outcomes leave open.

@@ -15,7 +15,7 @@ impl ArmTally {
         Share { hits: self.converted.min(self.customers), of: self.customers }
     }
 
-    /// What customers brought, in units; `None` without customers.
+    /// Returns the sample of revenue per customer, in units, or `None` if there are no customers.
     fn sample(&self) -> Option<Sample> {
         let size = i128::from(self.customers);
         let whole = self.revenue.checked_div_euclid(size)?;
@@ -38,16 +38,16 @@ pub struct ArmResult {
     pub rate: Option<f64>,
     /// Its Wilson 95 % interval.
     pub interval: Option<Interval>,
-    /// What a customer brought on average.
+    /// Average revenue per customer.
     pub revenue: Option<f64>,
 }
 
 /// Treatment compared with control; each `None` where it is not defined.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ExperimentResult {
-    /// Who is treated.
+    /// Result of the treated customers.
     pub treatment: ArmResult,
-    /// Who is held out.
+    /// Result of the held-out customers.
     pub control: ArmResult,
     /// Rate of the treated less that of those held out.
     pub absolute_lift: Option<f64>,
@@ -62,7 +62,7 @@ pub struct ExperimentResult {
 }
 
 impl ExperimentResult {
-    /// Of sums over all shards.
+    /// Computes the result from sums over all shards.
     pub fn of(tally: &ExperimentTally) -> Self {
         let ExperimentTally { treatment, control } = tally;
         let of = |tally: &ArmTally| ArmResult {

@@ -1,9 +1,9 @@
-//! What is known by offer, in a table that is read once for each offer of a decision.
+//! A lookup table by offer. It is read once for each offer of a decision.
 
 use crate::keys::OfferKey;
 use crate::profile::evidence::Tally;
 
-/// What a table holds: one value of it stands for a free place.
+/// An entry of a table. One value is reserved to mark a free position.
 pub(super) trait Entry: Copy {
     const FREE: Self;
 
@@ -37,7 +37,7 @@ pub(super) struct Index<T> {
 impl<T: Entry> Index<T> {
     pub(super) const EMPTY: Self = Index { slots: Vec::new() };
 
-    /// Of entries none of which is a free place.
+    /// Builds the table from entries, none of which may be the marker of a free position.
     pub(super) fn new(entries: impl Iterator<Item = (OfferKey, T)> + Clone) -> Self {
         let len = entries.clone().count();
         if len == 0 {

@@ -1,4 +1,4 @@
-//! What has been learned from outcomes: tallies of all shards together, and the propensities and effects that follow from them.
+//! Learning from outcomes: the combined tallies of all shards, and the propensities and effects derived from them.
 //!
 //! Pure, as everything here: who counts, sends and adds up is told in docs/adr/0020.
 

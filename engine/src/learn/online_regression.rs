@@ -1,5 +1,5 @@
-//! How much more, or less, than others the customers of a group lean towards an offer (docs/adr/0026): a logistic regression of what came of its
-//! propositions on the groups that an online learner's features put customers in.
+//! Estimates how much more or less than others the customers of a group favor an offer (docs/adr/0026). It is a logistic regression of the outcomes
+//! of the offer's propositions on the groups into which an online learner's features put customers.
 //!
 //! A function of sums: whatever order outcomes came in, and whichever shards counted them, it is the same to the bit.
 
@@ -10,11 +10,12 @@ use crate::keys::{ModelKey, OfferKey};
 use crate::profile::evidence::Tally;
 use crate::profile::receptions::{Groups, Reception};
 
-/// How strongly weights are held at 0: as if what a group adds to the log-odds were normal with a deviation of ½.
+/// Strength of the regularization towards 0. It corresponds to a normal prior with a standard deviation of ½ on a group's contribution to the
+/// log-odds.
 const RIDGE: f64 = 4.0;
 /// Steps of a fit. A handful do; what needs more is another release's.
 const STEPS: usize = 50;
-/// How often a step is halved that leads too far.
+/// Maximum number of times a step that overshoots is halved.
 const HALVINGS: usize = 30;
 /// A fit is done after a step that gains less than this: what is left then is about the square of that.
 const GAIN_LEAST: f64 = 1e-4;
@@ -40,12 +41,12 @@ fn groups_of(groups: Groups) -> impl Iterator<Item = Group> {
     (0..).zip(groups.iter())
 }
 
-/// What groups add to the log-odds of one offer.
+/// The contributions of groups to the log-odds of one offer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Regression {
-    /// Of everybody, then of each group.
+    /// The weight for all customers, followed by the weight of each group.
     weights: Vec<f64>,
-    /// Those somebody was in, ascending.
+    /// The groups that had at least one customer, ascending.
     groups: Vec<Group>,
 }
 
@@ -57,8 +58,8 @@ struct Row {
 }
 
 impl Regression {
-    /// Of what was counted of one offer, ascending, whose P is `whole` for everybody. O(steps · (rows · features² + groups³)), and less where groups of one
-    /// feature are many.
+    /// Fits the regression to the counts of one offer, given in ascending order. `whole` is the offer's P for all customers. O(steps · (rows ·
+    /// features² + groups³)), and less if one feature has many groups.
     pub fn fit(whole: f64, counted: &[(Reception, Tally)]) -> Self {
         let mut groups: Vec<Group> = counted.iter().flat_map(|(place, _)| groups_of(place.groups)).collect();
         groups.sort_unstable();
@@ -75,12 +76,12 @@ impl Regression {
         Regression { weights: problem.solve(), groups }
     }
 
-    /// What it adds for everybody.
+    /// Returns the contribution to the log-odds for all customers.
     pub fn everybody(&self) -> f64 {
         self.weights[0]
     }
 
-    /// What it adds for those whom this feature puts in this group; nothing where nobody was in it.
+    /// Returns the contribution for customers that this feature puts in this group, or 0 if the group had no customers.
     pub fn of(&self, feature: u8, group: u8) -> f64 {
         self.groups.binary_search(&(feature, group)).map_or(0.0, |place| self.weights[place + 1])
     }
@@ -91,7 +92,7 @@ impl Regression {
     }
 }
 
-/// What is to be made least: `Σ (shown · ln(1 + e^z) − positive · z) + RIDGE/2 · Σ w²`, `z = offset + Σ w`.
+/// The objective to minimize: `Σ (shown · ln(1 + e^z) − positive · z) + RIDGE/2 · Σ w²`, `z = offset + Σ w`.
 struct Problem<'a> {
     offset: f64,
     rows: &'a [Row],
@@ -190,7 +191,7 @@ impl Entry for u32 {
 struct Table {
     /// That any of its offers knows, ascending.
     groups: Vec<Group>,
-    /// Which row of `weights` an offer has.
+    /// Maps an offer to its row of `weights`.
     by_offer: Index<u32>,
     /// By offer: of everybody, then of each group.
     weights: Vec<f64>,
@@ -226,27 +227,27 @@ impl Table {
     }
 }
 
-/// What online learners make of everything counted, by model.
+/// The regressions that online learners fit to all counts, by model.
 #[derive(Clone, Debug)]
 pub struct OnlineRegressions(Vec<(ModelKey, Table)>);
 
 impl OnlineRegressions {
     pub(super) const NONE: Self = OnlineRegressions(Vec::new());
 
-    /// Of what was counted, by place; `whole` says the P that an offer has for everybody.
+    /// Fits the regressions to the counts, which are ordered by key. `whole` returns an offer's P for all customers.
     pub(super) fn new(counted: &[(Reception, Tally)], whole: impl Fn(OfferKey) -> f64) -> Self {
         let by_model = counted.chunk_by(|(one, _), (other, _)| one.model == other.model);
         OnlineRegressions(by_model.map(|counted| (counted[0].0.model, Table::new(counted, &whole))).collect())
     }
 
-    /// What a learner knows of one offer; `None` where nothing came of it yet. O(groups).
+    /// Returns a learner's regression for one offer, or `None` if the offer has no outcomes yet. O(groups).
     pub fn regression(&self, model: ModelKey, offer: OfferKey) -> Option<Regression> {
         let place = self.0.binary_search_by_key(&model, |(key, _)| *key).ok()?;
         let table = &self.0[place].1;
         Some(Regression { weights: table.row(offer)?.to_vec(), groups: table.groups.clone() })
     }
 
-    /// Those of customers in these groups. O(log groups).
+    /// Returns the feature effects for customers in these groups. O(log groups).
     pub fn of(&self, model: ModelKey, groups: Groups) -> FeatureEffects<'_> {
         let Ok(place) = self.0.binary_search_by_key(&model, |(key, _)| *key) else { return FeatureEffects::default() };
         let table = &self.0[place].1;
@@ -255,7 +256,7 @@ impl OnlineRegressions {
     }
 }
 
-/// How the customer of a decision leans.
+/// The effects of the features of a decision's customer.
 #[derive(Clone, Debug, Default)]
 pub struct FeatureEffects<'a> {
     table: Option<&'a Table>,
@@ -288,7 +289,7 @@ mod tests {
         (Reception { model: ModelKey(1), offer: OFFER, groups }, Tally { shown, positive })
     }
 
-    /// What a group of each of three features adds to log-odds of −3, which is a P of 0.047.
+    /// The contribution of each group of three features to base log-odds of −3, which is a P of 0.047.
     const TRUTH: [&[f64]; 3] = [&[0.0, 1.5, -0.5], &[0.0, 0.8], &[-1.0, 0.0, 0.3, 0.6]];
 
     fn truth(groups: &[u8]) -> f64 {

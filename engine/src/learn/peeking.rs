@@ -14,7 +14,7 @@ const LOOKS_GROW: u32 = 40;
 /// Outcomes come up to so many customers later.
 const DELAY: u64 = 400;
 
-/// How many experiments were ever called significant at each of [`LEVELS`].
+/// Number of experiments that were ever declared significant at each of [`LEVELS`].
 #[derive(Default)]
 struct Ever {
     fixed: [u32; 2],

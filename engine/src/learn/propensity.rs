@@ -12,7 +12,7 @@ use crate::primitives::score::NEUTRAL_PROPENSITY;
 use crate::profile::decision::PropensitySource;
 use crate::profile::evidence::Tally;
 
-/// How many propositions' worth a prior counts.
+/// Weight of a prior, as an equivalent number of propositions.
 const SMOOTHING: f64 = 10.0;
 /// Propositions of a category that make it a prior.
 const CATEGORY_LEAST: u64 = 20;
@@ -89,7 +89,7 @@ impl Learned {
         }
     }
 
-    /// Of tallies of all shards ([`Tallies::sum`]). O(entries), and a fit for each offer that an online learner knows.
+    /// Builds the statistics from the tallies of all shards ([`Tallies::sum`]). O(entries), plus a fit for each offer that an online learner knows.
     pub fn new(tallies: Tallies) -> Self {
         let all = of_all(tallies.all, Propensity::NEUTRAL);
         let priors = tallies.categories.iter().filter(|(_, tally)| tally.shown >= CATEGORY_LEAST);
@@ -114,7 +114,7 @@ impl Learned {
         learned
     }
 
-    /// What it was made of.
+    /// Returns the tallies from which the statistics were built.
     pub fn tallies(&self) -> &Tallies {
         &self.tallies
     }
@@ -124,12 +124,12 @@ impl Learned {
         self.offers.is_empty() && self.categories.is_empty() && self.all.source == PropensitySource::Default
     }
 
-    /// What offers change.
+    /// Returns the uplift of the offers.
     pub fn uplifts(&self) -> &Uplifts {
         &self.uplifts
     }
 
-    /// What customers of some groups like more than others, or less.
+    /// Returns the regressions that estimate which offers the customers of a group like more or less than others do.
     pub fn leanings(&self) -> &OnlineRegressions {
         &self.leanings
     }
@@ -160,7 +160,7 @@ impl Learned {
         }
     }
 
-    /// What was counted of the offer itself, and what is known of it without that.
+    /// Returns the offer's own tally, and its prior without that tally.
     pub fn evidence(&self, offer: OfferKey, category: Option<CategoryKey>) -> (Tally, Propensity) {
         (self.offers.find(offer).unwrap_or_default(), self.prior(category))
     }
@@ -175,7 +175,7 @@ impl Learned {
         Draws::of_offer(seed, Purpose::Posterior, offer).beta(a, b)
     }
 
-    /// What is known of an offer without looking at its own outcomes.
+    /// Returns the prior of an offer, which does not use the offer's own outcomes.
     fn prior(&self, category: Option<CategoryKey>) -> Propensity {
         self.place(category).map_or(self.all, |place| self.categories[place].2)
     }
@@ -195,7 +195,7 @@ impl Learned {
     }
 }
 
-/// What all offers make of a level below them.
+/// Returns the propensity learned from the tally of all offers, with `below` as its prior. Returns `below` if there are too few observations.
 fn of_all(tally: Tally, below: Propensity) -> Propensity {
     match tally.shown {
         ALL_LEAST.. => Propensity::learned(tally, below.value, PropensitySource::Global),

@@ -26,19 +26,19 @@ pub struct Interval {
     pub upper: f64,
 }
 
-/// How many did, of how many.
+/// A proportion: a number of hits out of a total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// At most `of`.
     pub hits: u64,
-    /// How many there are.
+    /// The total number.
     pub of: u64,
 }
 
 /// Size, mean and variance of a sample.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sample {
-    /// How many numbers.
+    /// Number of values in the sample.
     pub size: u64,
     /// Their mean.
     pub mean: f64,
@@ -64,10 +64,10 @@ pub struct MeanDifference {
     pub interval: Option<(Interval, f64)>,
 }
 
-/// What may be looked at after every observation.
+/// A test result that stays valid when it is checked after every observation.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AlwaysValid {
-    /// Where there is no difference, the chance that it is ever α or less is at most α.
+    /// The always-valid p-value. If there is no difference, the probability that it is ever α or less is at most α.
     pub p: f64,
     /// 95 % for all times together.
     pub interval: Interval,

@@ -1,4 +1,4 @@
-//! What was counted of a tenant, by one shard or by several together.
+//! A tenant's counts, from one shard or summed over several.
 
 use bincode::{Decode, Encode};
 
@@ -10,7 +10,7 @@ use crate::profile::strata::{Cohorts, StratumKey};
 /// Tallies by offer and category, of all offers, and of customers who are alike. Of two of one shard the one that counted more is the later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Tallies {
-    /// Of all offers together.
+    /// The tally of all offers together.
     pub all: Tally,
     /// By offer. From one shard, or made by [`Tallies::sum`]: ascending, each once.
     pub offers: Vec<(OfferKey, Tally)>,
@@ -23,7 +23,7 @@ pub struct Tallies {
 }
 
 impl Tallies {
-    /// Those of one shard. O(offers).
+    /// Returns the tallies of one shard. O(offers).
     pub fn of(evidence: &Evidence) -> Self {
         Tallies {
             all: evidence.all(),
@@ -51,21 +51,21 @@ impl Tallies {
         sum
     }
 
-    /// What was counted for uplift by the strata of this model; without one: by flows that name none. O(log places).
+    /// Returns the uplift counts for the strata of this model; without a model, those of flows that name none. O(log places).
     pub fn strata_of(&self, model: Option<ModelKey>) -> &[(StratumKey, Cohorts)] {
         let first = self.strata.partition_point(|(place, _)| place.model < model);
         let strata = &self.strata[first..];
         &strata[..strata.partition_point(|(place, _)| place.model == model)]
     }
 
-    /// What was counted for this online learner. O(log places).
+    /// Returns the counts for this online learner. O(log places).
     pub fn receptions_of(&self, model: ModelKey) -> &[(Reception, Tally)] {
         let first = self.receptions.partition_point(|(place, _)| place.model < model);
         let receptions = &self.receptions[first..];
         &receptions[..receptions.partition_point(|(place, _)| place.model == model)]
     }
 
-    /// How many observations were counted. What is counted for online learners is among those of all offers. O(strata).
+    /// Returns the number of observations. Observations for online learners are included in those of all offers. O(strata).
     pub fn count(&self) -> u64 {
         self.strata.iter().fold(self.all.count(), |sum, (_, cohorts)| sum.saturating_add(cohorts.count()))
     }

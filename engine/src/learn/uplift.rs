@@ -1,5 +1,5 @@
-//! What offers change (docs/adr/0024): τ, the difference between what comes of those who are proposed an offer and of those from whom it is
-//! withheld, by T- and X-learner over strata of customers.
+//! The uplift of offers (docs/adr/0024). τ is the difference in outcomes between customers who are proposed an offer and customers from whom it is
+//! withheld. A T-learner and an X-learner estimate it over strata of customers.
 //!
 //! A function of sums: whatever order customers came in, and whichever shards counted them, it is the same to the bit.
 
@@ -15,12 +15,12 @@ use crate::profile::strata::{Cohort, Cohorts, StratumKey};
 /// Customers that each arm needs before there is an estimate, of an offer and then of a stratum: fewer would remove offers by chance, and from
 /// where they are removed nothing more is learned of them.
 pub const LEAST: u64 = 100;
-/// How many customers' worth an offer's own rate counts in a stratum.
+/// Weight of an offer's overall rate within a stratum, as an equivalent number of customers.
 const SMOOTHING: f64 = 10.0;
 /// ε: an effect that is certainly smaller is none.
 const NEGLIGIBLE: f64 = 0.01;
 
-/// What an offer changes, for somebody.
+/// The effect of an offer on a set of customers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Effect {
     /// Difference of the chance of the outcome.
@@ -29,7 +29,7 @@ pub struct Effect {
     pub interval: Interval,
 }
 
-/// Whom an offer is wasted on, and whom not.
+/// A class of customers, by whether an offer is wasted on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bucket {
     /// It makes them do it.
@@ -50,8 +50,8 @@ impl Effect {
         Effect { tau, interval: Interval { lower: (tau - half).max(-1.0), upper: (tau + half).min(1.0) } }
     }
 
-    /// The bucket of those among whom `control` of the customers that an offer is withheld from come to the outcome by themselves, where `mean` do on the
-    /// whole.
+    /// Returns the bucket of a set of customers. `control` is their outcome rate when the offer is withheld, and `mean` is that rate among all
+    /// customers.
     pub fn bucket(&self, control: f64, mean: f64) -> Bucket {
         let Interval { lower, upper } = self.interval;
         let by_themselves = control >= mean;
@@ -98,7 +98,7 @@ fn sizes(cohort: Cohort) -> (f64, f64) {
     (cohort.customers as f64, cohort.converted.min(cohort.customers) as f64)
 }
 
-/// What the learners know of one offer.
+/// The learners' estimates for one offer.
 #[derive(Clone, Copy, Debug)]
 pub struct Surfaces {
     treated: Arm,
@@ -110,7 +110,7 @@ pub struct Surfaces {
 }
 
 impl Surfaces {
-    /// Of an offer's strata, ascending; `None` if an arm has fewer than [`LEAST`] customers. O(strata).
+    /// Builds the estimates from an offer's strata, in ascending order. Returns `None` if an arm has fewer than [`LEAST`] customers. O(strata).
     pub fn new<'s>(strata: impl Iterator<Item = &'s Cohorts> + Clone) -> Option<Self> {
         let mut total = Cohorts::default();
         strata.clone().for_each(|cohorts| total.add(cohorts));
@@ -188,8 +188,9 @@ impl Surfaces {
         cohorts.treated.customers.min(cohorts.control.customers) >= LEAST
     }
 
-    /// Its effect on customers of a stratum: that on everybody while an arm of it has fewer than [`LEAST`] customers. The interval is as wide as chance makes the difference of the two responses: what shrinking gains it does
-    /// not count on, for how unlike strata are is itself known badly.
+    /// Returns the offer's effect on customers of a stratum. While an arm of the stratum has fewer than [`LEAST`] customers, returns the effect on
+    /// all customers. The interval reflects the sampling error of the difference of the two responses. It ignores the gain from shrinkage, because
+    /// the variation between strata is itself poorly known.
     pub fn effect(&self, learner: Learner, cohorts: &Cohorts) -> Effect {
         if !Surfaces::is_known_apart(cohorts) {
             return self.overall();
@@ -242,7 +243,7 @@ impl Column {
     }
 }
 
-/// Whose column it is: of a stratum, or of the offers' effects on everybody.
+/// The key of a column: either a stratum, or the offers' effects on all customers.
 type Of = (Option<ModelKey>, Learner, Option<u8>);
 
 /// τ by model, learner, stratum and offer.
@@ -252,7 +253,7 @@ pub struct Uplifts(Vec<(Of, Column)>);
 impl Uplifts {
     pub(super) const NONE: Self = Uplifts(Vec::new());
 
-    /// Of what was counted, by place. O(places · log strata).
+    /// Builds the uplifts from the counts, which are ordered by key. O(places · log strata).
     pub(super) fn new(strata: &[(StratumKey, Cohorts)]) -> Self {
         let mut columns = BTreeMap::<Of, Vec<(OfferKey, f64)>>::new();
         for of_offer in strata.chunk_by(|(one, _), (other, _)| (one.model, one.offer) == (other.model, other.offer)) {
@@ -275,7 +276,7 @@ impl Uplifts {
         self.0.is_empty()
     }
 
-    /// What offers change for customers of a stratum. O(log strata).
+    /// Returns the uplift of offers for customers of a stratum. O(log strata).
     pub fn of(&self, model: Option<ModelKey>, learner: Learner, stratum: u8) -> Uplift<'_> {
         let find = |stratum| {
             let place = self.0.binary_search_by_key(&(model, learner, stratum), |(of, _)| *of);
@@ -285,7 +286,8 @@ impl Uplifts {
     }
 }
 
-/// What offers change for the customer of a decision: by their stratum, else, where too few of it were asked yet, by everybody.
+/// The uplift of offers for the customer of a decision. It comes from the customer's stratum, or from all customers while the stratum has too few
+/// observations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Uplift<'a>([Option<&'a Column>; 2]);
 
@@ -385,7 +387,7 @@ mod tests {
         assert!(Surfaces::new([].iter()).is_none());
     }
 
-    /// Of 1,890 treated 189 came to it, of 203 others 20: rates of 190 in 1,892 and 21 in 205.
+    /// The outcome occurred for 189 of 1,890 treated customers and for 20 of 203 others. This gives rates of 190 in 1,892 and 21 in 205.
     #[test]
     fn strata_without_a_hundred_in_each_arm_have_the_offers_effect_on_everybody() {
         let whole = cohorts((90, 900), (17, 193));
@@ -435,7 +437,7 @@ mod tests {
         prop::collection::vec(one, 0..60)
     }
 
-    /// What is read after these were counted, each so many times, by so many shards.
+    /// Returns the learned statistics after `shards` shards have counted each of these observations `times` times.
     fn learned(seen: &[(usize, Trialled)], shards: usize, times: usize) -> Learned {
         let mut counted = vec![Evidence::default(); shards];
         for (shard, seen) in seen {

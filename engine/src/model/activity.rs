@@ -12,13 +12,13 @@ record! {
         pub description: String => "description" = String::new(),
         /// An inactive activity's slot stays empty.
         pub status: Status => "status" = Status::Active,
-        /// What requests call it; default: slug of the name; unique in the tenant.
+        /// The key that requests use; default: slug of the name; unique in the tenant.
         pub key: Option<String> => "key" = None,
         /// Offers that compete.
         pub collection_id: Ref => "collectionId",
-        /// Where the winner goes.
+        /// The placement that the winning offer fills.
         pub placement_id: Ref => "placementId",
-        /// What is shown when nothing qualifies.
+        /// The offer shown when no offer qualifies.
         pub fallback_offer_id: Ref => "fallbackOfferId",
         /// Flow that decides, by key.
         pub decision_flow_key: Option<String> => "decisionFlowKey" = None,

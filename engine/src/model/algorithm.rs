@@ -1,5 +1,5 @@
-//! Models: what is expected of an offer before outcomes tell (docs/adr/0021) and for whom once they do (docs/adr/0026), and for whom it
-//! changes anything (docs/adr/0024).
+//! Models: an offer's propensity before outcomes are known (docs/adr/0021), its propensity by customer learned from outcomes (docs/adr/0026), and its
+//! uplift by customer (docs/adr/0024).
 
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
@@ -16,9 +16,9 @@ record! {
         pub description: String => "description" = String::new(),
         /// One that is not active cannot score: 0.5 stands in its place.
         pub status: Status => "status" = Status::Active,
-        /// What flows and offers call it, never changed; default: slug of the name; unique in the tenant.
+        /// The key that flows and offers use; immutable; default: slug of the name; unique in the tenant.
         pub key: Option<String> => "key" = None,
-        /// How it comes to a P.
+        /// The method by which the model computes the propensity P.
         pub model_type: ModelType => "modelType",
         /// Its parameters.
         pub config: Value => "config" = Value::map::<&str>([]),
@@ -26,19 +26,19 @@ record! {
 }
 
 choice! {
-    /// How a model comes to a P.
+    /// The method by which a model computes the propensity P.
     pub enum ModelType {
         /// Points for what features are.
         Scorecard => "scorecard",
         /// A weighted sum of features.
         LogisticRegression => "logistic_regression",
-        /// How much likelier each feature is where the outcome is good.
+        /// Naive Bayes: uses how much likelier each feature is when the outcome is positive.
         Bayesian => "bayesian",
         /// A draw from what outcomes leave open.
         ThompsonBandit => "thompson_bandit",
-        /// What outcomes say, now and then anything.
+        /// Uses the observed outcomes, and occasionally explores at random.
         EpsilonGreedy => "epsilon_greedy",
-        /// What outcomes say of customers who are alike.
+        /// Learns from the outcomes of similar customers.
         OnlineLearner => "online_learner",
         /// Two others: one scores some customers, the other the rest.
         ChampionChallenger => "champion_challenger",
@@ -50,15 +50,15 @@ choice! {
 record! {
     /// `P = 1 / (1 + 2^((targetPoints − points) / pointsToDoubleOdds) / targetOdds)`.
     pub struct Scorecard {
-        /// What everybody has.
+        /// Points that every customer starts with.
         pub base_points: f64 => "basePoints" = 0.0,
-        /// What is looked at.
+        /// The characteristics that are scored.
         pub characteristics: Vec<Characteristic> => "characteristics",
         /// Points that stand for the target odds.
         pub target_points: f64 => "targetPoints" = 0.0,
         /// Good to bad at the target points, > 0.
         pub target_odds: f64 => "targetOdds" = 1.0,
-        /// So many points more double the odds; ≠ 0.
+        /// Number of additional points that double the odds; ≠ 0.
         pub points_to_double_odds: f64 => "pointsToDoubleOdds" = 20.0,
     }
 }
@@ -66,9 +66,9 @@ record! {
 record! {
     /// One thing that a scorecard looks at.
     pub struct Characteristic {
-        /// What it is worth: a number, boolean or text.
+        /// The expression that gives the value: a number, boolean or text.
         pub expression: String => "expression",
-        /// Which values give which points; they do not overlap.
+        /// Bins that map values to points; they do not overlap.
         pub bins: Vec<PointBin> => "bins",
         /// Points of a value in none of them.
         pub otherwise: f64 => "otherwise" = 0.0,
@@ -86,7 +86,7 @@ record! {
         pub to: Option<f64> => "to" = None,
         /// Numbers, booleans, texts.
         pub values: Vec<Value> => "values" = Vec::new(),
-        /// What they give.
+        /// Points for a value in this bin.
         pub points: f64 => "points",
     }
 }
@@ -122,7 +122,7 @@ record! {
     pub struct Bayesian {
         /// P before anything is known of the customer, above 0 and below 1.
         pub prior: f64 => "prior" = 0.5,
-        /// What is looked at.
+        /// The predictors that the model evaluates.
         pub predictors: Vec<Predictor> => "predictors",
     }
 }
@@ -130,9 +130,9 @@ record! {
 record! {
     /// One thing that naive Bayes looks at: by bins, or as normally distributed.
     pub struct Predictor {
-        /// What it is worth.
+        /// The expression that gives the predictor's value.
         pub expression: String => "expression",
-        /// How likely which values are; they do not overlap.
+        /// Bins that map values to likelihoods; they do not overlap.
         pub bins: Vec<LikelihoodBin> => "bins" = Vec::new(),
         /// Likelihoods of a value in none of the bins; without them it says nothing.
         pub otherwise: Option<Likelihood> => "otherwise" = None,
@@ -150,7 +150,7 @@ record! {
         pub to: Option<f64> => "to" = None,
         /// Numbers, booleans, texts.
         pub values: Vec<Value> => "values" = Vec::new(),
-        /// How likely they are where the outcome is good, above 0, at most 1.
+        /// Likelihood of these values where the outcome is positive, above 0, at most 1.
         pub positive: f64 => "positive",
         /// … where it is not.
         pub negative: f64 => "negative",
@@ -158,11 +158,11 @@ record! {
 }
 
 record! {
-    /// How likely something is.
+    /// The likelihoods of a value, by outcome.
     pub struct Likelihood {
-        /// Where the outcome is good, above 0, at most 1.
+        /// Likelihood when the outcome is positive, above 0, at most 1.
         pub positive: f64 => "positive",
-        /// Where it is not.
+        /// Likelihood when the outcome is not positive.
         pub negative: f64 => "negative",
     }
 }
@@ -170,9 +170,9 @@ record! {
 record! {
     /// Two normal distributions.
     pub struct Gaussian {
-        /// Where the outcome is good.
+        /// The distribution when the outcome is positive.
         pub positive: Normal => "positive",
-        /// Where it is not.
+        /// The distribution when the outcome is not positive.
         pub negative: Normal => "negative",
     }
 }
@@ -218,7 +218,7 @@ record! {
 record! {
     /// Learns P from what came of propositions, for customers who are alike (docs/adr/0026).
     pub struct OnlineLearner {
-        /// What parts customers.
+        /// The features that divide customers into groups.
         pub features: Vec<StratumFeature> => "features",
     }
 }
@@ -226,11 +226,11 @@ record! {
 record! {
     /// Learns τ from experiments, for customers who are alike (docs/adr/0024).
     pub struct UpliftModel {
-        /// How τ follows from what was counted.
+        /// The method that estimates the uplift τ from the counts.
         pub learner: Learner => "learner" = Learner::T,
-        /// What customers come to, or do not: any outcome but impressions.
+        /// The target outcome: any outcome but impressions.
         pub outcome: String => "outcome" = "conversion".to_owned(),
-        /// What parts customers; none: everybody is alike.
+        /// The features that divide customers into strata; none: all customers are in one stratum.
         pub features: Vec<StratumFeature> => "features" = Vec::new(),
     }
 }
@@ -238,9 +238,9 @@ record! {
 record! {
     /// One thing that customers differ in.
     pub struct StratumFeature {
-        /// What it is worth: a number, boolean or text, of customer and request.
+        /// An expression over customer and request that gives the value: a number, boolean or text.
         pub expression: String => "expression",
-        /// Who is alike; they do not overlap. Whoever is in none of them, or has no value, is alike too.
+        /// Bins that group similar customers; they do not overlap. Customers in no bin or without a value form one more group.
         pub bins: Vec<StratumBin> => "bins",
     }
 }
@@ -258,16 +258,16 @@ record! {
 }
 
 choice! {
-    /// How uplift follows from what came of treated and of held-out customers.
+    /// The method that estimates uplift from the outcomes of treated and held-out customers.
     pub enum Learner {
-        /// What is expected with the offer less what is expected without it.
+        /// The expected outcome with the offer minus the expected outcome without it.
         T => "t",
         /// Effects imputed to each customer, for a control that is much smaller.
         X => "x",
     }
 }
 
-/// How many groups of customers features make together.
+/// Returns the number of strata (groups of customers) that the features define together.
 pub fn strata(features: &[StratumFeature]) -> usize {
     features.iter().fold(1, |strata, feature| strata.saturating_mul(feature.bins.len() + 1))
 }

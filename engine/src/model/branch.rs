@@ -18,7 +18,7 @@ record! {
     pub struct Branch {
         /// An expression that reads no offer.
         pub when: String => "when",
-        /// What acts.
+        /// The nodes that run when the branch is taken.
         pub nodes: Vec<FlowNode> => "nodes",
     }
 }
@@ -26,7 +26,7 @@ record! {
 record! {
     /// The nodes of another flow.
     pub struct CallFlow {
-        /// Which flow.
+        /// Key of the flow to call.
         pub flow_key: String => "flowKey",
     }
 }

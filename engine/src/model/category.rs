@@ -30,7 +30,7 @@ record! {
         pub name: String => "name",
         /// Display label.
         pub label: String => "label" = String::new(),
-        /// What values it takes.
+        /// The type of the field's values.
         pub field_type: CustomFieldType => "type",
         /// Whether an offer that is not a draft must fill it.
         pub required: bool => "required" = false,
@@ -38,7 +38,7 @@ record! {
         pub options: Vec<String> => "options" = Vec::new(),
         /// Expression, for `computed`.
         pub formula: Option<String> => "formula" = None,
-        /// What the formula yields, for `computed`.
+        /// The formula's result type, for `computed`.
         pub output_type: Option<OutputType> => "outputType" = None,
     }
 }
@@ -62,7 +62,7 @@ choice! {
 }
 
 choice! {
-    /// What a computed field yields; a result of another type is null.
+    /// The result type of a computed field; a result of another type is null.
     pub enum OutputType {
         /// A number.
         Number => "number",

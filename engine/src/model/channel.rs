@@ -18,13 +18,13 @@ record! {
         pub impression_mode: ImpressionMode => "impressionMode" = ImpressionMode::Explicit,
         /// Whether one empty placement empties all of the channel's.
         pub coupling_mode: CouplingMode => "couplingMode" = CouplingMode::Partial,
-        /// How long a proposition here holds its units, 1–86,400; overrides the tenant's.
+        /// Seconds for which a proposition on this channel reserves its units, 1–86,400; overrides the tenant's setting.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,
     }
 }
 
 choice! {
-    /// How impressions come about.
+    /// The way impressions are recorded.
     pub enum ImpressionMode {
         /// By a `respond` with outcome impression.
         Explicit => "explicit",
@@ -34,7 +34,7 @@ choice! {
 }
 
 choice! {
-    /// What an empty placement does to its siblings.
+    /// The effect of an empty placement on the channel's other placements.
     pub enum CouplingMode {
         /// Nothing.
         Partial => "partial",

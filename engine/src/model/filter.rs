@@ -15,15 +15,15 @@ use crate::value::Value;
 record! {
     /// Conditions that are joined: the config of a `filter` node, or a part of one.
     pub struct FilterGroup {
-        /// How they are joined.
+        /// The logical operator that joins the conditions.
         pub combinator: Combinator => "combinator" = Combinator::And,
-        /// What is joined.
+        /// The conditions to join.
         pub conditions: Vec<FilterTerm> => "conditions",
     }
 }
 
 choice! {
-    /// How conditions are joined.
+    /// The logical operator that joins conditions.
     pub enum Combinator {
         /// All must hold.
         And => "and",
@@ -46,7 +46,7 @@ record! {
     pub struct FilterCondition {
         /// Name; a bare one is `offer.x`.
         pub field: String => "field",
-        /// How it is compared.
+        /// The comparison operator.
         pub operator: FilterOperator => "operator",
         /// With what; a list for in and not_in; absent for is_null and is_not_null.
         pub value: Value => "value" = Value::Null,

@@ -20,7 +20,7 @@ use crate::value::Value;
 record! {
     /// A flow: a draft, and the versions published from it.
     pub struct DecisionFlow {
-        /// What requests call it; unique in the tenant.
+        /// The key that requests use; unique in the tenant.
         pub key: String => "key",
         /// Display name.
         pub name: String => "name",
@@ -28,7 +28,7 @@ record! {
         pub description: String => "description" = String::new(),
         /// Publishing makes it active.
         pub status: Status => "status" = Status::Draft,
-        /// What the next publish publishes. Structure is checked at publish; here only its shape as JSON.
+        /// The draft that the next publish releases. Its structure is checked at publish; on write, only its JSON shape is checked.
         pub draft_config: Value => "draftConfig" = Value::Null,
     }
 }
@@ -38,9 +38,9 @@ record! {
 pub struct FlowVersion {
     /// Counts publishes from 1.
     pub number: u32,
-    /// When.
+    /// Time of publication.
     pub published_at: crate::time::Timestamp,
-    /// What.
+    /// The published configuration.
     pub config: FlowConfig,
     /// The draft it came from, as written, with ids for names.
     pub source: Value,
@@ -76,7 +76,7 @@ record! {
         pub key: Option<String> => "key" = None,
         /// Share held out, 0–100.
         pub holdout_percent: f64 => "holdoutPercent" = 0.0,
-        /// What held-out customers get.
+        /// The treatment of held-out customers.
         pub control_group_action: ControlGroupAction => "controlGroupAction" = ControlGroupAction::NoOffers,
         /// Days in which outcomes count, > 0.
         pub window_days: u32 => "windowDays" = 30,
@@ -84,7 +84,7 @@ record! {
 }
 
 choice! {
-    /// What held-out customers get.
+    /// The treatment of held-out customers.
     pub enum ControlGroupAction {
         /// No general offers.
         NoOffers => "no_offers",
@@ -102,7 +102,7 @@ pub struct FlowNode {
     pub phase: u8,
     /// Order in the flow.
     pub position: u32,
-    /// What it does.
+    /// The node's type and config.
     pub node: Node,
 }
 
@@ -121,12 +121,12 @@ impl<Context> Decode<Context> for FlowNode {
 
 bincode::impl_borrow_decode!(FlowNode);
 
-/// What a node does, with its typed config.
+/// The type of a node, with its typed config.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Node {
-    /// Which offers take part.
+    /// Selects the candidate offers.
     Inventory(Inventory),
-    /// Which of them have content.
+    /// Matches the candidates with creatives.
     MatchCreatives(MatchCreatives),
     /// Loads rows into `customer.*` (or another prefix).
     Enrich(Enrich),
@@ -144,7 +144,7 @@ pub enum Node {
     Response(Response),
     /// Conditions that offers must meet.
     Filter(FilterGroup),
-    /// How the slots of a request share the offers.
+    /// Allocates offers to the slots of a request.
     Group(Group),
     /// Some nodes or others.
     Conditional(Conditional),
@@ -330,9 +330,9 @@ fn is_by_expression(config: &Value) -> bool {
 }
 
 record! {
-    /// Which offers take part.
+    /// Selects the candidate offers.
     pub struct Inventory {
-        /// How they are chosen.
+        /// The way candidates are selected.
         pub scope: InventoryScope => "scope" = InventoryScope::All,
         /// For `category`.
         pub category_ids: Vec<Ref> => "categoryIds" = Vec::new(),
@@ -346,11 +346,11 @@ record! {
 }
 
 choice! {
-    /// How an inventory is chosen.
+    /// The way an inventory selects offers.
     pub enum InventoryScope {
         /// Every general offer.
         All => "all",
-        /// Those of categories or sub-categories.
+        /// Offers in the given categories or sub-categories.
         Category => "category",
         /// Named ones.
         Manual => "manual",
@@ -358,17 +358,17 @@ choice! {
 }
 
 record! {
-    /// Which offers have content for the request.
+    /// Finds the offers that have content for the request.
     pub struct MatchCreatives {
         /// Drop offers that have none.
         pub require_creative: bool => "requireCreative" = true,
-        /// How placements match.
+        /// The rule for matching placements.
         pub placement_match_mode: PlacementMatchMode => "placementMatchMode" = PlacementMatchMode::Any,
     }
 }
 
 choice! {
-    /// How a creative's placement must match the slot's.
+    /// The rule for matching a creative's placement with the slot's.
     pub enum PlacementMatchMode {
         /// The same placement.
         Exact => "exact",
@@ -402,7 +402,7 @@ record! {
 }
 
 impl EnrichSource {
-    /// Of a reference schema: the attribute whose value names the row. A bare name is the customer's, as in conditions of rules.
+    /// Returns the attribute whose value identifies the row of a reference schema. A bare name is a customer attribute, as in rule conditions.
     pub fn key_name(&self) -> Name {
         let name = Name::from(self.lookup_key.as_str());
         match name.namespace {
@@ -420,7 +420,7 @@ impl EnrichSource {
 record! {
     /// All rules (or policies), or some.
     pub struct Selection {
-        /// Which.
+        /// Selects all, or only the listed ones.
         pub mode: SelectionMode => "mode" = SelectionMode::All,
         /// For `selected`.
         pub ids: Vec<Ref> => "ids" = Vec::new(),
@@ -432,15 +432,15 @@ choice! {
     pub enum SelectionMode {
         /// All active ones.
         All => "all",
-        /// Those in `ids`.
+        /// Only those listed in `ids`.
         Selected => "selected",
     }
 }
 
 record! {
-    /// How candidates are scored.
+    /// Scores the candidates.
     pub struct Score {
-        /// Which formula.
+        /// The scoring method.
         pub method: ScoreMethod => "method" = ScoreMethod::PriorityWeighted,
         /// Model that gives P.
         pub model_key: Option<String> => "modelKey" = None,
@@ -544,7 +544,7 @@ record! {
     pub struct Rank {
         /// The one method.
         pub method: RankMethod => "method" = RankMethod::TopN,
-        /// How many remain, 1–1,000; the smaller of it and `limit` wins.
+        /// Maximum number of candidates kept, 1–1,000; the smaller of this and `limit` applies.
         pub max_candidates: u32 => "maxCandidates" = 50,
     }
 }
@@ -558,15 +558,15 @@ choice! {
 }
 
 record! {
-    /// How the slots of a request share the offers.
+    /// Allocates offers to the slots of a request.
     pub struct Group {
-        /// Who goes where.
+        /// The method that assigns offers to slots.
         pub arbitration: Arbitration => "arbitration" = Arbitration::Greedy,
     }
 }
 
 choice! {
-    /// How offers are shared out over slots.
+    /// The method that assigns offers to slots.
     pub enum Arbitration {
         /// Slot by slot, each the best that is left.
         Greedy => "greedy",
@@ -578,7 +578,7 @@ choice! {
 record! {
     /// Evaluates computed fields of returned offers.
     pub struct Compute {
-        /// Which; empty = all of each offer's category.
+        /// The fields to evaluate; empty = all computed fields of each offer's category.
         pub fields: Vec<String> => "fields" = Vec::new(),
     }
 }
@@ -586,13 +586,13 @@ record! {
 record! {
     /// Shape of the answer.
     pub struct Response {
-        /// How much.
+        /// The level of detail.
         pub response_format: ResponseFormat => "responseFormat" = ResponseFormat::Standard,
     }
 }
 
 choice! {
-    /// How much an answer says.
+    /// The level of detail of a response.
     pub enum ResponseFormat {
         /// Everything.
         Standard => "standard",

@@ -12,9 +12,9 @@ record! {
         pub description: String => "description" = String::new(),
         /// Only active ones bind.
         pub status: Status => "status" = Status::Active,
-        /// What must be true.
+        /// The condition that must be true.
         pub expression: String => "expression",
-        /// What happens where it is not.
+        /// The effect on an offer when the condition is not true.
         pub mode: GuardrailMode => "mode" = GuardrailMode::Hard,
         /// Soft ones multiply the score by it, 0.1–1.
         pub multiplier: f64 => "multiplier" = 0.5,
@@ -24,7 +24,7 @@ record! {
 }
 
 choice! {
-    /// What a guardrail does to an offer that does not meet it.
+    /// The effect of a guardrail on an offer that does not meet it.
     pub enum GuardrailMode {
         /// Removes it.
         Hard => "hard",

@@ -15,7 +15,7 @@ record! {
         pub description: String => "description" = String::new(),
         /// Only active ones count, and have a value.
         pub status: Status => "status" = Status::Active,
-        /// What is made of what happened.
+        /// The function that aggregates the outcomes and events.
         pub aggregation: Aggregation => "aggregation" = Aggregation::Count,
         /// Outcomes that it looks at, by key.
         pub outcomes: Vec<String> => "outcomes" = Vec::new(),
@@ -27,19 +27,19 @@ record! {
         pub per: CapPer => "per" = CapPer::Lifetime,
         /// Calendar periods or a moving window; default calendar for day, week, month, rolling for hours.
         pub window: Option<CapWindow> => "window" = None,
-        /// What an outcome or event must be, beside its type.
+        /// Conditions that an outcome or event must meet, in addition to its type.
         pub filters: Option<FilterGroup> => "filters" = None,
         /// Counts apart by these: `offer`, `category`, `channel`, or one `properties.x`.
         pub group_by: Vec<Dimension> => "groupBy" = Vec::new(),
-        /// How often its meaning was changed: each time it begins anew. Not written by clients.
+        /// Number of times the metric's meaning has changed; each change restarts the metric. Not written by clients.
         pub generation: u32 => "generation" = 0,
     }
 }
 
 choice! {
-    /// What a metric makes of what happened.
+    /// The function by which a metric aggregates outcomes and events.
     pub enum Aggregation {
-        /// How often it did.
+        /// The number of occurrences.
         Count => "count",
         /// The sum of its numbers.
         Sum => "sum",
@@ -54,10 +54,10 @@ choice! {
 
 /// The name of an outcome's or event's own number.
 pub const VALUE: &str = "value";
-/// What stands before the name of a property.
+/// The prefix of a property name.
 pub const PROPERTIES: &str = "properties.";
 
-/// What a metric counts apart by.
+/// A dimension that a metric groups by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
 pub enum Dimension {
     /// The offer: a candidate reads its own.

@@ -1,5 +1,5 @@
-//! What people author, one entity a file, as typed records. Each entity is a body (`Offer`, `Creative` …) wrapped in
-//! [`Entity`], which carries what the system gives: key, id, times, revision.
+//! Authored entities as typed records, one entity per file. Each entity is a body (`Offer`, `Creative` …) wrapped in [`Entity`], which carries the
+//! system-assigned fields: key, id, times, revision.
 //!
 //! References between entities are [`Ref`]: an id (in a write also an exact name, which `catalog` resolves and stores as id).
 
@@ -46,13 +46,13 @@ pub struct Entity<K, T> {
     pub key: K,
     /// Public id; never reused.
     pub id: String,
-    /// When the create command was made.
+    /// Time of the create command.
     pub created_at: Timestamp,
-    /// When the last change was made.
+    /// Time of the last change.
     pub updated_at: Timestamp,
     /// Revision of the last change.
     pub revision: Revision,
-    /// What was authored.
+    /// The authored content.
     pub body: T,
 }
 
@@ -81,7 +81,7 @@ impl fmt::Display for Ref {
 }
 
 choice! {
-    /// Where an entity is in its life. Only `Active` ones take part in decisions.
+    /// The lifecycle status of an entity. Only `Active` entities take part in decisions.
     pub enum Status {
         /// Being written.
         Draft => "draft",

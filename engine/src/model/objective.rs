@@ -3,7 +3,7 @@
 use crate::fields::record::record;
 
 record! {
-    /// What takes the place of the method's score.
+    /// Objectives that replace the scoring method's score.
     pub struct Optimize {
         /// The aims.
         pub objectives: Objectives => "objectives",
@@ -13,7 +13,7 @@ record! {
 record! {
     /// Weights of aims, each of which is a number from 0 (or what the method scores) for an offer; they sum to 1.
     pub struct Objectives {
-        /// What the score node's method gives, before match, fatigue and boost.
+        /// Weight of the score from the score node's method, before match, fatigue and boost.
         pub score: f64 => "score" = 0.0,
         /// P.
         pub propensity: f64 => "propensity" = 0.0,

@@ -41,11 +41,11 @@ record! {
         pub revenue_value: f64 => "revenueValue" = 0.0,
         /// Prepended whatever the scores; needs the three fields below.
         pub mandatory: bool => "mandatory" = false,
-        /// Why it must be shown.
+        /// The reason why the offer is mandatory.
         pub mandatory_reason: Option<String> => "mandatoryReason" = None,
-        /// Who approved that.
+        /// The approver of the mandatory status.
         pub mandatory_approved_by: Option<String> => "mandatoryApprovedBy" = None,
-        /// When it becomes a normal offer again.
+        /// Time when the offer stops being mandatory and becomes a normal offer again.
         pub mandatory_expires_at: Option<Moment> => "mandatoryExpiresAt" = None,
         /// Brief description for answers.
         pub short_desc: String => "shortDesc" = String::new(),
@@ -53,7 +53,7 @@ record! {
         pub eligibility: Eligibility => "eligibility" = Eligibility::default(),
         /// Spend and impression limits.
         pub budget: Budget => "budget" = Budget::default(),
-        /// When it may be proposed.
+        /// The times at which the offer may be proposed.
         pub schedule: Schedule => "schedule" = Schedule::default(),
         /// Caps on how often.
         pub caps: Vec<Cap> => "caps" = Vec::new(),
@@ -107,13 +107,13 @@ record! {
         pub max_daily_budget: Option<Money> => "maxDailyBudget" = None,
         /// Money per counted action.
         pub cost_per_action: Option<Money> => "costPerAction" = None,
-        /// What costs.
+        /// The action that incurs the cost.
         pub count_on: CountOn => "countOn" = CountOn::Impression,
     }
 }
 
 record! {
-    /// When an offer may be proposed.
+    /// The times at which an offer may be proposed.
     pub struct Schedule {
         /// First instant.
         pub start_date: Option<Moment> => "startDate" = None,
@@ -137,7 +137,7 @@ record! {
 }
 
 record! {
-    /// How often an offer may be proposed.
+    /// A limit on how often an offer may be proposed.
     pub struct Cap {
         /// Identity across edits; default `scope-per-countOn-placementId`.
         pub key: Option<String> => "key" = None,
@@ -149,19 +149,19 @@ record! {
         pub per: CapPer => "per" = CapPer::Lifetime,
         /// Calendar periods or a moving window; default calendar for day, week, month, rolling for hours.
         pub window: Option<CapWindow> => "window" = None,
-        /// What is counted.
+        /// The event that the cap counts.
         pub count_on: CountOn => "countOn" = CountOn::Impression,
         /// Only propositions in this placement.
         pub placement_id: Option<Ref> => "placementId" = None,
         /// Reserve at the decision (`strict`), or count outcomes only (`soft`). Default by `countOn`.
         pub enforcement: Option<Enforcement> => "enforcement" = None,
-        /// How long a proposition holds its unit, 1–86,400.
+        /// Seconds for which a proposition reserves its unit, 1–86,400.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,
     }
 }
 
 choice! {
-    /// Whose propositions a cap counts.
+    /// The profiles whose propositions a cap counts.
     pub enum CapScope {
         /// Each profile's own.
         Profile => "profile",
@@ -171,7 +171,7 @@ choice! {
 }
 
 choice! {
-    /// How a cap's stretch of time moves.
+    /// The way a cap's time window moves.
     pub enum CapWindow {
         /// With every instant.
         Rolling => "rolling",
@@ -201,7 +201,7 @@ pub enum CapPer {
     Week,
     /// A month.
     Month,
-    /// So many hours, 1–8,760.
+    /// A number of hours, 1–8,760.
     Hours(u32),
 }
 
@@ -246,7 +246,7 @@ impl Field for CapPer {
     }
 }
 
-/// What a cap or budget counts: `decision`, `impression`, or an outcome key.
+/// The event that a cap or budget counts: `decision`, `impression`, or an outcome key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum CountOn {
     /// Each proposition.

@@ -12,7 +12,7 @@ record! {
         pub description: String => "description" = String::new(),
         /// A placement that is not active stays empty.
         pub status: Status => "status" = Status::Active,
-        /// What requests call it; default: slug of the name; unique in its channel.
+        /// The key that requests use; default: slug of the name; unique in its channel.
         pub key: Option<String> => "key" = None,
         /// The channel it belongs to.
         pub channel_id: Ref => "channelId",

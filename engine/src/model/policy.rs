@@ -18,13 +18,13 @@ record! {
         pub description: String => "description" = String::new(),
         /// Only active policies bind.
         pub status: Status => "status" = Status::Active,
-        /// Which propositions it applies to.
+        /// The kind of scope that selects the propositions the policy applies to.
         pub scope: Option<ScopeKind> => "scope" = None,
         /// The thing of that kind.
         pub scope_id: Option<Ref> => "scopeId" = None,
         /// Several scopes, OR-ed, instead of `scope`.
         pub scopes: Vec<Scope> => "scopes" = Vec::new(),
-        /// What is limited.
+        /// The type of limit.
         pub rule_type: PolicyType => "ruleType",
         /// Its parameters.
         pub config: Value => "config" = Value::map::<&str>([]),
@@ -36,7 +36,7 @@ record! {
 }
 
 choice! {
-    /// What a policy limits.
+    /// The type of limit that a policy sets.
     pub enum PolicyType {
         /// Impressions per day, week, month, ever.
         FrequencyCap => "frequency_cap",
@@ -133,7 +133,7 @@ record! {
 }
 
 choice! {
-    /// What an outcome-based policy applies to after the outcome.
+    /// The offers that an outcome-based policy suppresses after the outcome.
     pub enum OutcomeAction {
         /// The offer that had it.
         SuppressOffer => "suppress_offer",
@@ -151,7 +151,7 @@ record! {
         pub outcomes: Vec<String> => "outcomes",
         /// Days back, > 0.
         pub lookback_days: f64 => "lookbackDays",
-        /// What is blocked.
+        /// Selects the offers that are blocked.
         pub action: OutcomeAction => "action" = OutcomeAction::SuppressOffer,
     }
 }
@@ -177,7 +177,7 @@ record! {
 }
 
 record! {
-    /// Of these offers only one may be shown within the time.
+    /// Allows only one of these offers to be shown within the lookback period.
     pub struct MutualExclusion {
         /// The set.
         pub offer_ids: Vec<Ref> => "offerIds",
@@ -247,9 +247,9 @@ record! {
     pub struct PolicyMetric {
         /// Name of a behavioural metric.
         pub metric: String => "metric",
-        /// Of a metric that counts apart by a property: which of them.
+        /// The group to read, if the metric is grouped by a property.
         pub group: Option<String> => "group" = None,
-        /// How it is compared.
+        /// The comparison operator.
         pub operator: Operator => "operator",
         /// With what.
         pub value: Value => "value" = Value::Null,

@@ -1,5 +1,5 @@
-//! What is left of a body when the parts that cannot be read are taken out: it can be checked as well, so that one bad member,
-//! or one bad item of a list, does not hide what else is wrong.
+//! The remainder of a body after its unreadable parts are removed. The remainder can still be validated, so one bad member or list item does not hide
+//! other faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl Rest {
         self.suspect.contains(member)
     }
 
-    /// What will be found wrong with `member` is a consequence of what was taken out.
+    /// Marks `member` as suspect: faults found in it later are consequences of the removed parts.
     pub fn distrust(&mut self, member: &str) {
         self.suspect.insert(member.to_owned());
     }
@@ -71,7 +71,7 @@ impl Rest {
         T::read(&Value::Map(Arc::new(members)), &mut Faults::new())
     }
 
-    /// What was found wrong with the rest, said of the whole body; nothing where it may be a mere consequence.
+    /// Maps faults found in the remainder to their places in the whole body. Drops faults that may be mere consequences of the removed parts.
     pub fn relevant(&self, found: Vec<Fault>) -> impl Iterator<Item = Fault> {
         found.into_iter().filter_map(|fault| {
             let (member, index) = place_of(&fault);

@@ -16,15 +16,15 @@ record! {
         pub description: String => "description" = String::new(),
         /// Only active rules bind.
         pub status: Status => "status" = Status::Active,
-        /// Which offers it applies to.
+        /// The kind of scope that selects the offers the rule applies to.
         pub scope: Option<ScopeKind> => "scope" = None,
         /// The thing of that kind.
         pub scope_id: Option<Ref> => "scopeId" = None,
         /// Several scopes, OR-ed, instead of `scope`.
         pub scopes: Vec<Scope> => "scopes" = Vec::new(),
-        /// What a failure does; default by rule type.
+        /// The stage, which sets the effect of a failure; the default depends on the rule type.
         pub stage: Option<RuleStage> => "stage" = None,
-        /// What is tested.
+        /// The type of test.
         pub rule_type: RuleType => "ruleType",
         /// Its parameters.
         pub config: Value => "config",
@@ -38,13 +38,13 @@ record! {
     pub struct Scope {
         /// Kind of thing.
         pub scope: ScopeKind => "scope",
-        /// Which one; required unless global. A segment is named, everything else referenced.
+        /// The target of the scope; required unless global. A segment is given by name, everything else by reference.
         pub scope_id: Option<Ref> => "scopeId" = None,
     }
 }
 
 choice! {
-    /// What a rule or policy can be scoped to.
+    /// The kinds of scope that a rule or policy can have.
     pub enum ScopeKind {
         /// Every offer.
         Global => "global",
@@ -66,7 +66,7 @@ choice! {
 }
 
 choice! {
-    /// What a failing rule does.
+    /// The stage of a rule, which sets the effect of a failure.
     pub enum RuleStage {
         /// Hard: removes.
         Eligibility => "eligibility",
@@ -80,7 +80,7 @@ choice! {
 }
 
 choice! {
-    /// What a rule tests.
+    /// The type of test that a rule performs.
     pub enum RuleType {
         /// All of `requiredSegments`.
         SegmentRequired => "segment_required",
@@ -135,11 +135,11 @@ record! {
     pub struct AttributeCondition {
         /// Name; a bare one is `customer.x`. Any attribute can be named as `customer["Postal Code"]`.
         pub attribute: String => "attribute",
-        /// How it is compared.
+        /// The comparison operator.
         pub operator: Operator => "operator",
         /// With what; a list for in, not_in, between; absent for exists, not_exists.
         pub value: Value => "value" = Value::Null,
-        /// What a missing attribute does.
+        /// The behaviour when the attribute is missing.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
         /// Texts that differ by case alone are equal.
         pub ignore_case: bool => "ignoreCase" = false,
@@ -191,9 +191,9 @@ record! {
     pub struct MetricCondition {
         /// Name of a behavioural metric.
         pub metric: String => "metric",
-        /// Of a metric that counts apart by a property: which of them.
+        /// The group to read, if the metric is grouped by a property.
         pub group: Option<String> => "group" = None,
-        /// How it is compared.
+        /// The comparison operator.
         pub operator: Operator => "operator",
         /// With what.
         pub value: Value => "value" = Value::Null,
@@ -209,11 +209,11 @@ record! {
     pub struct OfferAttribute {
         /// Built-in field of the offer, else custom field.
         pub field: String => "field",
-        /// How it is compared.
+        /// The comparison operator.
         pub operator: Operator => "operator",
         /// With what.
         pub value: Value => "value" = Value::Null,
-        /// What a missing field does.
+        /// The behaviour when the field is missing.
         pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
         /// Texts that differ by case alone are equal.
         pub ignore_case: bool => "ignoreCase" = false,

@@ -16,7 +16,7 @@ record! {
         pub status: Status => "status" = Status::Active,
         /// Columns; exactly one is unique.
         pub fields: Vec<SchemaField> => "fields",
-        /// Whose rows these are.
+        /// The kind of entity that the rows describe.
         pub entity_type: SchemaEntity => "entityType" = SchemaEntity::Customer,
     }
 }
@@ -26,7 +26,7 @@ record! {
     pub struct SchemaField {
         /// Name, unique in the schema.
         pub name: String => "name",
-        /// What it holds.
+        /// The column's data type.
         pub data_type: DataType => "dataType",
         /// The key of the row.
         pub is_unique: bool => "isUnique" = false,
@@ -36,7 +36,7 @@ record! {
 }
 
 choice! {
-    /// What a column holds.
+    /// The data type of a column.
     pub enum DataType {
         /// Text.
         Varchar => "varchar",
@@ -62,7 +62,7 @@ choice! {
 }
 
 choice! {
-    /// Whose rows a schema holds.
+    /// The kind of entity that a schema's rows describe.
     pub enum SchemaEntity {
         /// One row per customer, in the customer's shard.
         Customer => "customer",

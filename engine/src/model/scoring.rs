@@ -25,7 +25,7 @@ record! {
 choice! {
     /// The method of an [`ExpressionScore`].
     pub enum ExpressionMethod {
-        /// Whatever the formula says.
+        /// The score is the result of the formula.
         Expression => "expression",
     }
 }

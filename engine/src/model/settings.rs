@@ -13,7 +13,7 @@ use crate::fields::shape::Shape;
 use crate::value::Value;
 
 record! {
-    /// What a tenant can set. A new zone or week start holds from the next period.
+    /// A tenant's settings. A new time zone or week start applies from the next period.
     pub struct Settings {
         /// IANA time zone.
         pub time_zone: String => "timeZone" = "UTC".to_owned(),
@@ -25,9 +25,9 @@ record! {
         pub week_start: WeekStart => "weekStart" = WeekStart::Monday,
         /// Distinct mandatory offers per profile and day.
         pub mandatory_per_day: u32 => "mandatoryPerDay" = 5,
-        /// How long a proposition holds its units, 1–86,400.
+        /// Seconds for which a proposition reserves its units, 1–86,400.
         pub reservation_seconds: u32 => "reservationSeconds" = 900,
-        /// How long a `recommendationId` is answered for, 1–365.
+        /// Days for which outcomes are accepted for a `recommendationId`, 1–365.
         pub outcome_window_days: u32 => "outcomeWindowDays" = 90,
         /// Most slots in one request, 1–100.
         pub max_slots: u32 => "maxSlots" = 30,
@@ -43,7 +43,7 @@ record! {
         pub routes: Vec<Route> => "routes" = Vec::new(),
         /// Outcome types beside the ten built-in ones.
         pub outcomes: Vec<CustomOutcome> => "outcomes" = Vec::new(),
-        /// How many of a hundred decisions are traced unasked, 0–100.
+        /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
     }
 }
@@ -129,15 +129,15 @@ record! {
 record! {
     /// A tenant's own outcome type.
     pub struct CustomOutcome {
-        /// What `respond` calls it.
+        /// The key that `respond` uses for this outcome.
         pub key: String => "key",
-        /// How it counts.
+        /// Whether the outcome counts as positive, neutral or negative.
         pub sentiment: Sentiment => "sentiment" = Sentiment::Neutral,
     }
 }
 
 choice! {
-    /// How an outcome counts as evidence and for fatigue.
+    /// The classification of an outcome as evidence and for fatigue.
     pub enum Sentiment {
         /// Good.
         Positive => "positive",

@@ -14,7 +14,7 @@ pub enum Piece<'a> {
     Slot {
         /// The expression, often just a name.
         name: &'a str,
-        /// What stands for a missing one; nothing unless given.
+        /// The text used when the value is missing; empty unless given.
         fallback: &'a str,
     },
 }
@@ -81,7 +81,7 @@ fn is_blank(text: &str) -> bool {
     text.chars().all(|letter| letter.is_whitespace() || letter.is_control() || has_no_width(letter))
 }
 
-/// How values are written into content, so that they stay values there.
+/// The escaping applied to values inserted into content, so that they remain data there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escape {
     /// As they are.

@@ -1,11 +1,11 @@
-//! Which customers a challenger scores, and not the champion (docs/adr/0021).
+//! Selects the customers that a challenger scores instead of the champion (docs/adr/0021).
 
 use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;
 
-/// How a model leaves customers to two others.
+/// A model's split of customers between two other models.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Versus {
     /// The model, by key.

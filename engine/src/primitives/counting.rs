@@ -25,7 +25,7 @@ pub fn period_window(period: Period, window: CapWindow, frame: &CalendarFrame) -
     }
 }
 
-/// How long the rolling like of a calendar period is.
+/// Returns the length of the rolling window that corresponds to a calendar period.
 pub fn rolling_ms(period: Period) -> i64 {
     match period {
         Period::Day => DAY_MS,

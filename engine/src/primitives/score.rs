@@ -36,7 +36,7 @@ pub struct Prieu {
     pub uplift: f64,
 }
 
-/// What of an offer's score differs from customer to customer.
+/// The parts of an offer's score that differ between customers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Personal {
     /// P.
@@ -99,7 +99,7 @@ pub fn log_priority(priority: u8) -> f64 {
     term(1.0, f64::from(priority) / 100.0)
 }
 
-/// What multiplies every method's score.
+/// The factors that multiply every method's score.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Modifiers {
     /// Product of failed match rules' multipliers, in rule order.
@@ -137,14 +137,14 @@ pub fn uplift_base(tau: f64, scale: f64) -> f64 {
     1.0 + (tau / scale).clamp(-1.0, 1.0)
 }
 
-/// What R looks at for one offer.
+/// The inputs of R for one offer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RelevanceSignals {
     /// The offer has an active creative on the channel.
     pub on_channel: bool,
-    /// When the profile last saw the offer.
+    /// Time when the offer was last shown to the profile.
     pub last_shown: Option<Timestamp>,
-    /// How many of the offer's preferred segments the customer is in, of how many (0 of 0: no preference).
+    /// Number of the offer's preferred segments that the customer is in, and their total number (0 of 0: no preference).
     pub segments: (usize, usize),
 }
 
@@ -213,7 +213,7 @@ fn share(value: f64, largest: f64) -> f64 {
     if largest > 0.0 { value.max(0.0) / largest } else { 0.0 }
 }
 
-/// What objectives weigh of one offer.
+/// The values of one offer that objectives weigh.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Aims<'a> {
     /// The method's log-sum.

@@ -1,5 +1,5 @@
-//! What commands read and write of a shard, as an interface: the committed state and the leader's pending view of it
-//! implement it, and the same `apply` runs on both.
+//! The interface through which commands read and write a shard. The committed state and the leader's pending view both implement it, and the same
+//! `apply` runs on both.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use crate::time::Timestamp;
 /// Names one profile.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProfileId {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
 }
 
-/// What has fallen due.
+/// The profiles and accounts that are due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
     /// Profiles with something lapsed.
@@ -41,7 +41,7 @@ pub trait StateReader {
     fn log_time(&self) -> Timestamp;
     /// Oldest catalogue revision that commands may be decided under.
     fn fence(&self) -> Revision;
-    /// How often the shard was begun anew after its majority was lost for good.
+    /// Returns the number of times the shard was restarted after a permanent loss of its majority.
     fn generation(&self) -> u64;
     /// The feature level that commands are applied at.
     fn level(&self) -> Level;
@@ -59,7 +59,7 @@ pub trait StateReader {
     fn usage(&self, tenant: &TenantId) -> Usage;
     /// Returns the tag of a key that has not expired.
     fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16>;
-    /// What has fallen due at `now`. O(due).
+    /// Returns the profiles and accounts that are due at `now`. O(due).
     fn due(&self, now: Timestamp) -> Due;
 
     /// The escrow of one tenant, as a decision sees it.

@@ -28,14 +28,14 @@ use crate::profile::usage::Allowance;
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// What became of a command.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Outcome {
-    /// Of a take.
+    /// The result of a take.
     Took(Took),
-    /// Of a respond.
+    /// The result of a respond.
     Responded(Responded),
-    /// Of a release: so many units were given back.
+    /// The result of a release: the number of units returned.
     Released {
         /// Reservations that no longer are.
         units: u32,
@@ -51,9 +51,9 @@ pub enum Outcome {
 pub struct Took {
     /// The decision that holds the units: the first one if this is a retry.
     pub decision: DecisionId,
-    /// When that was.
+    /// Time of that decision.
     pub at: Timestamp,
-    /// Of a retry: the first answer. `None`: the command's own was taken.
+    /// The first answer, if this is a retry. `None`: the command's own answer was taken.
     pub first_answer: Option<Arc<FirstAnswer>>,
 }
 
@@ -70,7 +70,7 @@ pub struct Responded {
     pub over_cap: bool,
 }
 
-/// Why a command changed nothing.
+/// The reason why a command changed nothing.
 #[derive(Clone, Debug, PartialEq, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
     /// Another leader's entry.
@@ -114,7 +114,7 @@ pub enum Refusal {
     /// The profile is another one's now.
     #[error("the profile was merged into {:?}", into.0)]
     Moved {
-        /// Whose.
+        /// The customer that the profile was merged into.
         into: CustomerId,
     },
     /// Two profiles stay two.

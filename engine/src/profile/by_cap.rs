@@ -10,9 +10,9 @@ use bincode::{Decode, Encode};
 use crate::keys::CapKey;
 use crate::profile::state::{CapUse, Reservation};
 
-/// What is about one cap.
+/// An item that belongs to one cap.
 pub trait OfCap {
-    /// Which.
+    /// Returns the cap.
     fn cap(&self) -> CapKey;
 }
 
@@ -33,12 +33,12 @@ impl OfCap for Reservation {
 pub struct ByCap<T>(Vec<T>);
 
 impl<T: OfCap> ByCap<T> {
-    /// What there is of `cap`. O(log n).
+    /// Returns the items of `cap`. O(log n).
     pub fn of(&self, cap: CapKey) -> &[T] {
         &self.0[self.places(cap)]
     }
 
-    /// What there is of `cap`, to be changed in everything but that.
+    /// Returns the items of `cap` for modification. The caller must not change their cap.
     pub(crate) fn of_mut(&mut self, cap: CapKey) -> &mut [T] {
         let places = self.places(cap);
         &mut self.0[places]

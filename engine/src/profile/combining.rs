@@ -1,4 +1,4 @@
-//! What two profiles hold, as one: as if everything had happened to one person, which it did.
+//! Combines the contents of two profiles, as if everything had happened to one profile: both are the same person.
 //!
 //! What limits are counted by adds up and is never dropped: where there is no room for it nothing is combined. Where the two contradict each
 //! other the profile that takes the other in is right.

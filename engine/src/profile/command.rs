@@ -35,7 +35,7 @@ pub enum ShardCommand {
     V1(ShardCommandV1),
 }
 
-/// What is asked of the shard, under which authority.
+/// An operation on the shard, with the authority under which it was decided.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct ShardCommandV1 {
     /// Cluster time at the proposer. Log time becomes the maximum of it and the last.
@@ -44,7 +44,7 @@ pub struct ShardCommandV1 {
     pub leader: Leader,
     /// Catalogue revision it was decided under; `apply` refuses one older than the shard's fence.
     pub revision: Revision,
-    /// What to do.
+    /// The operation.
     pub op: ShardOp,
 }
 
@@ -57,7 +57,7 @@ pub struct Leader {
     pub replica: u64,
 }
 
-/// Where in the log a command stands.
+/// The position of a command in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Position {
     /// Leader that wrote it.
@@ -75,9 +75,9 @@ pub enum ShardOp {
     PutRow(PutRow),
     /// Remove a profile with all it owns.
     DeleteProfile {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The customer.
         customer: CustomerId,
     },
     /// Take what a decision proposed.
@@ -88,9 +88,9 @@ pub enum ShardOp {
     Release(Release),
     /// Change some attributes, segments or opt-outs.
     PatchProfile {
-        /// Whose.
+        /// The tenant.
         tenant: TenantId,
-        /// Which.
+        /// The customer.
         customer: CustomerId,
         /// The change.
         patch: Box<ProfilePatch>,
@@ -105,7 +105,7 @@ pub enum ShardOp {
     Lapse(Timestamp),
     /// As [`ShardOp::Escrow`], for one generation of the shard, counted from 0: another's state is left as it is. `Escrow` is for the first.
     EscrowOf {
-        /// Which generation.
+        /// The shard generation that the totals are for.
         generation: u64,
         /// The totals.
         messages: Vec<EscrowMessage>,
@@ -183,9 +183,9 @@ impl ShardOp {
 /// See [`ShardOp::PutProfile`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PutProfile {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
     /// By name.
     pub attributes: Option<Vec<(String, Value)>>,
@@ -196,9 +196,9 @@ pub struct PutProfile {
 /// See [`ShardOp::PutRow`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct PutRow {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
     /// Table.
     pub schema: SchemaKey,
@@ -219,16 +219,16 @@ pub struct Idempotency {
     pub key: u128,
     /// Hash of the body.
     pub body: u64,
-    /// When it is forgotten.
+    /// Time when the key expires.
     pub until: Timestamp,
 }
 
-/// What a decision takes: applied wholly or not at all.
+/// The units that a decision takes: applied atomically.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Take {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
     /// The decision.
     pub decision: DecisionId,
@@ -240,7 +240,7 @@ pub struct Take {
     pub page: Option<PageKey>,
     /// The propositions, by rank from 1. Those that take nothing are there too (they may be answered).
     pub propositions: Vec<TakenProposition>,
-    /// What was withheld.
+    /// The withheld propositions.
     pub ghosts: Vec<Ghost>,
     /// The calendar day in which mandatory offers are counted, and at most how many distinct ones.
     pub mandatory: Option<(Span, u32)>,
@@ -260,10 +260,9 @@ pub struct Take {
 /// The answer to a keyed decision, kept so that a retry gets all of it again.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct FirstAnswer {
-    /// What was decided, whole but for its explanation (and its computed fields, if it is larger than
-    /// [`KEPT_ANSWER_BYTES`] with them).
+    /// The complete decision, without its explanation (and without its computed fields, if it is larger than [`KEPT_ANSWER_BYTES`] with them).
     pub decision: Decision,
-    /// What takes units of global caps was left out, because others kept taking them first.
+    /// Whether offers that take units of global caps were left out, because other decisions kept taking the units first.
     pub contended: bool,
     /// Metrics of impressions before the decision: its own impressions must not bar its retry.
     pub metrics: Vec<Series>,
@@ -288,7 +287,7 @@ impl FirstAnswer {
 /// One proposition of a [`Take`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct TakenProposition {
-    /// What.
+    /// The offer.
     pub offer: OfferKey,
     /// Content, or NONE.
     pub creative: CreativeKey,
@@ -315,17 +314,17 @@ pub struct TakenProposition {
 /// One unit (or price) of one cap.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub struct CapTake {
-    /// Which cap.
+    /// The cap.
     pub cap: CapKey,
-    /// Whose account.
+    /// The account that the unit comes from.
     pub account: TakeAccount,
-    /// What turns the reservation into use.
+    /// The event that turns the reservation into use.
     pub count_on: CountEvent,
-    /// When the reservation lapses.
+    /// Time when the reservation expires.
     pub expires_at: Timestamp,
 }
 
-/// What turns a reservation into use.
+/// The event that turns a reservation into use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum CountEvent {
     /// The decision itself: used at once.
@@ -336,7 +335,7 @@ pub enum CountEvent {
     Outcome(OutcomeKey),
 }
 
-/// Where a unit comes from.
+/// The account that a unit comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub enum TakeAccount {
     /// The profile's own counter: refused when used + reserved ≥ limit in the window.
@@ -348,7 +347,7 @@ pub enum TakeAccount {
     },
     /// The shard's escrow of a global account.
     Global {
-        /// Which one: of one period.
+        /// The account, which covers one period.
         account: AccountId,
         /// Units, or micro-units of money.
         amount: u64,
@@ -360,7 +359,7 @@ pub enum TakeAccount {
 pub struct PolicyTake {
     /// Rank (from 1) of the proposition it guards.
     pub rank: u16,
-    /// What is counted.
+    /// The impressions that the policy counts.
     pub counted: Counted,
     /// Limit; `u64::MAX`: the proposition passes the policy by (an override, or mandatory): it counts and is not refused.
     pub limit: u64,
@@ -368,11 +367,11 @@ pub struct PolicyTake {
     pub window: Window,
     /// Looks at earlier answers only (a cooldown), not at the other propositions of this one.
     pub earlier_only: bool,
-    /// When the hold lapses.
+    /// Time when the hold expires.
     pub expires_at: Timestamp,
 }
 
-/// Which impressions of a profile a policy counts.
+/// The impressions of a profile that a policy counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Counted {
     /// All.
@@ -392,19 +391,19 @@ pub enum Counted {
 /// See [`ShardOp::Respond`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Respond {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
     /// Required: counts once.
     pub idempotency: Idempotency,
     /// The proposition answered, when a `recommendationId` was given: decision and rank from 1.
     pub proposition: Option<(DecisionId, u16)>,
-    /// When that decision was made.
+    /// Time of that decision.
     pub decided_at: Option<Timestamp>,
     /// Until when its propositions may be answered.
     pub answerable_until: Option<Timestamp>,
-    /// What.
+    /// The offer.
     pub offer: OfferKey,
     /// Content, or NONE.
     pub creative: CreativeKey,
@@ -414,15 +413,15 @@ pub struct Respond {
     pub placement: PlacementKey,
     /// Category.
     pub category: Option<CategoryKey>,
-    /// What happened.
+    /// The outcome type.
     pub outcome: OutcomeKey,
-    /// How it counts.
+    /// The outcome's sentiment.
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
     pub value: Option<Micros>,
     /// The order that it reports.
     pub order: Option<Order>,
-    /// When it happened by the client's clock. Stored only: everything is counted in log time.
+    /// Time of the outcome by the client's clock. It is only stored: all counting uses log time.
     pub client_time: Option<Timestamp>,
     /// Whether it is evidence for learning (not for fallback, mandatory, held-out propositions).
     pub evidence: bool,
@@ -436,7 +435,7 @@ pub struct Respond {
     pub withheld: bool,
 }
 
-/// What an opt-out bars.
+/// The scope that an opt-out blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum OptOut {
     /// The offer.
@@ -452,12 +451,12 @@ pub enum OptOut {
 /// See [`ShardOp::Release`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Release {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
-    /// Of which decision.
+    /// The decision whose units are released.
     pub decision: DecisionId,
-    /// Which ranks (from 1); empty = all.
+    /// The ranks to release (from 1); empty = all.
     pub ranks: Vec<u16>,
 }

@@ -1,4 +1,4 @@
-//! Behavioural metrics against a list of everything that happened, added up anew each time.
+//! Tests behavioural metrics against a full list of events that is summed from scratch each time.
 
 use proptest::prelude::*;
 
@@ -79,7 +79,7 @@ fn tally(look: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Optio
     metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now)
 }
 
-/// What happened in the window of `metric` at `now`, reaching `more` further back.
+/// Tallies the events in the window of `metric` at `now`, extended `more` further back.
 fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp, more: i64) -> Option<Tally> {
     let inside = |at: Timestamp| match window(metric, now) {
         Window::Lifetime => true,

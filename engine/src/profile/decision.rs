@@ -1,4 +1,4 @@
-//! What was decided, as keys and numbers; `api` puts the words to it.
+//! The result of a decision, as keys and numbers; `api` turns them into text.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -26,23 +26,23 @@ pub struct Decision {
     pub propositions: Vec<Proposition>,
     /// One per requested slot.
     pub slots: Vec<SlotOutcome>,
-    /// Where no slots were named: why nothing is proposed, if nothing is.
+    /// The reason why nothing is proposed, if nothing is and the request named no slots.
     pub empty: Option<EmptyReason>,
-    /// How many offers each step left.
+    /// Number of offers left after each step.
     pub funnel: Funnel,
     /// The experiment's arm, if the flow runs one.
     pub arm: Option<Arm>,
-    /// What a held-out customer would have been proposed.
+    /// The propositions that a held-out customer would have received.
     pub ghosts: Vec<Ghost>,
-    /// The customer as online learners see them whom this will teach, if anything proposed is evidence.
+    /// The customer's feature bins for the online learners that this decision will train, if any proposition is evidence.
     pub feature_bins: Vec<FeatureBins>,
-    /// What is to be said of the decision as a whole.
+    /// Flags about the decision as a whole.
     pub remarks: Remarks,
     /// On request.
     pub explanation: Option<Box<Explanation>>,
 }
 
-/// What is to be said of a decision as a whole. As one byte: decisions from when there was one remark read as they were.
+/// Flags about a decision as a whole. Encoded as one byte, so decisions stored when there was only one flag decode unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Remarks {
     /// An offer was passed over because its shard held no unit of a global cap.
@@ -70,7 +70,7 @@ impl<C> Decode<C> for Remarks {
 }
 bincode::impl_borrow_decode!(Remarks);
 
-/// Which flow decided.
+/// The flow that made the decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FlowChoice {
     /// `None`: the base flow.
@@ -84,7 +84,7 @@ pub struct FlowChoice {
 /// One offer chosen for one slot.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Proposition {
-    /// What.
+    /// The offer.
     pub offer: OfferKey,
     /// Its content, or [`CreativeKey::NONE`].
     pub creative: CreativeKey,
@@ -98,7 +98,7 @@ pub struct Proposition {
     pub slot: Option<u16>,
     /// exp of the log-sum score; 1 for mandatory, 0 for fallback offers.
     pub score: f64,
-    /// How it came in.
+    /// The way the offer entered the answer.
     pub kind: PropositionKind,
     /// Units it takes.
     pub takes: Vec<CapTake>,
@@ -114,7 +114,7 @@ pub const PROPERTIES: u16 = u16::MAX;
 /// The same for the values of the creative's placeholders, as one map by their source.
 pub const PLACEHOLDERS: u16 = u16::MAX - 1;
 
-/// How a proposition came in.
+/// The way a proposition entered the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropositionKind {
     /// Won its place by score.
@@ -125,18 +125,18 @@ pub enum PropositionKind {
     Fallback,
 }
 
-/// What became of one requested slot.
+/// The result for one requested slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SlotOutcome {
     /// Propositions in it.
     pub count: u32,
     /// Filled by the fallback offer.
     pub fallback: bool,
-    /// Why it is empty, if it is.
+    /// The reason why the slot is empty, if it is.
     pub empty: Option<EmptyReason>,
 }
 
-/// Why a slot is empty.
+/// The reason why a slot is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum EmptyReason {
     /// Nothing was eligible and there is no fallback.
@@ -173,20 +173,20 @@ pub struct Arm {
     pub experiment: String,
     /// Held out.
     pub control: bool,
-    /// Where they count for uplift; `None`: nowhere.
+    /// The stratum in which the customer counts for uplift; `None`: the customer is not counted.
     pub stratum: Option<Stratum>,
 }
 
 /// A proposition withheld from a held-out customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ghost {
-    /// What would have been proposed.
+    /// The offer that would have been proposed.
     pub offer: OfferKey,
     /// With which content.
     pub creative: CreativeKey,
 }
 
-/// Why this answer and no other.
+/// The explanation of why a decision gave this answer.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Explanation {
     /// One per proposition, same order.
@@ -200,7 +200,7 @@ pub struct Explanation {
 pub struct Factors {
     /// P.
     pub propensity: f64,
-    /// What P rests on.
+    /// The source of P.
     pub source: PropensitySource,
     /// The model that scores the offer for this customer, if one does.
     pub model: Option<ModelKey>,
@@ -224,14 +224,14 @@ pub struct Factors {
     pub boost: f64,
     /// Exponents: Wp, Wr, Wi, We, Wu (those of the method, for the others as it implies).
     pub weights: [f64; 5],
-    /// What the flow's objectives come to, in the place of the method's score.
+    /// The value of the flow's objectives, which replaces the method's score.
     pub optimized: Option<f64>,
 }
 
 /// One offer that is not in the answer.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Removed {
-    /// Which.
+    /// The offer.
     pub offer: OfferKey,
     /// By what; the first in pipeline order.
     pub reason: RemovalReason,
@@ -276,7 +276,7 @@ pub enum RemovalReason {
     Contended,
     /// A filter.
     Filter {
-        /// Of this flow.
+        /// The flow that contains the filter.
         flow: FlowKey,
         /// Its place among all nodes of the flow.
         node: u16,
@@ -307,7 +307,7 @@ pub(crate) fn furthest(removed: &mut Vec<Removed>, limit: usize) {
     removed.sort_unstable_by_key(|removed| removed.offer);
 }
 
-/// How far an offer came: rises with the pipeline.
+/// Returns how far an offer got before its removal; later pipeline steps give higher values.
 pub(crate) fn depth(reason: &RemovalReason) -> u8 {
     match reason {
         RemovalReason::Status => 0,
@@ -332,18 +332,18 @@ pub(crate) fn depth(reason: &RemovalReason) -> u8 {
     }
 }
 
-/// What a P rests on.
+/// The source of a propensity P.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropensitySource {
     /// The offer's own outcomes.
     Offer,
-    /// Those of its category.
+    /// The outcomes of the offer's category.
     Category,
-    /// Those of all offers.
+    /// The outcomes of all offers.
     Global,
     /// Nothing: there are too few.
     Default,
-    /// What a model says or draws.
+    /// A model's prediction or sample.
     Model,
 }
 

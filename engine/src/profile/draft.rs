@@ -19,13 +19,13 @@ use crate::profile::strata::Trialled;
 use crate::profile::trials::Enrolment;
 use crate::time::Timestamp;
 
-/// What a command will have changed.
+/// The changes that a command is about to make.
 #[derive(Debug)]
 pub(crate) struct Draft<'a, L> {
     look: &'a L,
     now: Timestamp,
     writes: Writes,
-    /// What metrics make of the command.
+    /// The command's inputs to metrics.
     pub(crate) feeds: Vec<Feed>,
     /// Metrics that are no more.
     pub(crate) gone: Vec<MetricKey>,

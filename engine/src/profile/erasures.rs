@@ -59,7 +59,8 @@ impl ShardState {
         (found, None)
     }
 
-    /// Erases and lists the customers for whom `erased` returns a digest, and counts them. For a state that no replica runs yet. O(profiles).
+    /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for a state that no replica runs
+    /// yet. O(profiles).
     pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
         let ids = self.unsorted().map(|entry| ProfileId {
             tenant: self.tenants[entry.tenant as usize].id.clone(),

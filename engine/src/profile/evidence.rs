@@ -1,4 +1,4 @@
-//! What a shard has counted for learning: propositions shown, and those answered with good news.
+//! A shard's counters for learning: propositions shown, and those with a positive outcome.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +16,12 @@ use crate::time::Timestamp;
 pub struct Tally {
     /// Propositions with a first impression.
     pub shown: u64,
-    /// Of those, with a first positive outcome.
+    /// Number of those propositions with a first positive outcome.
     pub positive: u64,
 }
 
 impl Tally {
-    /// How many observations it is made of.
+    /// Returns the number of observations in the tally.
     pub fn count(&self) -> u64 {
         self.shown.saturating_add(self.positive)
     }
@@ -43,10 +43,10 @@ pub struct Evidence {
     receptions: Receptions,
 }
 
-/// What one proposition adds.
+/// The contribution of one proposition to the counters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// Of which offer.
+    /// The offer.
     pub offer: OfferKey,
     /// In which category.
     pub category: Option<CategoryKey>,
@@ -106,17 +106,17 @@ impl Evidence {
         self.strata.observe(seen);
     }
 
-    /// What is counted for uplift.
+    /// Returns the counters for uplift.
     pub fn strata(&self) -> &Strata {
         &self.strata
     }
 
-    /// What is counted for online learners.
+    /// Returns the counters for online learners.
     pub fn receptions(&self) -> &Receptions {
         &self.receptions
     }
 
-    /// How many observations were counted. What is counted for online learners is counted here too.
+    /// Returns the number of observations counted. Observations counted for online learners are counted here too.
     pub fn count(&self) -> u64 {
         self.all.count().saturating_add(self.strata.count())
     }

@@ -11,11 +11,11 @@ use crate::time::Timestamp;
 pub struct ArmTally {
     /// Enrolled.
     pub customers: u64,
-    /// Of those, found in the other arm later.
+    /// Number of enrolled customers later found in the other arm.
     pub moved: u64,
-    /// Of those enrolled, with the outcome that is asked about.
+    /// Number of enrolled customers with the queried outcome.
     pub converted: u64,
-    /// What all brought, in micro-units.
+    /// Total revenue of all customers, in micro-units.
     pub revenue: i128,
     /// Sum of the squares of what each brought.
     pub squares: i128,
@@ -24,9 +24,9 @@ pub struct ArmTally {
 /// Both arms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ExperimentTally {
-    /// Who is treated.
+    /// The treated customers.
     pub treatment: ArmTally,
-    /// Who is held out.
+    /// The held-out customers.
     pub control: ArmTally,
 }
 

@@ -232,11 +232,11 @@ fn answered_keys_of_one_customer_are_limited_and_shared_not_copied() {
     assert!(matches!(run(&mut state, later, keyed(4_000)), Outcome::Took(_)), "expired ones make room");
 }
 
-/// Which lists are full.
+/// Selects the lists that are full.
 #[derive(Clone, Copy, Debug)]
 struct Full {
     exposures: bool,
-    /// Of how many different things the impressions are.
+    /// Number of distinct items that the impressions are spread over.
     things: u32,
     older: bool,
     outcomes: bool,

@@ -34,7 +34,7 @@ fn damaged_command(bytes: &[u8]) {
     run(&bytes);
 }
 
-/// Whatever can be read is written alike, and can be applied.
+/// Checks that any command that decodes has a stable encoding and can be applied.
 fn run(bytes: &[u8]) {
     let Ok(read) = decode::<ShardCommand>("a command", bytes) else { return };
     let written = encode(&read);
@@ -85,7 +85,7 @@ fn go_on(mut state: ShardState) {
     }
 }
 
-/// One of each, with a place in an experiment for whoever takes something.
+/// Returns one command of each kind. Those that take something also enrol the customer in an experiment.
 fn deeds() -> Vec<ShardOp> {
     let (experiment, offers) = (ExperimentId::of("spring"), vec![OfferKey(70), OfferKey(72)]);
     let stratum = Some(Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(2) });
@@ -93,7 +93,7 @@ fn deeds() -> Vec<ShardOp> {
     commands().into_iter().map(|(_, op)| op.enrolling(enrolment.clone())).collect()
 }
 
-/// What the commands make.
+/// Returns the state that the commands produce.
 fn state() -> ShardState {
     let mut state = ShardState::new();
     for op in deeds() {

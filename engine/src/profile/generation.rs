@@ -1,5 +1,5 @@
-//! A shard that is begun anew, because the majority of its replicas was lost for good: one survivor's state goes on, and what the
-//! lost may have done with units of global accounts counts as done (docs/adr/0012).
+//! Restarts a shard after the permanent loss of a majority of its replicas. One survivor's state continues. Units of global accounts that the lost
+//! replicas may have used count as used (docs/adr/0012).
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::profile::shard::ShardState;
 use crate::time::Timestamp;
 
 impl ShardState {
-    /// Makes it what a shard of another cluster begins with, whose shards were never begun anew.
+    /// Resets the generation, so that the state can start a shard of another cluster, whose shards are in their first generation.
     pub fn forget_generations(&mut self) {
         self.generation = 0;
     }

@@ -46,7 +46,7 @@ fn idempotency(key: u128) -> Idempotency {
     Idempotency { key, body: 77, until: Timestamp(86_400_000) }
 }
 
-/// What a retry of the one decision is answered.
+/// Returns the answer that a retry of the single decision gets.
 fn answer(takes: Vec<CapTake>) -> FirstAnswer {
     let proposition = Proposition {
         offer: OfferKey(70),

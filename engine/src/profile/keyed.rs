@@ -17,7 +17,7 @@ pub struct Keyed {
     pub key: u128,
     /// Hash of the body.
     pub body: u64,
-    /// When it is forgotten.
+    /// Time when the key expires.
     pub until: Timestamp,
     /// The decision.
     pub decision: DecisionId,

@@ -1,4 +1,4 @@
-//! What time does to a profile: reservations lapse, answered keys and old history are forgotten, vectors shrink.
+//! Expiry in a profile: reservations lapse, answered keys and old history are dropped, vectors shrink.
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -40,8 +40,9 @@ impl Profile {
         self.prune_buckets();
     }
 
-    /// When [`Profile::lapse`] has something to do that others wait for: units to give back, keys to forget, experiments
-    /// and ids that are over, for nothing else may touch who was only enrolled or merged. As it was when the profile was last [tidied](Profile::tidy). O(1).
+    /// Returns the time when [`Profile::lapse`] has work that others wait for: units to return, keys to drop, and expired experiments and ids. The
+    /// last two count because nothing else may touch a profile that was only enrolled or merged. The value dates from when the profile was last
+    /// [tidied](Profile::tidy). O(1).
     pub(crate) fn due(&self) -> Option<Timestamp> {
         self.interactions.as_ref()?.due.0
     }
@@ -119,7 +120,7 @@ impl Profile {
     }
 }
 
-/// When something falls due. Derived: not stored, and no part of what is compared.
+/// Time when something falls due. It is derived: not stored, and ignored in comparisons.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Due(Option<Timestamp>);
 

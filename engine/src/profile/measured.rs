@@ -17,9 +17,9 @@ use crate::profile::trials::Enrolment;
 /// A command, and what metrics count if it is done.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Measured {
-    /// What is done.
+    /// The operation.
     pub op: MeasuredOp,
-    /// What that means to metrics.
+    /// The operation's inputs to metrics.
     pub feeds: Vec<Feed>,
     /// Metrics that the profile holds something of, and that are no more.
     pub gone: Vec<MetricKey>,
@@ -28,7 +28,7 @@ pub struct Measured {
 /// A command, and the place in an experiment that its customer takes if it is done.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Enrolled {
-    /// What is done; metrics may make nothing of it.
+    /// The operation; it may feed no metric.
     pub measured: Measured,
     /// Its places: in the global holdout, and in the flow's experiment.
     pub enrolments: Vec<Enrolment>,
@@ -48,9 +48,9 @@ pub enum MeasuredOp {
 /// Something that happened to a customer and is no outcome of a proposition. What it was is in the feeds: nothing else reads it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Event {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which.
+    /// The customer.
     pub customer: CustomerId,
     /// Counts once under this key.
     pub idempotency: Idempotency,

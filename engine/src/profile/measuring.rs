@@ -1,4 +1,4 @@
-//! What metrics make of what happens, from the catalogue: planned by the leader, counted by `apply`.
+//! Derives the inputs to metrics from events and the catalogue. The leader plans them; `apply` counts them.
 
 use crate::calendar::Calendar;
 use crate::catalog::caps::effective_window;
@@ -27,11 +27,11 @@ pub const NUMBER_MAX: f64 = 1e12;
 /// An event as the channel reports it, names resolved to keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventRequest {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Of which customer.
+    /// The customer.
     pub customer: CustomerId,
-    /// What happened.
+    /// The event type.
     pub event_type: String,
     /// Its number, at most [`NUMBER_MAX`] either side of 0.
     pub value: Option<f64>,
@@ -45,7 +45,7 @@ pub struct EventRequest {
     pub order: Option<String>,
 }
 
-/// What happened, as metrics look at it.
+/// An occurrence in the form that metrics read.
 struct Happening<'a> {
     what: What<'a>,
     value: Option<Micros>,
@@ -216,7 +216,7 @@ fn feeds_of(catalog: &TenantCatalog, happening: &Happening<'_>, trigger: Trigger
     }
 }
 
-/// What the metric aggregates; `None` where there is no such number.
+/// Returns the number that the metric aggregates; `None` if there is no such number.
 fn number_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Micros> {
     if metric.aggregation == Aggregation::Count {
         return Some(Micros(0));
@@ -227,7 +227,7 @@ fn number_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Mic
     }
 }
 
-/// What it is counted under; `None` where it is nothing of that kind.
+/// Returns the group that the occurrence counts in; `None` if it lacks a value that the metric groups by.
 fn group_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Group> {
     let mut group = Group::default();
     for by in &metric.group_by {

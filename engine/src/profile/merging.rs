@@ -30,13 +30,13 @@ pub struct MergeId(pub u64);
 /// One step of a merge, at one of the two profiles.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Merge {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
     /// The profile that the step is taken at.
     pub customer: CustomerId,
-    /// Which merge.
+    /// The id of the merge.
     pub merge: MergeId,
-    /// What is done.
+    /// The step to take.
     pub step: MergeStep,
 }
 
@@ -67,7 +67,7 @@ pub enum MergeStep {
     Forget,
 }
 
-/// What a profile holds, in words that another shard understands.
+/// The contents of a profile, in a form that another shard can read.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProfileTransfer {
     /// By name.
@@ -80,15 +80,15 @@ pub struct ProfileTransfer {
     pub exposures: Exposures,
     /// The rest, but for what follows.
     pub interactions: Option<Box<InteractionHistory>>,
-    /// What metrics counted.
+    /// The series of the behavioural metrics.
     pub metrics: Vec<Series>,
     /// Experiments.
     pub trials: Vec<Participation>,
-    /// What it held of global caps before it was sealed.
+    /// The reservations of global caps that the profile held before it was sealed.
     pub held: Vec<Reservation>,
 }
 
-/// Why two profiles cannot be merged.
+/// The reason why two profiles cannot be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Unmergeable {
     /// Source and target are one.
@@ -107,7 +107,7 @@ pub enum Unmergeable {
     GivenUp,
 }
 
-/// What a profile knows of merges; most know nothing. Stored beside the rest of the profile: see `profile/stored.rs`.
+/// The merge state of a profile; empty for most. Stored beside the rest of the profile: see `profile/stored.rs`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Merges(Option<Box<Known>>);
 
@@ -121,17 +121,17 @@ pub(crate) struct Known {
 /// A profile that is another one's now, or soon will be.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Away {
-    /// Which merge.
+    /// The id of the merge.
     pub merge: MergeId,
-    /// Whose it is.
+    /// The customer that the profile is merged into.
     pub into: CustomerId,
     /// Since when it is sealed.
     pub at: Timestamp,
-    /// How far it is.
+    /// The progress of the merge at the source.
     pub leaving: Leaving,
 }
 
-/// How far the source of a merge is.
+/// The progress of a merge at its source.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Leaving {
     /// It is sealed, with what it held of global caps.
@@ -143,17 +143,17 @@ pub enum Leaving {
 /// A profile that was, or will be, added to this one.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Arrival {
-    /// Which merge.
+    /// The id of the merge.
     pub merge: MergeId,
     /// The id it had.
     pub from: CustomerId,
-    /// When that was last told.
+    /// Time when `arriving` was last set.
     pub at: Timestamp,
-    /// How far it is.
+    /// The progress of the merge at the target.
     pub arriving: Arriving,
 }
 
-/// How far the target of a merge is with it.
+/// The progress of a merge at its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Arriving {
     /// Nothing has come.
@@ -169,23 +169,23 @@ pub enum Arriving {
 pub struct OpenMerge {
     /// The profile that the shard has.
     pub id: ProfileId,
-    /// Which merge.
+    /// The id of the merge.
     pub merge: MergeId,
     /// The other profile.
     pub other: CustomerId,
-    /// How far it is here; `None`: this one is the source, and sealed.
+    /// The progress of the merge at this profile; `None`: this profile is the source, and is sealed.
     pub arriving: Option<Arriving>,
     /// Since when.
     pub at: Timestamp,
 }
 
-/// What the key of a call is mixed with when the id that it was made under has become another.
+/// Returns the value that is mixed into the key of a call once the customer id it was made under has been merged into another.
 pub fn key_scope(customer: &CustomerId) -> u128 {
     xxh3_128(customer.0.as_bytes())
 }
 
 impl Merges {
-    /// Those that were stored; `None` if they contradict themselves.
+    /// Restores the stored merge state; `None` if it is inconsistent.
     pub(crate) fn restored(known: Known) -> Option<Self> {
         let is_sound = known.away.is_none() != known.arrivals.is_empty() && known.arrivals.len() <= MERGES_PER_PROFILE;
         is_sound.then(|| Merges(Some(Box::new(known))))
@@ -195,7 +195,7 @@ impl Merges {
         self.0.as_deref()
     }
 
-    /// Where the profile went, or is about to.
+    /// Returns the merge that moved this profile into another, or is about to.
     pub fn away(&self) -> Option<&Away> {
         self.0.as_ref()?.away.as_ref()
     }
@@ -205,7 +205,7 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.arrivals)
     }
 
-    /// Those that are part of this one. Who is only expected is another customer, to whom things still happen.
+    /// Returns the profiles that are already part of this one. A profile that is only expected is still a separate customer with its own activity.
     pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
     }
@@ -225,7 +225,7 @@ impl Merges {
         self.tidy();
     }
 
-    /// When [`Merges::lapse`] has something to do.
+    /// Returns the time when [`Merges::lapse`] next has work to do.
     pub(crate) fn due(&self) -> Option<Timestamp> {
         let gone = self.away().and_then(|away| match away.leaving {
             Leaving::Gone(until) => Some(until),
@@ -259,7 +259,7 @@ impl Merges {
 }
 
 impl Profile {
-    /// What it knows of merges.
+    /// Returns the profile's merge state.
     pub fn merges(&self) -> Option<&Merges> {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
@@ -331,7 +331,7 @@ impl ProfileTransfer {
 }
 
 impl ShardState {
-    /// What a profile held that is sealed for this merge; `None` if it is not.
+    /// Returns the contents of a profile that is sealed for this merge; `None` if it is not.
     pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
         let profile = self.profile(id)?;
         let away = profile.merges()?.away()?;
@@ -341,7 +341,7 @@ impl ShardState {
         is_sealed.then(|| ProfileTransfer::of(profile, symbols))
     }
 
-    /// What a sealed profile held of global caps.
+    /// Returns the reservations of global caps that a sealed profile held.
     pub fn sealed(&self, tenant: &TenantId, customer: &CustomerId) -> &[Reservation] {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         match self.profile(&id).and_then(Profile::merges).and_then(Merges::away) {

@@ -24,9 +24,9 @@ const GRAINS: i64 = 64;
 /// One of the things that a metric counts apart; all `None`: it counts everything together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Group {
-    /// Of this offer.
+    /// The offer, if grouped by offer.
     pub offer: Option<OfferKey>,
-    /// Of offers in this category.
+    /// The offer's category, if grouped by category.
     pub category: Option<CategoryKey>,
     /// On this channel.
     pub channel: Option<ChannelKey>,
@@ -34,16 +34,16 @@ pub struct Group {
     pub property: Option<Box<str>>,
 }
 
-/// What happened, as one metric counts it: everything that `apply` needs to know of the metric.
+/// One occurrence as one metric counts it, with everything that `apply` needs to know about the metric.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Feed {
-    /// When it counts.
+    /// The condition under which the feed counts.
     pub trigger: Trigger,
-    /// Which metric.
+    /// The metric.
     pub metric: MetricKey,
-    /// Which of its meanings: another one begins anew.
+    /// The generation of the metric's meaning; a new generation restarts the count.
     pub generation: u32,
-    /// Of what.
+    /// The group that the feed counts in.
     pub group: Group,
     /// The number that is aggregated; 0 for a count.
     pub number: Micros,
@@ -51,7 +51,7 @@ pub struct Feed {
     pub window: Window,
 }
 
-/// What of a command makes a feed count.
+/// The part of a command that makes a feed count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
     /// The proposition of this rank (0 in a respond) counts as shown.
@@ -63,7 +63,7 @@ pub enum Trigger {
 /// Numbers put together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Tally {
-    /// How many.
+    /// Number of values.
     pub count: u64,
     /// Their sum, in micro-units.
     pub sum: i128,
@@ -88,8 +88,8 @@ impl Tally {
     }
 }
 
-/// What an aggregation makes of a tally. Means are rounded to the micro-unit, halves away from 0. Of nothing, count and sum are
-/// 0 and everything else is null.
+/// Returns the value of an aggregation over a tally. Means are rounded to the micro-unit, halves away from 0. Without a tally, count and sum are 0
+/// and everything else is null.
 pub fn aggregate(aggregation: Aggregation, tally: Option<Tally>) -> Value {
     let units = |micros: i128| Value::Number(micros as f64 / 1e6);
     match (aggregation, tally) {
@@ -106,16 +106,16 @@ pub fn aggregate(aggregation: Aggregation, tally: Option<Tally>) -> Value {
     }
 }
 
-/// What one metric counted for one group.
+/// The counts of one metric for one group.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Series {
-    /// Which metric.
+    /// The metric.
     pub metric: MetricKey,
-    /// Of what.
+    /// The group.
     pub group: Group,
-    /// Which of the metric's meanings.
+    /// The generation of the metric's meaning.
     pub generation: u32,
-    /// When it was last fed.
+    /// Time of the last feed.
     pub fed_at: Timestamp,
     /// By its window.
     pub kept: Kept,
@@ -124,9 +124,9 @@ pub struct Series {
 /// Tallies as a window needs them.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Kept {
-    /// Of everything, ever.
+    /// The lifetime tally.
     Ever(Tally),
-    /// Of one calendar period.
+    /// The tally of one calendar period.
     Period(Span, Tally),
     /// By time, oldest first; each counts for so many milliseconds.
     Rolling(i64, Vec<(Timestamp, Tally)>),
@@ -191,7 +191,7 @@ impl Kept {
         }
     }
 
-    /// What is in the window at `now`.
+    /// Returns the tally of the window at `now`.
     fn at(&self, now: Timestamp) -> Option<Tally> {
         match self {
             Kept::Ever(all) => Some(*all),
@@ -260,8 +260,7 @@ impl Metrics {
         &self.0
     }
 
-    /// What `metric`, with its meaning `generation`, counted for a group, as far as its window sees it at `now`. O(log series +
-    /// buckets).
+    /// Returns the tally of `metric` at `generation` for a group, within its window at `now`. O(log series + buckets).
     pub fn tally(&self, metric: MetricKey, generation: u32, group: &GroupRef<'_>, now: Timestamp) -> Option<Tally> {
         let place =
             self.0.binary_search_by(|series| (series.metric, GroupRef::of(&series.group)).cmp(&(metric, *group)));

@@ -1,4 +1,4 @@
-//! What a shard owns of its profiles, as a pure state machine: commands in, outcomes out.
+//! A shard's profile state, as a pure state machine: commands in, outcomes out.
 //!
 //! [`apply::apply`] runs a [`command::ShardCommand`] on [`access::StateWriter`]: the committed [`shard::ShardState`], or the leader's
 //! [`pending::Pending`] view of what is proposed and not yet committed. The same code on both, so they agree.

@@ -81,7 +81,7 @@ impl Pending {
         (self.last, outcome)
     }
 
-    /// What a decision sees: committed state with everything pending over it.
+    /// Returns the view that a decision reads: the committed state overlaid with all pending changes.
     pub fn view<'a>(&'a self, base: &'a ShardState) -> View<'a> {
         View { base, pending: self }
     }
@@ -109,7 +109,7 @@ impl Pending {
         *self = Pending { last: self.last, committed: self.last, ..Pending::default() };
     }
 
-    /// Number of the last command; whoever read the view waits until it has committed.
+    /// Returns the number of the last command. A reader of the view waits until that command has committed.
     pub fn last(&self) -> Sequence {
         self.last
     }

@@ -1,4 +1,4 @@
-//! What an outcome counts for, from the catalogue's caps: planned by the leader, checked again by `apply`.
+//! Determines which of the catalogue's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
@@ -19,9 +19,9 @@ use crate::time::Timestamp;
 /// An outcome as the channel reports it, names resolved to keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RespondRequest {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Of which customer.
+    /// The customer.
     pub customer: CustomerId,
     /// Key of the call.
     pub idempotency: Idempotency,
@@ -29,7 +29,7 @@ pub struct RespondRequest {
     pub proposition: Option<Proposed>,
     /// The customer, as online learners saw them when that was made.
     pub feature_bins: Vec<FeatureBins>,
-    /// What.
+    /// The offer.
     pub offer: OfferKey,
     /// Content, or NONE.
     pub creative: CreativeKey,
@@ -37,9 +37,9 @@ pub struct RespondRequest {
     pub channel: ChannelKey,
     /// Placement, or NONE.
     pub placement: PlacementKey,
-    /// What happened.
+    /// The outcome type.
     pub outcome: OutcomeKey,
-    /// How that counts.
+    /// The outcome's sentiment.
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
     pub value: Option<Micros>,
@@ -53,14 +53,14 @@ pub struct RespondRequest {
     pub withheld: bool,
 }
 
-/// What a `recommendationId` says of one proposition.
+/// The facts about one proposition that a `recommendationId` carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposed {
     /// The decision.
     pub decision: DecisionId,
     /// From 1.
     pub rank: u16,
-    /// When it was made.
+    /// Time of the decision.
     pub decided_at: Timestamp,
     /// Until when it may be answered.
     pub answerable_until: Timestamp,
@@ -131,7 +131,7 @@ pub fn plan_respond(
     }
 }
 
-/// What makes a cap count; `None` for an outcome that the tenant no longer has.
+/// Returns the event that a cap counts; `None` for an outcome that the tenant no longer has.
 pub fn counted_event(catalog: &TenantCatalog, cap: &CapDefinition) -> Option<CountEvent> {
     Some(match &cap.count_on {
         CountOn::Decision => CountEvent::Decision,
@@ -140,7 +140,7 @@ pub fn counted_event(catalog: &TenantCatalog, cap: &CapDefinition) -> Option<Cou
     })
 }
 
-/// Where a unit of the cap comes from at this instant.
+/// Returns the account that a unit of the cap comes from at this instant.
 pub fn take_account(escrow: &impl EscrowView, cap: &CapDefinition, at: &Instant) -> TakeAccount {
     match cap.scope {
         CapScope::Profile => {

@@ -1,4 +1,4 @@
-//! What a shard counts for online learners (docs/adr/0026): how customers who are alike to a model received an offer.
+//! A shard's counters for online learners (docs/adr/0026): the response to an offer among customers that a model groups together.
 
 use std::collections::BTreeMap;
 
@@ -30,20 +30,20 @@ impl Groups {
 /// The customer of a decision as an online learner sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FeatureBins {
-    /// Which learner.
+    /// The online learner.
     pub model: ModelKey,
-    /// Who is alike to it.
+    /// The customer's group in each of the learner's features.
     pub groups: Groups,
 }
 
-/// What is counted apart: ascending by model, offer, groups.
+/// The key of a counter; sorts ascending by model, offer, groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Reception {
     /// For which learner.
     pub model: ModelKey,
-    /// Of which offer.
+    /// The offer.
     pub offer: OfferKey,
-    /// Among whom.
+    /// The customers' group in each feature.
     pub groups: Groups,
 }
 

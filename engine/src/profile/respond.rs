@@ -49,8 +49,8 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Responded(responded))
     }
 
-    /// What an outcome is to experiments. It counts once by its key, and in both arms alike: a repeat, one that is late, past a cap
-    /// or withheld counts as any other, since of a ghost none is a repeat, late or past a cap. Only who is treated has impressions.
+    /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat, late, past a cap or withheld
+    /// counts like any other, because a ghost's outcome is never a repeat, late or past a cap. Only treated customers have impressions.
     fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
         if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
             let positive = respond.sentiment == Sentiment::Positive;

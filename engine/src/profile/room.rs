@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 /// Impressions are counted together within a stretch of their age divided by this; by more only if that is not enough.
 const GRAINS: [i64; 4] = [64, 16, 4, 1];
 
-/// What is left of a list that was full: the next time comes after a while.
+/// Returns the length that a full list is trimmed to. It leaves room, so the next trim is not needed at once.
 const fn kept(limit: usize) -> usize {
     limit / 4 * 3
 }

@@ -43,7 +43,7 @@ pub struct ShardState {
     merging: BTreeSet<(u32, Box<str>)>,
 }
 
-/// What a shard keeps of a tenant beside profiles.
+/// A shard's data for one tenant, other than profiles.
 #[derive(Clone, Debug)]
 pub(super) struct Tenant {
     pub(super) id: TenantId,
@@ -70,7 +70,7 @@ pub(super) struct Escrow {
 struct Chunk {
     /// Found by hash of (tenant, customer); never iterated but to sort, or for sums that need no order.
     table: HashTable<Box<Entry>>,
-    /// How many profiles of a hash have something to lapse at an instant.
+    /// Number of profiles that have something to lapse, by instant and hash.
     due: BTreeMap<(Timestamp, u64), u32>,
 }
 
@@ -110,7 +110,7 @@ impl Default for ShardState {
     }
 }
 
-/// Where a profile lies within its shard. Fixed for ever: it is not stored, but every replica must agree on tick order.
+/// Returns the hash that places a profile within its shard. It must never change: it is not stored, but every replica must agree on tick order.
 fn hash_of(tenant: &TenantId, customer: &str) -> u64 {
     let mut hasher = Xxh3::new();
     hasher.update(tenant.0.as_bytes());
@@ -142,7 +142,7 @@ impl ShardState {
         copy
     }
 
-    /// How many profiles it has.
+    /// Returns the number of profiles.
     pub fn profile_count(&self) -> u64 {
         self.profiles
     }
@@ -160,7 +160,7 @@ impl ShardState {
         !self.merging.is_empty()
     }
 
-    /// When the next `Tick` has something to do. O(chunks).
+    /// Returns the time when a `Tick` next has work to do. O(chunks).
     pub fn next_due(&self) -> Option<Timestamp> {
         let profiles = self.chunks.iter().filter_map(|chunk| chunk.due.first_key_value()).map(|((at, _), _)| *at);
         profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).chain(self.keys_due).min()
@@ -191,7 +191,7 @@ impl ShardState {
         self.escrow.accounts.iter().map(|(id, account)| (*id, account))
     }
 
-    /// What to tell the ledger of each account.
+    /// Returns the report to the ledger for each account.
     pub fn reports(&self) -> impl Iterator<Item = EscrowReport> + '_ {
         self.accounts().map(|(id, account)| account.report(id, self.log_time))
     }

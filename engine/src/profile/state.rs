@@ -124,7 +124,7 @@ impl Exposure {
         self.pack(self.unpack() & !CATEGORY_NONE | category)
     }
 
-    /// When.
+    /// Returns the time of the exposure.
     pub fn at(&self) -> Timestamp {
         Timestamp((self.unpack() >> (16 + PLACEMENT_BITS)) as i64)
     }
@@ -157,7 +157,7 @@ impl Exposure {
     }
 }
 
-/// What a profile has beside attributes and exposures.
+/// The state of a profile other than attributes and exposures.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct InteractionHistory {
     /// Impressions counted together with a later one of the same thing: that one, which is in the history, and how many.
@@ -165,9 +165,9 @@ pub struct InteractionHistory {
     pub crowds: Vec<(Exposure, u32)>,
     /// Impressions that left the history, by what they count for, sorted.
     pub older: Vec<(Counted, u32)>,
-    /// When the last of them was: they all count at this time.
+    /// Time of the last of those impressions; they all count at this time.
     pub older_until: Timestamp,
-    /// What each thing counts that `older` has no place for.
+    /// The count used for each item that `older` has no room for.
     pub older_rest: u32,
     /// Outcomes other than impressions, oldest first.
     pub outcomes: Vec<OutcomeRecord>,
@@ -177,7 +177,7 @@ pub struct InteractionHistory {
     pub reservations: ByCap<Reservation>,
     /// Holds of strict contact policies.
     pub policy_holds: Vec<PolicyHold>,
-    /// What the customer opted out of, sorted.
+    /// The customer's opt-outs, sorted.
     pub opt_outs: Vec<OptOut>,
     /// Distinct mandatory offers proposed on a day.
     pub mandatory: Option<(Span, Vec<OfferKey>)>,
@@ -201,45 +201,45 @@ pub struct InteractionHistory {
     pub orders: Vec<Order>,
     /// Earlier ids that arms and variants are drawn by.
     pub bucketing_ids: Vec<BucketingId>,
-    /// What behavioural metrics counted.
+    /// The counts of the behavioural metrics.
     pub metrics: Metrics,
-    /// What the customer is and did in experiments.
+    /// The customer's enrolments and outcomes in experiments.
     pub trials: Trials,
     /// Other ids of the same person.
     pub merges: Merges,
-    /// When something falls due, as of the last command.
+    /// Time when something falls due, as of the last command.
     pub(crate) due: Due,
 }
 
 /// An outcome that is not an impression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OutcomeRecord {
-    /// When.
+    /// Time of the outcome.
     pub at: Timestamp,
-    /// Of which offer.
+    /// The offer.
     pub offer: OfferKey,
     /// Its category then.
     pub category: Option<CategoryKey>,
-    /// What.
+    /// The outcome type.
     pub outcome: OutcomeKey,
     /// Money or value.
     pub value: Option<Micros>,
-    /// So much before `at` it happened by the client's clock; 0 where that said the same, or nothing.
+    /// Milliseconds before `at` that the outcome happened by the client's clock; 0 if the client gave the same time or none.
     pub client_lag_ms: i64,
     /// Past a limit: stored, uncounted.
     pub over_cap: bool,
     /// The same outcome key again for the same proposition.
     pub repeat: bool,
-    /// How many such outcomes this stands for: itself, and earlier ones like it that were not kept one by one.
+    /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept individually.
     pub times: u32,
 }
 
 /// Confirmed use of one profile cap.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct CapUse {
-    /// Which.
+    /// The cap.
     pub cap: CapKey,
-    /// How much, in the shape its window needs.
+    /// The amount used, in the shape its window needs.
     pub used: Used,
 }
 
@@ -261,17 +261,17 @@ pub struct Reservation {
     pub decision: DecisionId,
     /// And which of its propositions, from 1.
     pub rank: u16,
-    /// Which cap.
+    /// The cap.
     pub cap: CapKey,
     /// The cap's offer.
     pub offer: OfferKey,
     /// The placement that the offer was proposed for.
     pub placement: PlacementKey,
-    /// Whose unit.
+    /// The account that the unit comes from.
     pub account: TakeAccount,
-    /// What turns it into use.
+    /// The event that turns the reservation into use.
     pub count_on: CountEvent,
-    /// When it lapses.
+    /// Time when the reservation expires.
     pub expires_at: Timestamp,
 }
 
@@ -282,20 +282,20 @@ pub struct PolicyHold {
     pub decision: DecisionId,
     /// And which of its propositions, from 1.
     pub rank: u16,
-    /// What it counts as.
+    /// The impressions that the hold counts among.
     pub counted: Counted,
-    /// When it lapses.
+    /// Time when the hold expires.
     pub expires_at: Timestamp,
 }
 
-/// What is remembered of a decision while its propositions may be answered.
+/// The record of a decision, kept while its propositions may be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct DecisionRecord {
-    /// Which.
+    /// The decision.
     pub decision: DecisionId,
-    /// When.
+    /// Time of the decision.
     pub at: Timestamp,
-    /// When it may be forgotten: its propositions can no longer be answered.
+    /// Time when the record may be dropped, because its propositions can no longer be answered.
     pub until: Timestamp,
 }
 
@@ -304,9 +304,9 @@ pub struct DecisionRecord {
 pub struct Answer {
     /// To which decision.
     pub decision: DecisionId,
-    /// Of which proposition, from 1.
+    /// The rank of the proposition, from 1.
     pub rank: u16,
-    /// What.
+    /// The outcome type.
     pub outcome: OutcomeKey,
     /// Whether it is good news: only the first of those is evidence.
     pub positive: bool,
@@ -315,11 +315,11 @@ pub struct Answer {
 /// A unit that was held for a proposition and given back before it was used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Lapsed {
-    /// Of which decision.
+    /// The decision.
     pub decision: DecisionId,
     /// And which of its propositions, from 1.
     pub rank: u16,
-    /// Of which cap.
+    /// The cap.
     pub cap: CapKey,
 }
 
@@ -436,17 +436,17 @@ impl Profile {
         }
     }
 
-    /// What behavioural metrics counted.
+    /// Returns the counts of the behavioural metrics.
     pub fn metrics(&self) -> Option<&Metrics> {
         self.interactions.as_ref().map(|interactions| &interactions.metrics)
     }
 
-    /// What the customer is and did in experiments.
+    /// Returns the customer's enrolments and outcomes in experiments.
     pub fn trials(&self) -> Option<&Trials> {
         self.interactions.as_ref().map(|interactions| &interactions.trials)
     }
 
-    /// What the customer opted out of.
+    /// Returns the customer's opt-outs.
     pub fn opt_outs(&self) -> &[OptOut] {
         self.interactions.as_ref().map_or(&[], |interactions| &interactions.opt_outs)
     }

@@ -63,22 +63,22 @@ enum PieceV1 {
     End {
         profiles: u64,
     },
-    /// How often the shard was begun anew: after the header, unless it never was.
+    /// Number of times the shard was restarted in a new generation. Follows the header; absent if 0.
     Generation(u64),
     /// Right after the header, where it is not the first.
     Level(Level),
-    /// What metrics counted for profiles that come after it: tenant's number, customer, series. Only where there are any.
+    /// The metric counts of profiles that follow this piece: tenant's number, customer, series. Present only if there are any.
     Metrics(Vec<(u32, Box<str>, Vec<Series>)>),
     /// The same of experiments.
     Trials(Vec<(u32, Box<str>, Vec<Participation>)>),
     /// The same of merges.
     Merges(Vec<(u32, Box<str>, Known)>),
-    /// What is counted for uplift.
+    /// The counters for uplift.
     Strata {
         tenant: u32,
         counted: Vec<(StratumKey, Cohorts)>,
     },
-    /// What is counted for online learners, each with the day on which the offer was last shown there.
+    /// The counters for online learners, each with the day on which the offer was last shown there.
     Receptions {
         tenant: u32,
         counted: Vec<(Reception, Tally, i64)>,
@@ -91,7 +91,7 @@ enum PieceV1 {
     },
 }
 
-/// Why pieces are no shard.
+/// The reason why pieces cannot be restored to a shard.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A piece could not be read.
@@ -308,7 +308,7 @@ impl ShardState {
     }
 }
 
-/// What metrics counted for these profiles.
+/// Encodes the metric counts of these profiles.
 fn encode_metrics(entries: &[&Entry]) -> Vec<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut open = Vec::new();
@@ -329,7 +329,7 @@ fn encode_metrics(entries: &[&Entry]) -> Vec<Vec<u8>> {
     pieces
 }
 
-/// What these customers are and did in experiments.
+/// Encodes these customers' enrolments and outcomes in experiments.
 fn encode_trials(entries: &[&Entry]) -> Vec<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut open = Vec::new();
@@ -350,7 +350,7 @@ fn encode_trials(entries: &[&Entry]) -> Vec<Vec<u8>> {
     pieces
 }
 
-/// What these profiles know of merges.
+/// Encodes the merge state of these profiles.
 fn encode_merges(entries: &[&Entry]) -> Vec<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut open = Vec::new();

@@ -1,5 +1,5 @@
-//! What a shard counts for uplift (docs/adr/0024): customers of each stratum who were proposed an offer or from whom it was withheld, and
-//! what came of it.
+//! A shard's counters for uplift (docs/adr/0024): the customers of each stratum to whom an offer was proposed or from whom it was withheld, and their
+//! outcomes.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::limits::STRATA_PER_TENANT;
 /// Customers who are alike to a model, and what it looks out for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Stratum {
-    /// Whose strata; `None`: of flows that name no model, where everybody is in the first.
+    /// The model that defines the strata; `None`: flows that name no model, where all customers are in the first stratum.
     pub model: Option<ModelKey>,
     /// Its number, from 0.
     pub number: u8,
@@ -19,12 +19,12 @@ pub struct Stratum {
     pub outcome: OutcomeKey,
 }
 
-/// What is counted apart: ascending by model, offer, stratum.
+/// The key of a counter; sorts ascending by model, offer, stratum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct StratumKey {
-    /// Whose strata.
+    /// The model that defines the strata.
     pub model: Option<ModelKey>,
-    /// Of which offer.
+    /// The offer.
     pub offer: OfferKey,
     /// In which stratum.
     pub stratum: u8,
@@ -33,25 +33,25 @@ pub struct StratumKey {
 /// Customers, and how many of them came to the outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Cohort {
-    /// How many there are.
+    /// Number of customers.
     pub customers: u64,
-    /// How many came to it.
+    /// Number of customers who reached the outcome.
     pub converted: u64,
 }
 
 /// Both arms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Cohorts {
-    /// Who was proposed the offer.
+    /// The customers to whom the offer was proposed.
     pub treated: Cohort,
-    /// From whom it was withheld.
+    /// The customers from whom the offer was withheld.
     pub control: Cohort,
 }
 
-/// What one customer adds.
+/// The contribution of one customer to the counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trialled {
-    /// Where.
+    /// The key of the counter.
     pub place: StratumKey,
     /// In which arm.
     pub control: bool,
@@ -74,7 +74,7 @@ impl Cohorts {
         self.control.add(&more.control);
     }
 
-    /// How many observations they are made of.
+    /// Returns the number of observations in both cohorts.
     pub fn count(&self) -> u64 {
         let of = |cohort: &Cohort| cohort.customers.saturating_add(cohort.converted);
         of(&self.treated).saturating_add(of(&self.control))
@@ -111,7 +111,7 @@ impl Strata {
         self.by_key.extend(stored);
     }
 
-    /// How many observations were counted.
+    /// Returns the number of observations counted.
     pub fn count(&self) -> u64 {
         self.count
     }

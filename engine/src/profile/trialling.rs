@@ -1,4 +1,4 @@
-//! Experiments against a list of everything that was called, counted anew each time.
+//! Tests experiments against a full list of calls that is recounted from scratch each time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,14 +197,14 @@ fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> Experi
     tally
 }
 
-/// Where a customer counts for uplift; some do not.
+/// Returns the stratum in which a customer counts for uplift; some customers have none.
 fn stratum(customer: u8) -> Option<Stratum> {
     let number = customer % 3;
     (number < 2).then_some(Stratum { model: Some(ModelKey(4)), number, outcome: OutcomeKey(CONVERSION) })
 }
 
-/// What is counted for uplift as the history tells it: who begins with an offer, and the first conversion of each of them in the window. It
-/// stays when its customer is deleted.
+/// Recomputes the uplift counts from the history: the customers who start with an offer, and the first conversion of each in the window. The counts
+/// remain when a customer is deleted.
 fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(StratumKey, Cohorts)> {
     let mut counted = BTreeMap::<StratumKey, Cohorts>::new();
     for (customer, asked) in (0..12).flat_map(|customer| [(customer, 0), (customer, 1)]) {

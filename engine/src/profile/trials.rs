@@ -1,5 +1,5 @@
-//! What a customer is and did in experiments: arm, first proposition or ghost of each offer, and what came of them
-//! within the window that it opened.
+//! A customer's participation in experiments: the arm, the first proposition or ghost of each offer, and the outcomes within the window that it
+//! opened.
 //!
 //! Everything here is said by commands: an [`Enrolment`] opens windows, an outcome is heard in those that are open. Results are
 //! added up from it when somebody asks ([`ShardState::experiment`]); there is no second counter that could disagree.
@@ -27,48 +27,48 @@ use crate::time::{DAY_MS, Timestamp};
 pub struct ExperimentId(pub u64);
 
 impl ExperimentId {
-    /// Of a key. Flows that share a key share the experiment.
+    /// Returns the id for a key. Flows that share a key share the experiment.
     pub fn of(key: &str) -> Self {
         ExperimentId(xxh3_64(key.as_bytes()))
     }
 }
 
-/// What a decision says of its customer's place in an experiment.
+/// A customer's enrolment in an experiment, as reported by a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Enrolment {
-    /// Which experiment.
+    /// The id of the experiment.
     pub experiment: ExperimentId,
     /// Held out.
     pub control: bool,
     /// Days in which outcomes of these offers count from now on.
     pub window_days: u16,
-    /// What was proposed or withheld, without mandatory and fallback offers; ascending.
+    /// The offers that were proposed or withheld, in ascending order. Excludes mandatory and fallback offers.
     pub offers: Vec<OfferKey>,
-    /// Where the customer counts for uplift; `None`: nowhere.
+    /// The customer's uplift stratum; `None` if the customer is not counted for uplift.
     pub stratum: Option<Stratum>,
 }
 
 /// A customer's part in one experiment.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Participation {
-    /// Which experiment.
+    /// The id of the experiment.
     pub experiment: ExperimentId,
     /// The arm of the first enrolment, which stays.
     pub control: bool,
     /// Was found in the other arm later: the share held out was changed, or flows that share the experiment differ in it.
     pub moved: bool,
-    /// Where they count for uplift, by the first enrolment too.
+    /// The customer's uplift stratum, also set by the first enrolment.
     pub stratum: Option<Stratum>,
     /// First proposition or ghost of each offer, by offer.
     pub windows: Vec<Opened>,
-    /// What was heard in the windows, by offer and outcome.
+    /// The outcomes received in the windows, by offer and outcome.
     pub reactions: Vec<Reaction>,
 }
 
 /// The window of one offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Opened {
-    /// Which offer.
+    /// The key of the offer.
     pub offer: OfferKey,
     /// For so many days.
     pub days: u16,
@@ -76,26 +76,26 @@ pub struct Opened {
     pub first: bool,
     /// Counted for uplift, where the outcome is still to come.
     pub awaited: bool,
-    /// When it was first proposed or withheld.
+    /// Time when the offer was first proposed or withheld.
     pub at: Timestamp,
 }
 
 /// All outcomes of one kind for one offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Reaction {
-    /// Of which offer; `None`: of any, there were too many.
+    /// The offer; `None` stands for any offer, and is used when there were too many.
     pub offer: Option<OfferKey>,
-    /// Which outcome.
+    /// The key of the outcome.
     pub outcome: OutcomeKey,
     /// It was good news when it came, at least once.
     pub positive: bool,
-    /// How often.
+    /// Number of times the outcome occurred.
     pub times: u32,
-    /// What they brought together.
+    /// Total value of these outcomes.
     pub value: Micros,
 }
 
-/// What of an experiment is asked about; of nothing in particular: all of it.
+/// The part of an experiment that a query covers. An empty slice covers the whole experiment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Slice {
     /// Only who was proposed this offer, or had it withheld, when they were enrolled; and what came of it.
@@ -139,7 +139,7 @@ impl Participation {
         self.window(offer, now).is_some_and(|window| window.first)
     }
 
-    /// What a customer adds where they count for uplift.
+    /// Returns the customer's contribution to their uplift stratum.
     fn trialled(&self, offer: OfferKey, converted: bool) -> Option<Trialled> {
         let Stratum { model, number, .. } = self.stratum?;
         Some(Trialled { place: StratumKey { model, offer, stratum: number }, control: self.control, converted })
@@ -191,7 +191,7 @@ fn key(reaction: &Reaction) -> (Option<OfferKey>, OutcomeKey) {
 }
 
 impl Trials {
-    /// Those that were stored; `None` if they contradict themselves.
+    /// Restores stored participations; `None` if they are inconsistent.
     pub(crate) fn restored(participations: Vec<Participation>) -> Option<Self> {
         let windows: usize = participations.iter().map(|of| of.windows.len()).sum();
         let is_sound = !participations.is_empty()
@@ -213,8 +213,8 @@ impl Trials {
         Some(&self.0[place]).filter(|of| of.windows.iter().any(|window| window.is_kept(now)))
     }
 
-    /// What of an enrolment is new at `now`; `None`: nothing. What is forgotten by then counts as gone. Copies nothing:
-    /// O(offers · log windows + windows), and O(windows of all experiments) more where an offer is new.
+    /// Returns the part of an enrolment that is new at `now`; `None` if nothing is new. Data that has expired by then counts as absent. Copies
+    /// nothing: O(offers · log windows + windows), plus O(windows of all experiments) if an offer is new.
     pub fn news(&self, mut enrolment: Enrolment, now: Timestamp) -> Option<Enrolment> {
         let part = self.participation(enrolment.experiment, now);
         let is_known = |offer: OfferKey| part.is_some_and(|part| part.window(offer, now).is_some());
@@ -237,14 +237,14 @@ impl Trials {
         INTERACTIONS_PER_PROFILE.saturating_sub(windows)
     }
 
-    /// When the first experiment is over whose windows are all forgotten then. O(windows).
+    /// Returns the earliest time at which all windows of one experiment have expired. O(windows).
     pub(crate) fn due(&self) -> Option<Timestamp> {
         let last = |part: &Participation| part.windows.iter().map(|window| window.at).max();
         self.0.iter().filter_map(last).min().map(|last| last.plus_ms(RETENTION_MS))
     }
 
-    /// Opens a window for each offer that has none, as far as there is room, and says whom that adds where they count for uplift. O(offers · (log
-    /// windows + experiments)).
+    /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
+    /// (log windows + experiments)).
     pub(crate) fn enrol(&mut self, enrolment: &Enrolment, now: Timestamp) -> Vec<Trialled> {
         let Enrolment { experiment, control, window_days: days, ref offers, stratum } = *enrolment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
@@ -353,8 +353,9 @@ impl Trials {
 }
 
 impl ShardState {
-    /// What came of an experiment, or of a slice of it, among the customers of this shard, as of log time. With two models, it is of the treated only: those whom
-    /// the challenger scores are in treatment, the others in control. The sums are exact, so that no order matters. O(profiles).
+    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, as of log time. With two models, only treated
+    /// customers count: those scored by the challenger form the treatment group, the others the control group. The sums are exact, so order does not
+    /// matter. O(profiles).
     pub fn experiment(
         &self,
         tenant: &TenantId,

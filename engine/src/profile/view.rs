@@ -1,4 +1,4 @@
-//! What a decision sees of the world beside snapshot and request.
+//! The state that a decision reads in addition to the snapshot and the request.
 
 use bincode::{Decode, Encode};
 
@@ -15,14 +15,14 @@ pub trait EscrowView {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free>;
 }
 
-/// What a shard may still spend of a global cap.
+/// The amount of a global cap that a shard may still spend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Free {
-    /// Which account: a take names it.
+    /// The id of the account. A take refers to it.
     pub account: AccountId,
     /// Units in hand, or micro-units of money: what a strict cap may take.
     pub amount: u64,
-    /// What is known to be left of a soft cap, which needs nothing in hand; `None`: the account is a strict one's.
+    /// The known remainder of a soft cap, which needs no units on the shard; `None` if the account belongs to a strict cap.
     pub left: Option<u64>,
     /// The end of the account's period.
     pub until: Timestamp,

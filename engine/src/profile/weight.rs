@@ -1,4 +1,4 @@
-//! How much a profile can be: what its limits add up to has to be readable as one piece.
+//! The maximum size of a profile. A profile that reaches all its limits must still be readable in one piece.
 //!
 //! The weight of a thing is no less than what [`codec::decode`](crate::codec::decode) counts for it at any moment: for each
 //! item of a list its size in memory (room is made for it, and it is no less than the item's own numbers claim) and the
@@ -87,7 +87,7 @@ const _: () = assert!(
 const ID_BYTES: usize = 1_024;
 
 impl Profile {
-    /// What the customer brings: attributes, segments and rows. O(values).
+    /// Returns the size of the customer's own data: attributes, segments and rows. O(values).
     pub(crate) fn value_weight(&self) -> usize {
         let rows = self.rows.iter().map(|row| size_of_val(row) + of_named(&row.1)).sum::<usize>();
         of_named(&self.attributes) + size_of_val(&*self.segments) + rows
@@ -139,7 +139,7 @@ fn of_named(named: &Named) -> usize {
     named.iter().map(|(_, value)| size_of::<(Symbol, Value)>() + beyond(value)).sum()
 }
 
-/// What a value takes beside its own place.
+/// Returns the number of bytes that a value occupies in addition to its inline size.
 fn beyond(value: &Value) -> usize {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,

@@ -116,7 +116,7 @@ impl Plan {
         }
     }
 
-    /// What objectives make of an offer whose method gives `terms`, if there are any.
+    /// Returns the score that the objectives, if there are any, give an offer whose method yields `terms`.
     pub fn optimized(
         &self,
         offer: &Offer,

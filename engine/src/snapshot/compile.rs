@@ -121,7 +121,7 @@ fn in_score_order(
     scored.into_iter().map(|(_, row)| row).collect()
 }
 
-/// Where the offer of each position comes by [`tie`].
+/// Returns, for each position, the rank of its offer in the order of [`tie`].
 fn ties(rows: &[OfferRow], order: &[u32]) -> Arc<[u32]> {
     // Offers lie apart: what decides nearly always is beside the position.
     let ranked = (0..).zip(order).map(|(position, row)| {
@@ -137,7 +137,7 @@ fn ties(rows: &[OfferRow], order: &[u32]) -> Arc<[u32]> {
     inverse(&in_turn).into()
 }
 
-/// Where each number stands in `order`.
+/// Returns the index of each number in `order`.
 fn inverse(order: &[u32]) -> Vec<u32> {
     let mut places = vec![0; order.len()];
     for (place, number) in (0..).zip(order) {
@@ -146,7 +146,7 @@ fn inverse(order: &[u32]) -> Vec<u32> {
     places
 }
 
-/// What offers say of themselves.
+/// The columns built from the offers' own fields.
 struct Facts {
     general: Bits,
     live: Bits,
@@ -188,12 +188,12 @@ impl Facts {
     }
 }
 
-/// Which of two offers with equal scores comes first.
+/// Orders two offers with equal scores.
 pub(crate) fn tie(left: &Entity<OfferKey, Offer>, right: &Entity<OfferKey, Offer>) -> std::cmp::Ordering {
     standing(&left.body).cmp(&standing(&right.body)).then_with(|| left.id.cmp(&right.id))
 }
 
-/// How an offer stands among those with its score, before their ids are looked at: the least comes first.
+/// Returns the sort key for offers with equal scores, which applies before their ids are compared. The smallest key comes first.
 fn standing(offer: &Offer) -> Reverse<(Percent, Percent)> {
     Reverse((offer.priority, offer.business_value))
 }

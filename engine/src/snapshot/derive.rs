@@ -24,8 +24,8 @@ use crate::time::HOUR_MS;
 use crate::value::Value;
 
 impl Segment {
-    /// Makes the columns that follow from `shared`. Those made from `was` stay, shared with whoever has them, where
-    /// nothing they are made of has changed. O(shared + stale columns).
+    /// Builds the columns derived from `shared`. Columns built from `was` are kept, and shared with their other owners, if none of their inputs has
+    /// changed. O(shared + stale columns).
     pub(crate) fn derive(&mut self, catalog: &TenantCatalog, names: &Names, shared: &Shared, was: Option<&Shared>) {
         if was.is_none() {
             self.follow_calendar(shared);
@@ -208,7 +208,7 @@ fn category_name(shared: &Shared, category: Option<CategoryKey>) -> Value {
     found.map_or(Value::Null, |category| Value::text(&category.body.name))
 }
 
-/// When an offer may be proposed.
+/// Returns the times at which an offer may be proposed.
 fn open_hours(shared: &Shared, offer: &Offer) -> OpenHours {
     let schedule = &offer.schedule;
     let window = schedule.time_window.as_ref();

@@ -1,4 +1,4 @@
-//! What checks and programs read at decision time: facts by slot, segments, and the offer at hand.
+//! The inputs of checks and programs at decision time: facts by slot, segments, and the current offer.
 
 use std::cell::{OnceCell, RefCell};
 
@@ -31,15 +31,15 @@ pub struct RequestFacts<'a> {
     pub(crate) now: Timestamp,
     /// The tenant's calendar.
     pub(crate) calendar: &'a Calendar,
-    /// What the customer's metrics are worth.
+    /// The values of the customer's metrics.
     pub(crate) measures: Measures<'a>,
-    /// What is known of how offers are received.
+    /// Learned statistics about responses to offers.
     pub(crate) learned: &'a Learned,
-    /// What is known of customers before that.
+    /// The models, which provide prior knowledge about customers.
     pub(crate) models: Models<'a>,
-    /// What the flow scores by where no channel overrides it: rules look at P by its model.
+    /// The flow's scoring plan where no channel overrides it. Rules read P from its model.
     pub(crate) plan: Option<&'a Plan>,
-    /// What offers change for the customer.
+    /// The uplift of offers for the customer.
     pub(crate) uplift: OnceCell<Uplift<'a>>,
     /// The work budget.
     pub(crate) meter: Meter,

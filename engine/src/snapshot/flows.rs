@@ -40,37 +40,37 @@ pub struct Flow {
     pub active: bool,
     /// Ids, scores and ranks only.
     pub compact: bool,
-    /// Which inventory.
+    /// Index of the inventory.
     pub inventory: usize,
     /// Drop offers without content.
     pub require_creative: bool,
-    /// How placements match.
+    /// The placement match mode.
     pub mode: PlacementMatchMode,
     /// Rows that become facts, in order.
     pub enrich: Vec<Loading>,
-    /// Which rules; `None`: no rules at all.
+    /// Index of the rule selection; `None` if no rules apply.
     pub rules: Option<usize>,
-    /// Which policies; `None`: none.
+    /// Index of the policy selection; `None` if no policies apply.
     pub policies: Option<usize>,
     /// Tests that offers must pass, in order.
     pub screens: Vec<Screen>,
-    /// Which scoring plan for channels that no override names.
+    /// Index of the scoring plan for channels without an override.
     pub plan: usize,
-    /// Which for those that one does.
+    /// Index of the scoring plan for each channel with an override.
     pub channel_plans: BTreeMap<ChannelKey, usize>,
-    /// How many remain.
+    /// Maximum number of candidates that remain after ranking.
     pub most: u32,
-    /// How slots share offers, where the request does not say.
+    /// The way slots share offers, unless the request specifies it.
     pub arbitration: Arbitration,
     /// Computed fields that answers carry; empty = all.
     pub computed: Vec<String>,
-    /// What is put beside each proposition, by name.
+    /// The properties added to each proposition, by name.
     pub properties: BTreeMap<Arc<str>, Program>,
     /// The online learners that it teaches, ascending.
     pub learners: Vec<ModelKey>,
     /// Holdout.
     pub trial: Option<Trial>,
-    /// Where conditionals part it; the rest is then what holds on every way.
+    /// The branches, if conditionals split the flow. The other fields then hold the settings common to all branches.
     pub fork: Option<Box<Fork>>,
 }
 
@@ -86,7 +86,7 @@ impl Flow {
 pub enum Loading {
     /// The customer's own.
     Own {
-        /// Of which schema.
+        /// The key of the schema.
         schema: SchemaKey,
         /// Number of the namespace.
         namespace: u16,
@@ -109,33 +109,33 @@ pub struct Trial {
     pub key: String,
     /// Share held out.
     pub percent: f64,
-    /// What held-out customers get.
+    /// The action for held-out customers.
     pub action: ControlGroupAction,
     /// Days in which outcomes count.
     pub window_days: u32,
 }
 
-/// Which offers take part.
+/// The set of candidate offers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CompiledInventory {
     /// Every general offer.
     All,
-    /// Those of these.
+    /// The offers of these categories and sub-categories.
     Categories(Vec<CategoryKey>, Vec<SubCategoryKey>),
     /// These.
     Named(Vec<OfferKey>),
-    /// What all of these have in common.
+    /// The intersection of these inventories.
     Common(Vec<CompiledInventory>),
 }
 
 /// Method and weights for an offer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WeightSet {
-    /// Which formula.
+    /// The scoring formula.
     pub method: ScoreMethod,
     /// Its exponents.
     pub weights: FormulaWeights,
-    /// What P comes from before outcomes tell.
+    /// The model that provides P before outcomes are available.
     pub model: Option<ModelKey>,
 }
 
@@ -155,7 +155,7 @@ impl WeightSet {
     }
 }
 
-/// How offers are scored on a channel: the node's weights and those that override them for some offers.
+/// The scoring plan for a channel: the node's weights, and the weights that override them for some offers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// Weights of offers that no override matches.
@@ -166,7 +166,7 @@ pub struct Plan {
     pub relevance: Relevance,
     /// Blend of I.
     pub impact: Option<ImpactBlend>,
-    /// What τ comes from; without one everybody is alike.
+    /// The model that provides τ. Without one, all customers are treated alike.
     pub uplift: Option<ModelKey>,
     /// Scores instead of any method.
     pub formula: Option<Arc<Program>>,
@@ -174,9 +174,9 @@ pub struct Plan {
     pub formula_reads_propensity: bool,
     /// Whether it reads τ.
     pub formula_reads_uplift: bool,
-    /// What takes the place of the method's score.
+    /// The objectives that replace the method's score.
     pub objectives: Option<Objectives>,
-    /// What a holdout of action `priority_only` scores by: nothing but priority.
+    /// Whether to score by priority alone, as a holdout with action `priority_only` does.
     pub priority_only: bool,
 }
 
@@ -360,11 +360,11 @@ impl Resolver for Factored<'_> {
 pub struct Fork {
     /// Conditions, in order.
     whens: Vec<Check>,
-    /// Where each leads, and at the end where none of them does.
+    /// The target of each condition, followed by the target for when no condition holds.
     turns: Vec<BranchTarget>,
 }
 
-/// Where a condition leads.
+/// The target of a condition.
 #[derive(Clone, Debug)]
 enum BranchTarget {
     /// To the next conditions.
@@ -395,7 +395,7 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    /// What is compiled of a flow that nothing was published of.
+    /// Compiles a flow that has no published version.
     fn unpublished(&mut self) -> Flow {
         let (catalog, authored) = (self.catalog, self.authored);
         let published = catalog.current_version(authored.key);
@@ -541,7 +541,7 @@ fn learners<'k>(catalog: &TenantCatalog, keys: impl Iterator<Item = &'k str>) ->
     learners.into_iter().take(LEARNERS_PER_FLOW).collect()
 }
 
-/// What a source loads; nothing while its schema is not active.
+/// Compiles the load step of a source. Returns nothing while its schema is not active.
 fn load(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts, source: &EnrichSource) -> Option<Loading> {
     let schema = catalog.schemas().by_id(&source.schema_id.0).filter(|schema| schema.body.status == Status::Active)?;
     let (schema, entity_type) = (schema.key, schema.body.entity_type);

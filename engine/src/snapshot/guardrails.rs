@@ -15,7 +15,7 @@ use crate::profile::decision::RemovalReason;
 pub struct Guardrails {
     /// An offer that fails one is removed.
     pub hard: Vec<Screen>,
-    /// What is asked, and what a failure multiplies the score by.
+    /// The soft guardrails, each with its condition and the factor by which a failure multiplies the score.
     pub soft: Vec<(GuardrailKey, Question, f64)>,
 }
 

@@ -26,7 +26,7 @@ pub struct Metric {
 /// A metric, and one of its groups, as something compiled reads it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reading {
-    /// Which.
+    /// The key of the metric.
     pub metric: MetricKey,
     /// The value of its property, of one that counts apart by one.
     pub property: Option<Arc<str>>,
@@ -58,7 +58,7 @@ pub(crate) fn of_impressions(catalog: &TenantCatalog) -> Vec<MetricKey> {
         .collect()
 }
 
-/// Whose metrics a request reads, and when.
+/// The context in which a request reads metrics, including the profile and the time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Measures<'a> {
     pub(crate) metrics: &'a [Metric],

@@ -109,14 +109,14 @@ pub struct Snapshot {
     compiled: Arc<Compiled>,
 }
 
-/// What held when all of a snapshot was compiled: once too much of it has changed, compiling anew pays.
+/// The state at the last full compilation of a snapshot. Once too much of it has changed, a full recompilation is worthwhile.
 #[derive(Debug)]
 struct Compiled {
-    /// How many names there were, of all kinds.
+    /// Number of names of all kinds at that time.
     names: usize,
-    /// How many of them were facts.
+    /// Number of those names that were facts.
     facts: usize,
-    /// What the base's offers are sorted by.
+    /// The plan by which the base's offers are sorted.
     order: Plan,
 }
 
@@ -159,7 +159,7 @@ impl Snapshot {
         self.revision
     }
 
-    /// Whose catalogue.
+    /// Returns the tenant that owns the catalogue.
     pub fn tenant(&self) -> &TenantId {
         &self.tenant
     }
@@ -222,7 +222,7 @@ impl Snapshot {
         self.shared.placements.get(&placement).map(|placement| placement.channel)
     }
 
-    /// How long propositions on `channel` hold their units unless a cap says otherwise, in seconds.
+    /// Returns the number of seconds for which propositions on `channel` reserve their units, unless a cap overrides it.
     pub fn reservation_seconds(&self, channel: ChannelKey) -> u32 {
         let own = self.shared.channels.get(&channel).and_then(|channel| channel.reservation_seconds);
         own.unwrap_or(self.shared.reservation_seconds)
@@ -233,7 +233,7 @@ impl Snapshot {
         self.parts.last().map_or(0, |part| part.range().end)
     }
 
-    /// Where an offer is.
+    /// Returns the position of an offer.
     pub(crate) fn place(&self, offer: OfferKey) -> Option<OfferPosition> {
         self.parts.iter().enumerate().rev().find_map(|(part, of)| {
             let position = of.segment.position(offer)?;

@@ -51,7 +51,7 @@ pub struct Limit {
     pub stretch: Stretch,
 }
 
-/// Which impressions limits are on.
+/// The set of impressions that limits apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tally {
     /// For each scope that binds, that scope's own kind of thing.
@@ -67,13 +67,13 @@ pub enum Tally {
 pub struct Counting {
     /// Any of these bars.
     pub limits: Vec<Limit>,
-    /// What they count.
+    /// The impressions that the limits count.
     pub tally: Tally,
     /// Whether earlier choices of the same answer count like impressions.
     pub choices: bool,
 }
 
-/// What a policy looks at.
+/// The condition that a policy checks.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Restraint {
     /// Impressions.
@@ -91,7 +91,7 @@ pub enum Restraint {
         outcomes: Vec<OutcomeKey>,
         /// Milliseconds back.
         lookback_ms: i64,
-        /// What is blocked.
+        /// The action, which determines what is blocked.
         action: OutcomeAction,
     },
     /// Customers in any of these segments.
@@ -112,7 +112,7 @@ pub enum Restraint {
     },
     /// Lets through what others block, for customers in all of these segments.
     Override(Vec<u32>),
-    /// Those for whom the answer is yes: a metric that compares so.
+    /// Blocks the candidates for which a metric comparison is true.
     Asked(Question),
 }
 
@@ -141,7 +141,7 @@ impl Restraint {
 /// A compiled policy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
-    /// Which.
+    /// The key of the policy.
     pub key: PolicyKey,
     /// Highest first, then by key.
     pub priority: u8,
@@ -149,9 +149,9 @@ pub struct Policy {
     pub bypassable: bool,
     /// Whether it reserves.
     pub strict: bool,
-    /// What it looks at.
+    /// The condition that the policy checks.
     pub restraint: Restraint,
-    /// Whom it binds.
+    /// The scopes that the policy applies to.
     pub scopes: Scopes,
     /// Fewest impressions, choices of the same answer included, with which it can bar anything.
     pub(crate) least: u64,

@@ -60,7 +60,7 @@ struct Bound {
 struct Group {
     keys: [f64; GROUP],
     positions: [u32; GROUP],
-    /// Which are lower bounds, a bit each.
+    /// Bit mask of the keys that are lower bounds.
     lower: u32,
 }
 
@@ -120,7 +120,7 @@ impl Thresholds {
         }
     }
 
-    /// What fails at `value`.
+    /// Returns the positions that fail at `value`.
     #[inline]
     fn failing(&self, value: &Value) -> Failing<'_> {
         let value = match value {
@@ -138,7 +138,7 @@ impl Thresholds {
     }
 }
 
-/// What fails the thresholds of one fact: a row, and what fails at the value of some groups.
+/// The positions that fail the thresholds of one fact: a row, plus the members of some groups that fail at the value.
 #[derive(Clone, Copy, Debug, Default)]
 struct Failing<'a> {
     row: &'a [u64],
@@ -225,7 +225,7 @@ pub struct PredicateIndex {
     memberships: Arc<[Memberships]>,
     segments: Arc<[SegmentLayer]>,
     others: Arc<[(Check, Members)]>,
-    /// What fails whatever the world, if there is anything.
+    /// The positions that fail for every request, if there are any.
     failing: Option<Arc<Bits>>,
 }
 

@@ -5,10 +5,10 @@ use super::slots::Names;
 use crate::catalog::{ReferenceRow, ReferenceTable, TenantCatalog};
 use crate::keys::{SchemaKey, Slot};
 
-/// What flows load from a reference schema under one prefix.
+/// The data that flows load from a reference schema under one prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReferenceSource {
-    /// Which schema.
+    /// The key of the schema.
     pub schema: SchemaKey,
     /// Number of the namespace.
     pub namespace: u16,

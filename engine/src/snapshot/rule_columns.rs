@@ -1,5 +1,5 @@
-//! What rules ask of each offer, over a segment: once for a selection's own rules, once for each wide rule that looks at the
-//! offer, then put together.
+//! The rule conditions of each offer, as columns over a segment. They are built once for a selection's own rules and once for each wide rule that
+//! reads the offer, and then combined.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub struct RuleColumns {
     own: OwnRules,
 }
 
-/// What the rules that name offers make, without the wide ones.
+/// The columns built from the rules that name offers, excluding wide rules.
 #[derive(Clone, Debug)]
 struct OwnRules {
     index: PredicateIndex,

@@ -1,4 +1,4 @@
-//! Qualification rules, compiled: what they ask, what a failure does, and whom they bind.
+//! Compiled qualification rules: their conditions, the effect of a failure, and their scopes.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::profile::state::Profile;
 use crate::time::DAY_MS;
 use crate::value::Value;
 
-/// What a rule does to the offers it binds.
+/// The effect of a rule on the offers it applies to.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Effect {
     /// A failure removes.
@@ -33,7 +33,7 @@ pub enum Effect {
     },
 }
 
-/// What a rule asks.
+/// The condition of a rule.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Question {
     /// The same for every offer.
@@ -112,13 +112,13 @@ impl Question {
 /// A compiled rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// Which.
+    /// The key of the rule.
     pub key: RuleKey,
     /// Highest first, then by key.
     pub priority: u8,
-    /// What it does.
+    /// The effect of the rule.
     pub effect: Effect,
-    /// What it asks.
+    /// The condition of the rule.
     pub question: Question,
 }
 
@@ -213,7 +213,7 @@ impl Resolver for Names {
     }
 }
 
-/// Whom a rule or policy binds; kinds are OR-ed. References to what is gone bind nothing.
+/// The scopes that a rule or policy applies to. Scope kinds are OR-ed. References to deleted entities match nothing.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Scopes {
     /// Everything.

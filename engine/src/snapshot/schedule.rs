@@ -55,11 +55,11 @@ fn shorten(valid: &mut Span, edge: Timestamp, now: Timestamp) {
     }
 }
 
-/// What is open while an instant's minute lasts (or up to the next start or end date).
+/// A cache of the offers that their schedules allow. It is valid for the minute of an instant, or up to the next start or end date.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenCache {
     of: Vec<(Arc<Schedules>, Bits)>,
-    /// Where that holds, and the weekday and minute it holds for.
+    /// The time span, weekday and minute for which the cache is valid.
     valid: Option<(Span, u8, u16)>,
 }
 
@@ -76,7 +76,7 @@ impl OpenCache {
         self.valid = Some((valid, day, minute));
     }
 
-    /// What is open of segment number `index`.
+    /// Returns the bitset of open offers in segment number `index`.
     pub(crate) fn of(&self, index: usize) -> &[u64] {
         &self.of[index].1.0
     }

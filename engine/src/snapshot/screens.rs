@@ -1,5 +1,5 @@
-//! What filters ask of each offer, compiled to tests, and over a segment to bits: what stored fields alone decide is decided
-//! once, what no offer decides once per request, and only the rest is evaluated offer by offer.
+//! Filter conditions on offers, compiled to tests and, over a segment, to bitsets. Tests that depend only on stored fields are evaluated once. Tests
+//! that depend on no offer are evaluated once per request. Only the rest is evaluated per offer.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::profile::decision::RemovalReason;
 pub struct Screen {
     /// Number of the test.
     pub test: usize,
-    /// What an offer that fails it is told.
+    /// The removal reason reported for an offer that fails the test.
     pub reason: RemovalReason,
 }
 
@@ -40,9 +40,9 @@ pub enum Test {
     Ask(Question),
     /// A pattern is in a value.
     Matches {
-        /// Where the value is found.
+        /// The source of the value.
         source: Source,
-        /// What must be in it.
+        /// The pattern that the value must contain.
         pattern: Pattern,
     },
     /// All of these hold.
@@ -155,7 +155,7 @@ impl Test {
     }
 }
 
-/// What parts come to of which one that is `decisive` decides.
+/// Combines the results of parts. A single part that equals `decisive` determines the result.
 fn settle(parts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
     let mut answer = Some(!decisive);
     for part in parts {

@@ -39,7 +39,7 @@ impl<T> Lists<T> {
         &self.items[self.range(position)]
     }
 
-    /// Where the list of `position` lies in [`Lists::items`].
+    /// Returns the range of the list of `position` in [`Lists::items`].
     #[inline]
     pub fn range(&self, position: u32) -> std::ops::Range<usize> {
         self.starts[position as usize] as usize..self.starts[position as usize + 1] as usize
@@ -54,7 +54,7 @@ impl<T> Lists<T> {
 /// Lists being collected, list by list in ascending order of their row.
 #[derive(Debug)]
 pub(crate) struct Collected<T> {
-    /// Where each row begins that something was added to or after.
+    /// Start offset of each row, up to the last row that has received an item.
     starts: Vec<u32>,
     items: Vec<T>,
 }
@@ -168,9 +168,9 @@ impl Column {
 /// An active creative.
 #[derive(Clone, Debug)]
 pub struct Content {
-    /// Which.
+    /// The key of the creative.
     pub key: CreativeKey,
-    /// Where it goes.
+    /// The channel that the content is for.
     pub channel: ChannelKey,
     /// Or NONE for any placement of the channel.
     pub placement: PlacementKey,
@@ -188,9 +188,9 @@ pub(crate) type Placeholders = Vec<(Arc<str>, Program)>;
 /// A cap of an offer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CapPlan {
-    /// Which.
+    /// The key of the cap.
     pub cap: CapKey,
-    /// Whose propositions it counts.
+    /// The scope within which the cap counts propositions.
     pub scope: CapScope,
     /// At most.
     pub limit: u64,
@@ -198,17 +198,17 @@ pub struct CapPlan {
     pub cost: u64,
     /// Stretch of time.
     pub per: CapPer,
-    /// How it moves.
+    /// The kind of window, which determines how it advances.
     pub window: CapWindow,
-    /// What is counted; `None` for an outcome that no longer exists.
+    /// The event that is counted; `None` for an outcome that no longer exists.
     pub count_on: Option<CountEvent>,
     /// Only propositions in this placement.
     pub placement: Option<PlacementKey>,
     /// Reserves at the decision.
     pub strict: bool,
-    /// How long.
+    /// Duration of a reservation, in seconds.
     pub reservation_seconds: Option<u32>,
-    /// Where it is written.
+    /// The place where the cap is defined.
     pub origin: CapOrigin,
     /// Its offer, if the profile's history of that offer counts too.
     pub backfill: Option<OfferKey>,
@@ -261,7 +261,7 @@ pub struct Segment {
     pub(crate) live: Arc<Bits>,
     /// Emergency-excluded when compiled.
     pub(crate) excluded: Arc<Bits>,
-    /// Who carries a tag.
+    /// The offers that carry each tag.
     pub(crate) tagged: Arc<HashMap<Box<str>, Members>>,
     pub(crate) schedules: Arc<Schedules>,
     /// The same by position.

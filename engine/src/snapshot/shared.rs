@@ -1,4 +1,4 @@
-//! What a snapshot holds of a tenant beside its offers: channels, slots, flows, wide rules, policies.
+//! The tenant data in a snapshot other than offers: channels, slots, flows, wide rules and policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub struct Channel {
     pub implicit: bool,
     /// One empty placement empties all.
     pub atomic: bool,
-    /// How long propositions hold their units.
+    /// Number of seconds for which propositions reserve their units.
     pub reservation_seconds: Option<u32>,
 }
 
@@ -84,9 +84,9 @@ pub struct Activity {
     pub active: bool,
     /// Number of its collection.
     pub collection: Option<usize>,
-    /// Where the winner goes.
+    /// The placement for the winning offer.
     pub placement: PlacementKey,
-    /// What is shown when nothing qualifies.
+    /// The offer shown when no offer qualifies.
     pub fallback: Option<OfferKey>,
     /// Its own flow: number, or `None` if it names none.
     pub flow: Option<usize>,
@@ -99,9 +99,9 @@ pub struct ComputedField {
     pub index: u16,
     /// Its name.
     pub name: String,
-    /// What it yields.
+    /// The program that computes the value.
     pub program: Program,
-    /// Of which type.
+    /// The type of the value.
     pub output: Option<OutputType>,
     /// Whether another computed field of its category reads it.
     pub is_built_on: bool,
@@ -141,11 +141,11 @@ pub struct Shared {
     pub(crate) default_flow: Option<usize>,
     pub(crate) routes: Vec<Route>,
     pub(crate) parts: Parts,
-    /// What a holdout of action `priority_only` scores by.
+    /// Index of the scoring plan for a holdout with action `priority_only`.
     pub(crate) priority_plan: usize,
     /// Rules bound to more than listed offers and creatives, by priority, then key.
     pub(crate) wide_rules: Vec<(Rule, Scopes)>,
-    /// What each of them was compiled from: the same authored rule compiles to the same.
+    /// The source of each wide rule. The same authored rule always compiles to the same result.
     pub(crate) wide_sources: Vec<Arc<Entity<RuleKey, QualificationRule>>>,
     pub(crate) computed: Vec<ComputedField>,
     /// Numbers of a category's computed fields, in declaration order.

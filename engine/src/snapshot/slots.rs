@@ -88,7 +88,7 @@ impl Names {
         }))
     }
 
-    /// What names of metrics stand for from now on: what reads them is compiled after this.
+    /// Updates the mapping from names to metrics. Anything that reads metrics is compiled after this call.
     pub(crate) fn know_metrics(&mut self, catalog: &TenantCatalog) {
         let metrics = catalog.metrics().iter();
         let metrics =
@@ -103,7 +103,7 @@ impl Names {
         self.0.metrics == other.0.metrics
     }
 
-    /// Where the metric that `path` names is read; `None` if there is none, or no room for one more name.
+    /// Returns the source from which to read the metric that `path` names; `None` if there is no such metric, or no room for another name.
     pub(crate) fn metric(&mut self, path: &str) -> Option<Source> {
         let (name, property) = path.split_once('.').map_or((path, None), |(name, group)| (name, Some(group)));
         let (metric, by_candidate) = *self.0.metrics.get(name)?;

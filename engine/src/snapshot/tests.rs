@@ -1,4 +1,4 @@
-//! What an update leaves alone: columns that do not follow from what was written are the same ones, not equal ones.
+//! Tests that an update reuses the columns that do not depend on the write: they are the same objects, not equal copies.
 
 use std::sync::Arc;
 

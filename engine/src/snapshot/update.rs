@@ -76,7 +76,7 @@ impl Snapshot {
         next
     }
 
-    /// Whether so much has changed since all of it was compiled that compiling it anew pays.
+    /// Returns whether so much has changed since the last full compilation that a full recompilation is worthwhile.
     pub fn wants_rebuild(&self) -> bool {
         if let [base, delta] = &self.parts[..] {
             let all = base.segment.len;

@@ -45,7 +45,7 @@ impl ReferenceTable {
         self.len == 0
     }
 
-    /// What the rows take, as they are counted when they are read from bytes. O(1).
+    /// Returns the size of the rows, counted as when they are decoded from bytes. O(1).
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

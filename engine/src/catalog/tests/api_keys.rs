@@ -1,4 +1,4 @@
-//! Who is let in, as the catalogue keeps it.
+//! Tests of API keys in the catalogue.
 
 use super::{World, summary};
 use crate::catalog::{ApiKey, Catalog, NewApiKey, Op, Refusal, Role};

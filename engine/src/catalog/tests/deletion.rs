@@ -1,4 +1,4 @@
-//! What may be deleted, and what goes with it.
+//! Tests of which entities may be deleted and what is deleted with them.
 
 use super::{World, json, summary};
 use crate::catalog::{EntityKind, Op};

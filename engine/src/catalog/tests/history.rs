@@ -12,7 +12,7 @@ pub(super) fn records(tenant: &TenantCatalog) -> Vec<Vec<u8>> {
     Catalog::trial(TenantId::new("t"), tenant.clone()).records().collect()
 }
 
-/// What `tenant` was at the revision of `then`. What no decision looks at is today's.
+/// Returns `tenant` as it was at the revision of `then`. The history does not rewind state that no decision reads.
 pub(super) fn past(tenant: &TenantCatalog, then: &TenantCatalog) -> Option<TenantCatalog> {
     let mut past = tenant.at(then.revision())?;
     past.state.api_keys.clone_from(&then.state.api_keys);
@@ -111,7 +111,7 @@ fn what_lies_too_far_back_is_forgotten_by_revisions_and_by_size() {
     assert_eq!(records(&past(world.tenant(), &then).unwrap()), records(&then));
 }
 
-/// What a publish and an edit of settings leave behind, each after its revision.
+/// Checks the history records that a publish and a settings edit leave behind, each after its revision.
 #[test]
 fn what_was_replaced_is_written_as_it_always_was() {
     let mut world = World::furnished();

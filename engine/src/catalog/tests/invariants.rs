@@ -1,4 +1,4 @@
-//! What must hold after any commands whatever.
+//! Invariants that must hold after any sequence of commands.
 
 use proptest::prelude::*;
 

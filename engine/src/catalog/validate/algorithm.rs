@@ -344,7 +344,7 @@ fn check_likelihood(member: &str, likelihood: f64, faults: &mut Faults) {
     text::check_positive(member, likelihood, 1.0, faults);
 }
 
-/// Which values are alike.
+/// A range or list of values that are treated alike.
 struct Bin<'a> {
     from: f64,
     to: f64,

@@ -10,7 +10,7 @@ use crate::model::category::{CustomField, CustomFieldType, OutputType};
 use crate::model::schema::{DataType, SchemaEntity};
 use crate::value::Value;
 
-/// What is known of the values of an attribute.
+/// The known type of an attribute's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Number,
@@ -28,7 +28,7 @@ impl Kind {
     /// The least in order.
     pub(crate) const FIRST: Kind = Kind::Number;
 
-    /// Of a category's custom field.
+    /// Returns the kind of a category's custom field.
     pub(crate) fn of_field(field: &CustomField) -> Self {
         match (field.field_type, field.output_type) {
             (CustomFieldType::Number, _) | (CustomFieldType::Computed, Some(OutputType::Number)) => Kind::Number,
@@ -83,8 +83,9 @@ fn is_moment(value: &Value) -> bool {
     value.as_text().and_then(IsoDate::parse).is_some()
 }
 
-/// What the tenant's customer schemas say of an attribute as a condition names it; bare names are `customer.x`. Columns
-/// of the same name and different types leave it open, and so does one of a reference schema, which may be loaded under any prefix.
+/// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are `customer.x`. The kind stays open
+/// if columns of that name differ in type. It also stays open if a reference schema has such a column, because that schema may be loaded under any
+/// prefix.
 pub(crate) fn kind_of_attribute(tenant: &TenantCatalog, attribute: &str) -> Kind {
     let Name { namespace: Namespace::Bare | Namespace::Customer, path: column } = Name::from(attribute) else {
         return Kind::Any;
@@ -99,7 +100,7 @@ pub(crate) fn kind_of_attribute(tenant: &TenantCatalog, attribute: &str) -> Kind
     common(columns)
 }
 
-/// What is known of an offer's field: built-in, else custom in any category.
+/// Returns the kind of an offer's field: a built-in field, or else a custom field of any category.
 pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str) -> Option<Kind> {
     let built_in = match field {
         "id" | "name" | "description" | "status" | "kind" | "categoryId" | "category" | "subCategoryId"

@@ -57,7 +57,7 @@ impl Authored for DecisionFlow {
         }
     }
 
-    /// What the version in force references; drafts may dangle.
+    /// Returns the references of the version in force. References in drafts may dangle.
     fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
         let key = tenant.index.flow_keys.get(&self.key);
         let version = key.and_then(|key| tenant.current_version(*key));

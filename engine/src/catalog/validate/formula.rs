@@ -68,10 +68,11 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
     }
 }
 
-/// What each computed field reads.
+/// The names that each computed field reads.
 type Reads<'f> = BTreeMap<&'f str, BTreeSet<String>>;
 
-/// How many computed fields each one is deep, itself included; `order` has each after all that it reads.
+/// Returns the depth of each computed field, counted in computed fields and including itself. `order` lists each field after all fields that it
+/// reads.
 fn depths<'f>(reads: &Reads<'f>, order: &[&'f str]) -> BTreeMap<&'f str, usize> {
     let mut depths = BTreeMap::new();
     for name in order {

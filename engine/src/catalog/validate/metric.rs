@@ -18,7 +18,7 @@ use crate::model::offer::{CapPer, CapWindow};
 use crate::model::policy::PolicyConfig;
 use crate::value::Value;
 
-/// What filters of metrics read beside properties, with the kind of it.
+/// The names that metric filters can read besides properties, each with its kind.
 const FACTS: [(&str, condition::Kind); 6] = [
     ("type", condition::Kind::Text),
     (VALUE, condition::Kind::Number),
@@ -168,7 +168,7 @@ pub(crate) fn named<'p>(tenant: &TenantCatalog, path: &'p str) -> Option<(Metric
     tenant.metrics.by_name(name).map(|row| (row.key, group))
 }
 
-/// What is wrong with reading `path`, if anything is.
+/// Returns the problem with reading `path`, if there is one.
 pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
     let Some((key, group)) = named(tenant, path) else {
         return Some(format!("no behavioural metric is named {:?}", shown(path)));
@@ -203,7 +203,7 @@ pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&s
     }
 }
 
-/// What follows `metric.` where a group of a metric is read.
+/// Returns the path after `metric.` that reads a group of a metric.
 pub(crate) fn path_of(metric: &str, group: Option<&str>) -> String {
     group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"))
 }

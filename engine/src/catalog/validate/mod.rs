@@ -1,4 +1,4 @@
-//! What makes a body valid, beyond its shape: one file a subject.
+//! Validation of bodies beyond their shape, with one file per subject.
 
 mod activity;
 pub(crate) mod algorithm;

@@ -232,7 +232,7 @@ fn check_expression_score(tenant: &TenantCatalog, config: &ExpressionScore, faul
     algorithm::check_uplift(tenant, config.uplift_model_key.as_deref(), faults);
 }
 
-/// How far from 1 a sum of weights may lie.
+/// Maximum deviation of a sum of weights from 1.
 const WEIGHT_TOLERANCE: f64 = 1e-9;
 
 fn check_weights(weights: &FormulaWeights, faults: &mut Faults) {

@@ -73,7 +73,7 @@ impl Placement {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }
 
-    /// What lies in a placement must still fit after it changes.
+    /// Checks that the contents of a placement still fit after it changes.
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let this = Thing::new(EntityKind::Placement, key);

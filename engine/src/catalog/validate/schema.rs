@@ -82,7 +82,7 @@ impl Schema {
         self.fields.iter().find(|field| field.is_unique)
     }
 
-    /// Whose rows a schema has never changes. Reference rows are stored by place: while there are any, fields are only added, after the others.
+    /// Checks that a schema's entity type never changes. Reference rows are stored by position, so while any exist, fields may only be appended.
     fn check_rows(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         let Some(before) = context.before else { return };
         if before.body.entity_type != self.entity_type {

@@ -99,7 +99,7 @@ pub(crate) fn is_wide(kind: ScopeKind) -> bool {
     }
 }
 
-/// What a change of a rule with these scopes makes stale: the offers it names, and what belongs to no offer.
+/// Collects what a change of a rule with these scopes makes stale: the offers that it names, and the parts that belong to no offer.
 pub(crate) fn touched(tenant: &TenantCatalog, scopes: &[Scope], effect: &mut Vec<Touched>) {
     for scope in scopes {
         let id = scope.scope_id.as_ref();

@@ -76,7 +76,7 @@ pub(crate) fn check_positive(member: &str, number: f64, most: f64, faults: &mut 
     }
 }
 
-/// How long a reservation holds.
+/// Checks that the duration of a reservation is in range.
 pub(crate) fn check_reservation_seconds(seconds: Option<u32>, faults: &mut Faults) {
     if let Some(seconds) = seconds {
         check_range("reservationSeconds", f64::from(seconds), 1.0, f64::from(limits::RESERVATION_SECONDS_MAX), faults);

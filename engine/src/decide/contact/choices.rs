@@ -1,4 +1,4 @@
-//! What earlier choices of the same answer bar from its later slots.
+//! Determines what the earlier choices of a response bar from its later slots.
 
 use super::{Candidate, blocks, is_lifted, is_reached_after};
 use crate::decide::case::{Case, Chosen};

@@ -1,4 +1,4 @@
-//! What a profile's history bars, as bitsets over the snapshot.
+//! Determines what a profile's history bars, as bitsets over the snapshot.
 
 use super::{Candidate, blocks, is_any_reached, lifts, recent_outcomes, shown_of};
 use crate::catalog::CapOrigin;
@@ -212,12 +212,12 @@ fn bar_bound(
     bitset::or(into.write(), set.read());
 }
 
-/// What a restraint bars.
+/// The offers that a restraint bars.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gathered {
-    /// Whatever it binds.
+    /// Everything that the restraint applies to.
     All,
-    /// What was added to the set, bound or not.
+    /// The offers added to the set, whether or not the restraint applies to them.
     Set,
 }
 

@@ -1,5 +1,5 @@
-//! Contact policies: whom history bars ([`history`]), and whom earlier choices of the same answer do ([`choices`]). A policy
-//! can only bar what its scope binds, and most of them only what the history holds, so this costs what the history costs.
+//! Contact policies: offers barred by the history ([`history`]) and offers barred by earlier choices of the same response ([`choices`]). A policy can
+//! bar only offers in its scope, and most policies only offers in the history. The cost is therefore proportional to the history.
 
 mod choices;
 mod history;
@@ -23,13 +23,13 @@ pub(crate) use history::{is_idle, restrain};
 /// The policies of a request's flow, and what they bar wherever it would go.
 #[derive(Default)]
 pub(crate) struct Contact<'a> {
-    /// Those the flow selects that can bar anything at all, by priority, then key.
+    /// The policies that the flow selects and that can bar anything, ordered by priority, then key.
     policies: SmallVec<[&'a Policy; 16]>,
     blocked: LazyBitset,
     lifted: LazyBitset,
-    /// Those with a scope that depends on the slot.
+    /// The policies whose scope depends on the slot.
     by_spot: SmallVec<[&'a Policy; 8]>,
-    /// Those that look at earlier choices of the same answer.
+    /// The policies that consider earlier choices of the same response.
     counting: SmallVec<[&'a Policy; 8]>,
     /// Whether anything lifts.
     overrides: bool,

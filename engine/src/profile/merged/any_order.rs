@@ -1,4 +1,4 @@
-//! Three profiles are merged with each other; everything that was said may be said again, and is driven on by whoever finds it open.
+//! Merges three profiles with each other. Any step may be repeated, and any shard that finds an open merge advances it.
 
 use super::*;
 
@@ -49,7 +49,7 @@ impl Three {
         self.shards.iter().flat_map(ShardState::open_merges).collect()
     }
 
-    /// What the leader of a shard does with an open merge: one step, of which nothing need come of.
+    /// Takes one step of an open merge, as a shard's leader does. The step may have no effect.
     fn drive(&mut self, open: &OpenMerge) {
         let (here, other, merge) = (&*open.id.customer.0, &*open.other.0, open.merge);
         match open.arriving {

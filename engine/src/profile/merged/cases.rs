@@ -1,4 +1,4 @@
-//! What becomes of attributes, keys, clocks and profiles that are too full.
+//! Tests how a merge treats attributes, keys, clocks and profiles that are too full.
 
 use super::*;
 

@@ -22,7 +22,7 @@ fn deed() -> impl Strategy<Value = (bool, Deed)> {
     (any::<bool>(), deed)
 }
 
-/// The anonymous one, the known one, and one person to whom everything happens.
+/// The anonymous profile, the known profile, and a reference profile that receives all events.
 #[derive(Default)]
 struct World {
     source: ShardState,

@@ -26,19 +26,19 @@ pub struct Models<'a> {
     explores: OnceCell<f64>,
 }
 
-/// What is the same for all offers of a decision, found when it is first asked for.
+/// Values that are the same for all offers of a decision, computed on first use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found<'a> {
-    /// What an estimator adds up of the request.
+    /// The part of an estimator's sum that comes from the request.
     head: OnceCell<Option<f64>>,
     /// Whether the challenger scores this customer.
     is_challenged: OnceCell<bool>,
-    /// What an online learner knows of the customer; few models are one.
+    /// An online learner's state for the customer. Few models are online learners.
     pub(super) known: OnceCell<Box<Known<'a>>>,
 }
 
 impl<'a> Models<'a> {
-    /// Those of `shared`, for the decision of `seed` for `customer`.
+    /// Returns the models of `shared` for the decision with `seed` for `customer`.
     pub(crate) fn new(shared: &'a Shared, seed: u64, customer: (&'a TenantId, &'a CustomerId)) -> Self {
         Models { all: &shared.models, customer: Some(customer), seed, ..Models::default() }
     }
@@ -47,7 +47,7 @@ impl<'a> Models<'a> {
         &self.found.get_or_init(|| vec![Found::default(); self.all.len()].into())[place]
     }
 
-    /// Of a model in force that leaves it to two others: which of them scores this customer, and which does not.
+    /// Returns, for an active model that delegates to two others, the one that scores this customer and the one that does not.
     #[inline]
     fn turn(&self, place: usize) -> Option<(usize, usize)> {
         let ModelKind::Versus { champion, challenger, percent } = self.all[place].kind else { return None };
@@ -62,12 +62,12 @@ impl<'a> Models<'a> {
         Some(*self.found(place).is_challenged.get_or_init(|| is_challenged(tenant, &model.name, customer, percent)))
     }
 
-    /// Where the model of this key stands.
+    /// Returns the index of the model with this key.
     pub(super) fn named_place(&self, model: ModelKey) -> Option<usize> {
         self.all.binary_search_by_key(&model, |model| model.key).ok()
     }
 
-    /// Where the one stands that scores this customer where `model` is named.
+    /// Returns the index of the model that scores this customer when `model` is named.
     fn place(&self, model: ModelKey) -> Option<usize> {
         let place = self.named_place(model)?;
         Some(self.turn(place).map_or(place, |(scores, _)| scores))
@@ -98,7 +98,7 @@ impl<'a> Models<'a> {
 }
 
 impl OfferFacts<'_, '_> {
-    /// What an estimator itself says of the offer; `None` if it cannot score, or is none.
+    /// Returns an estimator's own estimate for the offer; `None` if the model cannot score or is not an estimator.
     pub(crate) fn estimate(&self, model: ModelKey) -> Option<f64> {
         let models = &self.world.models;
         let place = models.place(model)?;
@@ -219,5 +219,5 @@ fn modelled(value: f64) -> Propensity {
     Propensity { value: value.clamp(LEAST, 1.0 - LEAST), source: PropensitySource::Model }
 }
 
-/// What stands in the place of a model that cannot score.
+/// The value used when a model cannot score.
 const UNKNOWN: f64 = crate::primitives::score::NEUTRAL_PROPENSITY;

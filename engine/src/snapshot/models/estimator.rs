@@ -12,7 +12,7 @@ use crate::snapshot::rules::program;
 use crate::snapshot::slots::Names;
 use crate::value::Value;
 
-/// What a model says is at least this, and at most 1 less it: a P of 0 would remove an offer.
+/// Lower bound of a model's output; the upper bound is 1 minus this value. A P of 0 would remove an offer.
 pub(super) const LEAST: f64 = 1e-9;
 
 /// `P = 1 / (1 + e^−z)`, `z = (sum + offset) · slope + shift`.
@@ -35,11 +35,11 @@ pub(super) struct Term {
     steps: u64,
     program: Arc<Program>,
     measure: Measure,
-    /// What it adds where it has no value; `None`: then nothing can be said.
+    /// The term's contribution when it has no value; `None` if no estimate is possible in that case.
     missing: Option<f64>,
 }
 
-/// What a value adds.
+/// The mapping from a value to its contribution.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Measure {
     /// `coefficient · (x − mean) / scale`.
@@ -79,7 +79,7 @@ fn number(value: &Value) -> Option<f64> {
 }
 
 impl Measure {
-    /// What `value` adds; `None` where it is no value for this.
+    /// Returns the contribution of `value`; `None` if the value does not suit this measure.
     fn of(&self, value: &Value, calendar: &Calendar) -> Option<f64> {
         match self {
             Measure::Scaled { coefficient, mean, scale } => Some(coefficient * (number(value)? - mean) / scale),
@@ -112,7 +112,7 @@ impl Term {
         Some(Term { steps, program: Arc::new(program(names, expression)?), measure, missing })
     }
 
-    /// What one that reads no offer adds.
+    /// Returns the contribution of a term that reads no offer.
     pub(super) fn in_world(&self, world: &RequestFacts<'_>) -> Option<f64> {
         self.add(&self.program.eval(world), world)
     }

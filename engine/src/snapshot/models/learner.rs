@@ -7,7 +7,7 @@ use crate::learn::FeatureEffects;
 use crate::profile::receptions::{FeatureBins, Groups};
 use crate::snapshot::facts::RequestFacts;
 
-/// What a learner knows of the customer of a decision.
+/// A learner's state for the customer of a decision.
 #[derive(Clone, Debug)]
 pub(super) struct Known<'a> {
     groups: Groups,
@@ -15,7 +15,7 @@ pub(super) struct Known<'a> {
 }
 
 impl<'a> RequestFacts<'a> {
-    /// What the model at `place` knows of the customer; `None` if it is no learner, or not in force.
+    /// Returns the state that the model at `place` has for the customer; `None` if the model is not a learner or is inactive.
     fn known(&self, place: usize) -> Option<&Known<'a>> {
         let Model { active: true, key, kind: ModelKind::Learner(parting), .. } = &self.models.all[place] else {
             return None;
@@ -27,7 +27,7 @@ impl<'a> RequestFacts<'a> {
         Some(known)
     }
 
-    /// How the customer leans, by the learner at `place`.
+    /// Returns the customer's feature effects according to the learner at `place`.
     pub(super) fn leaning(&self, place: usize) -> Option<&FeatureEffects<'a>> {
         self.known(place).map(|known| &known.leaning)
     }

@@ -28,17 +28,17 @@ pub(crate) use tails::tails;
 /// A model.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Model {
-    /// Which.
+    /// The key of the model.
     pub key: ModelKey,
-    /// What flows and offers call it.
+    /// The name by which flows and offers refer to the model.
     pub name: String,
     /// Not in force: it cannot score.
     pub active: bool,
-    /// How it comes to a P.
+    /// The method by which the model computes P.
     pub kind: ModelKind,
 }
 
-/// How a model comes to a P.
+/// The method by which a model computes P.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ModelKind {
     /// It says what is expected.
@@ -64,7 +64,7 @@ pub enum ModelKind {
     },
     /// It says what came of propositions to customers who are alike.
     Learner(Parting),
-    /// It says no P, but whom offers change.
+    /// Estimates which customers offers influence, instead of a P.
     Uplift(Strata),
 }
 

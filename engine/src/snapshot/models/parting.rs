@@ -1,11 +1,12 @@
-//! What tells customers apart: features with bins, which uplift models and online learners have.
+//! Binned features that divide customers into groups. Uplift models and online learners use them.
 
 use super::estimator::{Bin, Measure, Term};
 use crate::model::algorithm::StratumFeature;
 use crate::snapshot::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
-/// Features in order, each with how many groups it makes: its bins, and whoever is in none. What a term adds is the number of the group.
+/// The features in order, each with its number of groups: its bins, plus one for customers in no bin. A term's contribution is the number of the
+/// group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parting(Box<[(Term, u8)]>);
 

@@ -11,7 +11,7 @@ use crate::profile::strata::Stratum;
 use crate::snapshot::facts::RequestFacts;
 use crate::snapshot::slots::Names;
 
-/// What parts customers, and what is learned of each part.
+/// The division of customers into strata, and the definition of what is learned for each stratum.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Strata {
     learner: Learner,
@@ -37,7 +37,7 @@ impl Strata {
 }
 
 impl<'a> RequestFacts<'a> {
-    /// Where the customer counts for uplift, and by which learner; `None`: nowhere, the model is not in force.
+    /// Returns the customer's uplift stratum and the learner; `None` if the model is inactive, in which case the customer is not counted.
     fn place_in_strata(&self) -> Option<(Stratum, Learner)> {
         let Some(key) = self.plan.and_then(|plan| plan.uplift) else {
             return Some((Stratum { model: None, number: 0, outcome: CONVERSION }, Learner::T));
@@ -46,12 +46,12 @@ impl<'a> RequestFacts<'a> {
         Some((Stratum { model: Some(key), number: strata.number(self), outcome: strata.outcome }, strata.learner))
     }
 
-    /// Where the customer counts for uplift.
+    /// Returns the customer's uplift stratum.
     pub(crate) fn stratum(&self) -> Option<Stratum> {
         self.place_in_strata().map(|(stratum, _)| stratum)
     }
 
-    /// What offers change for the customer; found when it is first asked for.
+    /// Returns the uplift of offers for the customer, computed on first use.
     pub(crate) fn uplift(&self) -> &Uplift<'a> {
         self.uplift.get_or_init(|| {
             let uplifts = self.learned.uplifts();

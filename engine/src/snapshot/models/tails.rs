@@ -1,4 +1,4 @@
-//! What the offers of a segment add to estimators: columns, as far as it follows from what is stored of each.
+//! The contributions of a segment's offers to estimators. They are kept as columns, as far as each offer's stored fields determine them.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::snapshot::flows::Plan;
 use crate::snapshot::segment::Segment;
 use crate::snapshot::shared::Shared;
 
-/// What the offers of a segment add to a model's sum.
+/// The contributions of a segment's offers to a model's sum.
 #[derive(Clone, Debug)]
 pub struct Tails {
     /// By position; NaN where a value is missing.
@@ -40,8 +40,8 @@ impl Tails {
     }
 }
 
-/// What the offers of a segment add to each model that a flow of `shared` scores by; the others, and bandits, have none. Those of `was` are kept whose model is the same and
-/// reads none of the fields `changed`.
+/// Computes the contributions of a segment's offers to each model that a flow of `shared` scores by. Other models and bandits have none. Reuses the
+/// columns of `was` whose model is unchanged and reads none of the fields `changed`.
 pub(crate) fn tails(
     segment: &Segment,
     shared: &Shared,
