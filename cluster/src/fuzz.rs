@@ -1,4 +1,4 @@
-//! What the fuzz targets of this crate's codecs have in common.
+//! Shared helpers for the fuzz targets of this crate's codecs.
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{decode, encode};

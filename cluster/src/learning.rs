@@ -1,4 +1,4 @@
-//! What this node knows of the evidence that all shards have counted, and what has been learned from it (docs/adr/0020).
+//! This node's copy of the evidence that all shards have counted, and the statistics learned from it (docs/adr/0020).
 //!
 //! A board has the newest tallies of each shard: those of the replicas here, and what other nodes told. One task adds them up, a table a
 //! tenant, and swaps that in; decisions read nothing else. Nothing here is agreed on, and nothing needs to be: counts only grow, so those of
@@ -22,24 +22,24 @@ use tokio::time::Instant;
 use crate::ports::offload::{self, Offload};
 use crate::types::limits::{EVIDENCE_POST_MS, LEARN_BULK_BYTES_MAX, LEARN_MERGE_MS};
 
-/// How far a shard's tallies have come: of two, the later is the larger.
+/// The version of a shard's tallies. A later mark compares as larger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Mark {
-    /// How often the shard was begun anew.
+    /// Number of times the shard was recovered.
     pub(crate) generation: u64,
-    /// How many observations were counted, of all tenants.
+    /// Number of observations counted, over all tenants.
     pub(crate) count: u64,
 }
 
 impl Mark {
-    /// Where a shard stands. O(tenants).
+    /// Returns a shard's current mark. O(tenants).
     fn of(state: &ShardState) -> Self {
         let counts = state.evidence_by_tenant().map(|(_, evidence)| evidence.count());
         Mark { generation: state.generation(), count: counts.fold(0, u64::saturating_add) }
     }
 }
 
-/// What a shard has counted.
+/// The tallies of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Counted {
     pub(crate) shard: ShardId,
@@ -58,8 +58,8 @@ fn size_of_groups(tallies: &Tallies) -> usize {
 }
 
 impl Counted {
-    /// What a replica has counted, as far as `room` bytes hold it: else what is counted of groups of customers is left out, a tenant after the other, of whom
-    /// that is most first, and what everybody's P follows from goes to every node. Every replica leaves out the same. O(entries).
+    /// Packs a replica's tallies into `room` bytes. If they do not fit, the tallies of customer groups are dropped tenant by tenant, largest first.
+    /// The tallies that determine the overall P still reach every node. Every replica drops the same tallies. O(entries).
     fn new(shard: ShardId, mark: Mark, tenants: BTreeMap<TenantId, Tallies>, room: usize) -> Self {
         let mut counted = Counted { shard, mark, tenants, left_out: 0 };
         let mut size = counted.size();
@@ -97,7 +97,7 @@ impl Counted {
     }
 }
 
-/// What a replica here has counted, as it has it: made [`Counted`] off its thread.
+/// The tallies of a local replica, in the replica's own form. They are converted to [`Counted`] outside its thread.
 struct Fresh {
     mark: Mark,
     tenants: Vec<(TenantId, Arc<Evidence>)>,
@@ -141,7 +141,7 @@ pub(crate) struct Learning {
 }
 
 impl Learning {
-    /// Of a cluster of so many shards, of which nothing is known yet.
+    /// Creates the empty state for a cluster with this many shards.
     pub(crate) fn new(shards: u16) -> Self {
         let shards = (0..shards).map(|_| None).collect();
         Learning {
@@ -156,7 +156,7 @@ impl Learning {
         self.board.lock().expect("no holder panics")
     }
 
-    /// What a decision of this tenant reads: one table, whatever comes meanwhile. O(log tenants).
+    /// Returns the table that a decision of this tenant reads. Later updates do not change it. O(log tenants).
     pub(crate) fn of(&self, tenant: &TenantId) -> Arc<Learned> {
         Arc::clone(self.learned.load().get(tenant).unwrap_or(&self.nothing))
     }
@@ -183,12 +183,12 @@ impl Learning {
         }
     }
 
-    /// What is known here, by shard.
+    /// Returns the mark of each shard known on this node.
     pub(crate) fn marks(&self) -> Vec<(ShardId, Mark)> {
         self.board().shards.iter().flatten().map(|counted| (counted.shard, counted.mark)).collect()
     }
 
-    /// What is known here and later than that, up to `room` bytes; and whether there is more.
+    /// Returns the tallies known here that are newer than `marks`, up to `room` bytes, and whether there are more.
     pub(crate) fn later_than(&self, marks: &[(ShardId, Mark)], room: usize) -> (Vec<Counted>, bool) {
         let marks: BTreeMap<ShardId, Mark> = marks.iter().copied().collect();
         let is_later = |counted: &&Arc<Counted>| marks.get(&counted.shard).is_none_or(|mark| *mark < counted.mark);
@@ -272,7 +272,7 @@ impl Posting {
         *self = Posting { posted: mark, posted_at: Some(now), due: None };
     }
 
-    /// When there is something to put up.
+    /// Returns the time when new tallies are due to be published.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.due
     }

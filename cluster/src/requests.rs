@@ -1,4 +1,4 @@
-//! What is asked of the cluster and what it answers: the requests and results of the handle.
+//! The requests and results of the cluster handle.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,10 +36,10 @@ pub struct CallKey {
     pub body: u64,
 }
 
-/// How a call is made.
+/// The options of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// When the caller stops waiting.
+    /// Time when the caller stops waiting.
     pub deadline: Instant,
     /// Counts once under this key.
     pub idempotency: Option<CallKey>,
@@ -93,26 +93,26 @@ pub struct ClusterReport {
 pub struct NodeReport {
     /// Its id.
     pub node: u64,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach this node.
     pub peer_address: String,
-    /// Where its HTTP interface is reached.
+    /// The address of the node's HTTP interface.
     pub http_address: String,
     /// Nodes of one zone fail together.
     pub zone: String,
-    /// What is meant to become of it.
+    /// The intended state of the node.
     pub standing: NodeStanding,
     /// Whether the node that says so has a connection to it.
     pub is_up: bool,
-    /// How many groups it leads.
+    /// Number of groups that the node leads.
     pub leads: usize,
-    /// How many replicas it holds, or is meant to.
+    /// Number of replicas that the node holds or is meant to hold.
     pub replicas: usize,
 }
 
 /// A group's members, by node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
-    /// Which shard; `None`: the meta group.
+    /// The shard; `None` for the meta group.
     pub shard: Option<ShardId>,
     /// The node that leads, if one is known to.
     pub leader: Option<u64>,
@@ -122,38 +122,38 @@ pub struct GroupReport {
     pub voters: Vec<u64>,
     /// Nodes that receive everything and do not vote.
     pub learners: Vec<u64>,
-    /// Those of the voters whose replica there was given up and is being replaced by a new one: they do not vote now.
+    /// The voters whose replica was given up and is being replaced by a new one. They do not vote at the moment.
     pub renewing: Vec<u64>,
     /// Voters and learners as they are meant to be, while they are not.
     pub target: Option<(Vec<u64>, Vec<u64>)>,
-    /// How it came to the generation that it is of, if it was begun anew.
+    /// The forced recovery that created the group's current generation, if there was one.
     pub recovery: Option<RecoveryReport>,
 }
 
-/// A group was begun anew, because its majority was lost for good.
+/// A forced recovery: the group was re-created because its majority was permanently lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// How often it was.
+    /// Number of times that the group was re-created.
     pub generation: u64,
-    /// Who wanted the last time.
+    /// The requester of the last recovery.
     pub by: String,
-    /// When, in cluster time.
+    /// Time of the last recovery, in cluster time.
     pub at: Timestamp,
 }
 
-/// What a replica holds, for whoever compares replicas: two of one group that stand at the same position hold the same.
+/// A replica's state, for comparing replicas. Two replicas of one group at the same position hold the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Examined {
-    /// Which replica.
+    /// The replica's id.
     pub replica: u64,
-    /// When it was started: a node starts one anew on what its disk holds, if its actor died or nobody took the leadership that it gave
-    /// away. In between it never goes back.
+    /// Time when the replica was started. A node restarts a replica from its on-disk state if its actor died, or if no other replica took over the
+    /// leadership that it gave up. Between restarts a replica never moves backwards.
     pub began: Instant,
     /// The last entry that is applied.
     pub position: Position,
     /// Index of the last entry that its log holds, or held before a snapshot took its place.
     pub log_end: u64,
-    /// How often another replica's snapshot has taken the place of its state since it was started.
+    /// Number of times that another replica's snapshot has replaced this replica's state since it was started.
     pub installs: u64,
     /// The term in which it leads, if it does.
     pub leads_in_term: Option<u64>,
@@ -161,14 +161,14 @@ pub struct Examined {
     pub pieces: Vec<Vec<u8>>,
 }
 
-/// Where calls about a customer are answered.
+/// The node that answers calls about a customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderLocation {
     /// On this node.
     Here,
     /// On this one, as far as is known.
     At(u64),
-    /// Nobody leads the customer's shard, as far as is known.
+    /// The customer's shard has no known leader.
     Nowhere,
 }
 
@@ -178,7 +178,7 @@ pub trait Forwarded: Send + Sync + 'static {
     fn answer(&self, call: Vec<u8>, within: Duration) -> Pending<'static, Vec<u8>>;
 }
 
-/// Why a decision is less than it could have been.
+/// The reason why a decision is degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Degraded {
     /// Others took the last units three times in a row: what takes units of global caps was left out.
@@ -188,7 +188,7 @@ pub enum Degraded {
 /// A decision with what the cluster knows of it.
 #[derive(Clone, Debug)]
 pub struct Decided {
-    /// What was decided.
+    /// The decision.
     pub decision: Decision,
     /// Its id in the profile, also when nothing was taken.
     pub id: DecisionId,
@@ -206,13 +206,13 @@ pub struct Decided {
     pub degraded: Option<Degraded>,
     /// The catalogue it was decided under (of a duplicate: the newest one).
     pub view: Arc<TenantView>,
-    /// When the units of each proposition lapse; `None` for those that hold none.
+    /// Expiry time of each proposition's reserved units; `None` for propositions that reserve none.
     pub expires: Vec<Option<Timestamp>>,
-    /// What it was decided on, if that was asked for. Of a duplicate there is none: it was not decided.
+    /// The inputs of the decision, if a trace was requested. A duplicate has none, because it was not decided again.
     pub trace: Option<Box<Trace>>,
 }
 
-/// How far the listing of a shard's customers has come.
+/// The progress of listing a shard's customers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listing {
     pub(crate) shard: ShardId,
@@ -220,7 +220,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// How much of the shard is listed, from 0 to 1.
+    /// Returns the fraction of the shard that has been listed, from 0 to 1.
     pub fn share(self) -> f64 {
         f64::from(self.part) / CHUNKS as f64
     }
@@ -229,15 +229,15 @@ impl Listing {
 /// An outcome, with names resolved by the caller.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RespondRequest {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Who responded.
+    /// The customer who responded.
     pub customer: CustomerId,
     /// The proposition answered, when a `recommendationId` was given: decision and rank from 1.
     pub proposition: Option<(DecisionId, u16)>,
-    /// When that decision was made; given with the proposition, or neither is.
+    /// Time when that decision was made. Given together with the proposition, or neither is given.
     pub decided_at: Option<Timestamp>,
-    /// What was shown.
+    /// The offer that was shown.
     pub offer: OfferKey,
     /// Its content, or NONE.
     pub creative: CreativeKey,
@@ -245,25 +245,25 @@ pub struct RespondRequest {
     pub channel: ChannelKey,
     /// Placement, or NONE.
     pub placement: PlacementKey,
-    /// What happened.
+    /// The outcome that occurred.
     pub outcome: OutcomeKey,
     /// Money or value of a conversion.
     pub value: Option<Micros>,
     /// The id of the order that it reports.
     pub order: Option<String>,
-    /// When it happened by the client's clock. Stored only.
+    /// Time of the outcome by the client's clock. It is only stored.
     pub client_time: Option<Timestamp>,
     /// Whether it is evidence for learning (not for fallback, mandatory and held-out propositions).
     pub evidence: bool,
     /// The customer, as online learners saw them when that decision was made.
     pub feature_bins: Vec<FeatureBins>,
-    /// What an `opt_out` bars; `None` with any other outcome.
+    /// The scope of an `opt_out`; `None` with any other outcome.
     pub opt_out: Option<OptOut>,
     /// The offer was withheld from a held-out customer: the outcome is recorded, and nothing is counted as shown.
     pub withheld: bool,
 }
 
-/// What became of an outcome.
+/// The result of recording an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Responded {
     /// Stored now.
@@ -281,22 +281,22 @@ pub struct Responded {
 /// Units to give back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleaseRequest {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which customer.
+    /// The customer.
     pub customer: CustomerId,
-    /// Of which decision.
+    /// The decision to release.
     pub decision: DecisionId,
-    /// Which ranks (from 1); empty = all.
+    /// The ranks to release (starting at 1); empty means all.
     pub ranks: Vec<u16>,
 }
 
-/// What a customer is known by; `None` leaves that part alone.
+/// A write of a customer's attributes and segments. `None` leaves that part unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProfileWrite {
-    /// Whose.
+    /// The tenant.
     pub tenant: TenantId,
-    /// Which customer.
+    /// The customer.
     pub customer: CustomerId,
     /// `customer.*`, replaced whole.
     pub attributes: Option<Vec<(String, Value)>>,
@@ -322,7 +322,7 @@ pub struct ProfileView {
 /// One customer's row of a schema.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CustomerRow {
-    /// Which customer.
+    /// The customer.
     pub customer: CustomerId,
     /// Column name → value.
     pub columns: Vec<(String, Value)>,
@@ -337,16 +337,16 @@ pub struct Changed {
     pub revision: Revision,
     /// Id of the entity written.
     pub id: String,
-    /// What it did.
+    /// The effect of the change.
     pub change: proffer_engine::catalog::Changed,
     /// Units by which a lowered global cap is exceeded by what shards still hold; 0 = the new limit is in force whole.
     pub over_by: u64,
 }
 
-/// What came of an experiment.
+/// The results of an experiment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExperimentReport {
-    /// Of all shards that could be asked.
+    /// The tally over all reachable shards.
     pub tally: ExperimentTally,
     /// Shards that could not: what their customers did is not in the tally. Ascending.
     pub unreachable: Vec<ShardId>,
@@ -362,9 +362,9 @@ pub struct BudgetReport {
 /// One global cap in one period: `pool + in flight + Σ shards (free + reserved + spent) = limit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountReport {
-    /// Which cap.
+    /// The cap.
     pub cap: CapKey,
-    /// Which period.
+    /// The period's ordinal number.
     pub ordinal: u32,
     /// The period.
     pub span: Span,
@@ -375,14 +375,14 @@ pub struct AccountReport {
     pub pool: i64,
     /// Granted or returned, not yet seen by the receiver.
     pub in_flight: u64,
-    /// What each shard holds; shards that hold nothing are left out.
+    /// The holdings of each shard. Shards that hold nothing are omitted.
     pub shards: Vec<ShardReport>,
 }
 
-/// What one shard holds of an account.
+/// One shard's holdings in an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardReport {
-    /// Which.
+    /// The shard.
     pub shard: ShardId,
     /// May be taken.
     pub free: u64,
@@ -399,41 +399,41 @@ pub struct ShardReport {
 pub struct Status {
     /// Whether it can.
     pub ready: bool,
-    /// What stands in the way; empty when ready.
+    /// The problems that prevent readiness; empty when ready.
     pub reasons: Vec<String>,
-    /// What stands in nobody's way, and an operator should know: what its durability promises, which replicas are renewed.
+    /// Notices for the operator that do not block anything: the durability guarantee, and the replicas that are being replaced.
     pub remarks: Vec<String>,
     /// Newest catalogue revision in force here.
     pub revision: Revision,
-    /// How many shards there are.
+    /// Number of shards.
     pub shards: u16,
 }
 
-/// What an operator asks of the cluster.
+/// An operator's request to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
     /// A node gives up its leaderships, then its replicas, if there is an elsewhere.
     Drain {
-        /// Which.
+        /// The node to drain.
         node: u64,
     },
     /// A node that is being drained holds replicas and leads again.
     Undrain {
-        /// Which.
+        /// The node to stop draining.
         node: u64,
     },
     /// A node goes for good.
     Remove {
-        /// Which.
+        /// The node to remove.
         node: u64,
         /// Shards may have fewer replicas than now.
         reduce_redundancy: bool,
     },
     /// A node leads a group from now on, as long as it is fit to.
     Transfer {
-        /// Which group.
+        /// The group whose leadership moves.
         group: Group,
-        /// Which node.
+        /// The node that becomes the leader.
         node: u64,
     },
     /// Leaderships are levelled again, those too that were transferred.

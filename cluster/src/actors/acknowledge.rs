@@ -36,8 +36,8 @@ pub(super) async fn acknowledge(context: Context, ready: Acknowledgement) {
     drop(room);
 }
 
-/// The answers, once everything is done. `None`: whoever knew what had been granted is gone, and nobody can say that an exclusion holds
-/// everywhere.
+/// Completes all duties, then returns the answers. `None`: the granter that knew the granted leases is gone, so an exclusion cannot be confirmed to
+/// hold everywhere.
 async fn see_to(
     context: &Context,
     mut answers: Vec<Result<Changed, Error>>,
@@ -160,7 +160,7 @@ mod tests {
         }
     }
 
-    /// What a shard was asked to do.
+    /// Returns the operations that a shard was asked to apply.
     fn asked(context: &Context, shard: usize) -> Option<(Vec<ShardOp>, Reply<usize>)> {
         match context.shards[shard].next()? {
             ShardRequest::Write(WriteRequest { ops, reply, .. }) => Some((ops, reply)),
@@ -170,7 +170,7 @@ mod tests {
         }
     }
 
-    /// Of a change of which a shard that nobody leads has to be told; and where its answer comes.
+    /// Returns the acknowledgement of a change that must reach a leaderless shard, and the receiver of its answer.
     fn ready(
         context: &Context,
         fenced: Option<oneshot::Receiver<()>>,

@@ -1,5 +1,5 @@
-//! Every shard is told of the newest fence, and of the cluster's feature level, until it has heard of it: one duty for each shard, however many exclusions there were and
-//! whoever still waits for them.
+//! Sends the newest fence and the cluster's feature level to every shard, until the shard has received them. There is one task for each shard,
+//! regardless of the number of exclusions and of the callers that still wait for them.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) struct Fences {
     newest: watch::Sender<News>,
 }
 
-/// What all shards are to know.
+/// The fence and feature level that all shards must know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct News {
     fence: Revision,

@@ -50,7 +50,7 @@ pub(crate) enum MetaMsg {
 /// The actor.
 pub(crate) struct MetaActor;
 
-/// What it is started with.
+/// The start arguments of the meta actor.
 pub(crate) struct MetaStart {
     pub(crate) context: Context,
     pub(crate) groups: Arc<dyn Groups>,
@@ -60,7 +60,7 @@ pub(crate) struct MetaStart {
     pub(crate) applied: Position,
 }
 
-/// What it owns.
+/// The state of the meta actor.
 pub(crate) struct MetaBody {
     leader: MetaLeader,
     context: Context,

@@ -60,7 +60,7 @@ impl Recovered {
 /// The supervisor.
 pub(crate) struct Root;
 
-/// What it is started with.
+/// The start arguments of the root actor.
 pub(crate) struct RootStart {
     pub(crate) node: String,
     pub(crate) groups: Arc<dyn Groups>,
@@ -71,12 +71,12 @@ pub(crate) struct RootStart {
     pub(crate) drained: watch::Sender<bool>,
 }
 
-/// What it owns.
+/// The state of the root actor.
 pub(crate) struct RootBody {
     start: RootStart,
     meta: Option<ActorRef<MetaMsg>>,
     shards: BTreeMap<Group, ActorRef<ShardMsg>>,
-    /// Which group an actor stands for.
+    /// The group of each actor.
     groups: HashMap<ActorId, Group>,
     deaths: BTreeMap<Group, Vec<Instant>>,
     draining: bool,
@@ -87,7 +87,7 @@ pub(crate) struct RootBody {
 #[derive(Clone)]
 pub(crate) struct Supervisor {
     root: ActorRef<RootMsg>,
-    /// What each shard's actor needs of its node.
+    /// The node resources that each shard's actor needs.
     shards: Arc<Vec<ShardContext>>,
 }
 

@@ -48,7 +48,7 @@ pub(crate) enum ShardMsg {
 /// The actor.
 pub(crate) struct ShardActor;
 
-/// What it is started with.
+/// The start arguments of a shard actor.
 pub(crate) struct ShardStart {
     pub(crate) context: Context,
     pub(crate) groups: Arc<dyn Groups>,
@@ -56,7 +56,7 @@ pub(crate) struct ShardStart {
     pub(crate) applied: Position,
 }
 
-/// What it owns.
+/// The state of a shard actor.
 pub(crate) struct ShardBody {
     leader: ShardLeader,
     context: Context,

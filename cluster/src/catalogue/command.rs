@@ -25,14 +25,14 @@ pub enum MetaCommand {
     V1(MetaCommandV1),
 }
 
-/// What is asked, when, and under which leader.
+/// An operation, with its time and the leader under which it was proposed.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct MetaCommandV1 {
     /// Cluster time at the proposer.
     pub now: Timestamp,
     /// Leader that proposed it; `apply` refuses another's.
     pub leader: Leader,
-    /// What to do.
+    /// The operation to apply.
     pub op: MetaOp,
 }
 
@@ -47,7 +47,7 @@ pub enum MetaOp {
     Open(Vec<(AccountId, Terms)>),
     /// Book what a shard reports, and grant what it wishes.
     Settle {
-        /// Which shard.
+        /// The reporting shard.
         shard: ShardId,
         /// Its totals.
         reports: Vec<EscrowReport>,
@@ -58,7 +58,7 @@ pub enum MetaOp {
     Enroll(NodeInfo),
     /// Set what a group's members should be.
     Retarget {
-        /// Of which group.
+        /// The group to change.
         group: Group,
         /// Nodes whose replicas vote.
         voters: BTreeSet<u64>,
@@ -73,30 +73,30 @@ pub enum MetaOp {
     Configured(Configured),
     /// Set what is meant to become of a node.
     SetStanding {
-        /// Which node.
+        /// The node's id.
         node: u64,
-        /// What.
+        /// The new standing.
         standing: NodeStanding,
     },
     /// Forget a node that was removed and holds nothing any more.
     Forget {
-        /// Which node.
+        /// The node's id.
         node: u64,
     },
     /// Give a node new replicas in place of those that it has given up.
     Replace {
         /// The node's disk.
         disk: u128,
-        /// Of which groups, and through which replica.
+        /// The affected groups, each with the id up to which the node has given up its replicas.
         given_up: BTreeMap<Group, u64>,
     },
-    /// Begin a group anew from what is left of it. A fence.
+    /// Start a new generation of a group from its surviving replica. This is a fence.
     Recover(Recover),
     /// As [`MetaOp::Settle`], of one generation of the shard: what another says is not booked. `Settle` is of the first.
     SettleOf {
-        /// Which generation.
+        /// The generation of the shard.
         generation: u64,
-        /// Which shard.
+        /// The reporting shard.
         shard: ShardId,
         /// Its totals.
         reports: Vec<EscrowReport>,
@@ -105,7 +105,7 @@ pub enum MetaOp {
     Able {
         /// The node's disk.
         disk: u128,
-        /// What it can.
+        /// The highest feature level that the node supports.
         level: Level,
     },
     /// Raise the feature level: entries after this one are applied at it.
@@ -122,32 +122,32 @@ impl MetaOp {
     }
 }
 
-/// What became of a command.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MetaOutcome {
-    /// Of a change.
+    /// The result of a catalogue change.
     Changed(Box<Change>),
-    /// Of a change that the catalogue refused: nothing happened.
+    /// The catalogue refused the change. Nothing changed.
     Refused(catalog::Refusal),
-    /// Of everything else: totals that shards are to be told.
+    /// The result of any other command: totals to send to shards.
     Told(Vec<(ShardId, EscrowMessage)>),
     /// Another leader's entry: nothing happened.
     WrongLeader,
-    /// Of an enrolment.
+    /// The result of an enrolment.
     Enrolled {
         /// The node's id.
         node: u64,
         /// The id of its replica of the meta group.
         replica: u64,
     },
-    /// Of a change to the roster that is not allowed: nothing happened.
+    /// The roster change is not allowed. Nothing changed.
     Barred(String),
 }
 
 /// See [`MetaOutcome::Changed`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Change {
-    /// What the catalogue says.
+    /// The result that the catalogue returned.
     pub changed: catalog::Changed,
     /// Totals that shards are to be told: limits were lowered, caps are gone.
     pub told: Vec<(ShardId, EscrowMessage)>,

@@ -26,7 +26,7 @@ pub(crate) struct Stale {
     before: Option<Arc<Snapshot>>,
 }
 
-/// What a compile made.
+/// The output of a compile.
 pub(crate) struct Compiled {
     revision: Revision,
     views: Vec<TenantView>,
@@ -35,7 +35,7 @@ pub(crate) struct Compiled {
 }
 
 impl Compile {
-    /// What `stale` asks for. O(size of the tenants' tables): bodies are shared, not copied.
+    /// Prepares the compile of everything in `stale`. O(size of the tenants' tables): bodies are shared, not copied.
     pub(crate) fn new(state: &MetaState, before: &InForce, stale: BTreeMap<TenantId, Vec<Touched>>) -> Self {
         let tenants = stale.into_iter().filter_map(|(tenant, touched)| {
             let catalog = Arc::new(state.catalog().tenant(&tenant)?.clone());

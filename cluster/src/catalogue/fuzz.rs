@@ -67,7 +67,7 @@ fn stored_pieces(bytes: &[u8]) {
     }
 }
 
-/// What is refused changes nothing.
+/// Applies a command and checks that a refusal changes nothing.
 fn apply(state: &mut MetaState, index: u64, command: &MetaCommand) {
     let MetaCommand::V1(MetaCommandV1 { leader, .. }) = command;
     let before = (state.revision(), state.fence());
@@ -77,7 +77,7 @@ fn apply(state: &mut MetaState, index: u64, command: &MetaCommand) {
     }
 }
 
-/// Whatever was done to a state, it can be stored, read and gone on with.
+/// Checks that a state can be stored, read back and used further, regardless of what was applied to it.
 fn go_on(state: &MetaState) {
     let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
     let restored = MetaState::decode_chunks(pieces.iter().cloned()).expect("what is stored is read");

@@ -1,4 +1,4 @@
-//! Whatever is lost of a shard, and however late what it said arrives: no unit is sold twice, and each is somewhere.
+//! Tests that no unit is sold twice and every unit is accounted for, regardless of what a shard loses and how late its messages arrive.
 
 use proffer_engine::budget::ledger::Terms;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
@@ -81,7 +81,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// A shard as its majority has it.
 #[derive(Clone, Default)]
 struct Shard {
-    /// What its log comes after.
+    /// The state that the shard's log starts from.
     base: ShardState,
     log: Vec<ShardCommand>,
     state: ShardState,
@@ -116,7 +116,7 @@ struct World {
     lost: Vec<(usize, Shard)>,
     mail: Vec<Mail>,
     decisions: u64,
-    /// What was acknowledged and not let go: shard, account, customer's number, decision.
+    /// Reservations that were acknowledged and not released: shard, account, customer's number, decision.
     held: Vec<(usize, usize, u64)>,
     sold: [u64; 2],
 }
@@ -351,7 +351,7 @@ impl World {
         }
     }
 
-    /// What is on its way arrives, and what is said in answer.
+    /// Delivers all messages in flight, and the replies to them.
     fn deliver_all(&mut self) {
         while !self.mail.is_empty() {
             for mail in std::mem::take(&mut self.mail) {

@@ -21,7 +21,7 @@ impl Keyring {
         self.0.insert(place, (proof, holder));
     }
 
-    /// Who is let in with it. O(log secrets).
+    /// Returns the identity that this MAC authenticates. O(log secrets).
     pub(crate) fn holder(&self, mac: &[u8; 32]) -> Option<&Arc<Identity>> {
         let [place, proof] = halves(mac);
         let (known, holder) = self.0.get(&place)?;
@@ -33,16 +33,16 @@ fn halves(mac: &[u8; 32]) -> [[u8; 16]; 2] {
     [std::array::from_fn(|index| mac[index]), std::array::from_fn(|index| mac[16 + index])]
 }
 
-/// Who is let in: an API key's holder, or whom a token names.
+/// An authenticated caller: the holder of an API key, or the subject of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The tenant it is bound to.
     pub tenant: TenantId,
     /// Public id of the key; `None` of a token.
     pub key: Option<String>,
-    /// What they are called.
+    /// The caller's name.
     pub name: String,
-    /// What it may do.
+    /// The caller's roles.
     pub roles: Vec<Role>,
     /// The first instant at which its secret, or the token, lets nobody in.
     pub until: Timestamp,

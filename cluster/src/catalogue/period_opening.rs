@@ -1,4 +1,4 @@
-//! Which accounts have to be opened: computed by the leader alone, since it needs calendars, and committed as instants.
+//! Determines which accounts must be opened. Only the leader computes this, because it needs calendars. The result is committed as instants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use proffer_engine::time::Timestamp;
 
 use crate::catalogue::state::{MetaState, global_caps};
 
-/// When the next account of a cap falls due. Derived; made again by every leader.
+/// The time when the next account of each cap is due. This is derived state; every leader rebuilds it.
 #[derive(Debug, Default)]
 pub(crate) struct PeriodOpenings {
     due: BTreeSet<(Timestamp, TenantId, OfferKey)>,
@@ -59,7 +59,7 @@ impl PeriodOpenings {
         }
     }
 
-    /// When something falls due.
+    /// Returns the next time when an account is due.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, ..)| *at)
     }

@@ -1,5 +1,5 @@
-//! Which nodes should hold a group's replicas, and which of them should lead: a pure function of the nodes and of what is, so that every
-//! leader of the meta group plans the same, and no more moves than it must.
+//! Decides which nodes should hold a group's replicas, and which of them should lead. It is a pure function of the nodes and the current placement,
+//! so every leader of the meta group makes the same plan. It moves no more than necessary.
 //!
 //! A plan starts from what is: members on nodes that take none go; groups that lack members get them on the node with the fewest (in a
 //! zone of its own if there is one); then one member at a time moves from the fullest node to the emptiest until no two differ by more
@@ -25,7 +25,7 @@ pub struct NodeSeat {
     pub takes: bool,
 }
 
-/// Where a group's replicas are, or should be.
+/// The current or planned placement of a group's replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placed {
     /// Nodes of its voters.
@@ -46,7 +46,7 @@ impl Placed {
 /// Groups by number.
 pub type Placement = BTreeMap<u64, Placed>;
 
-/// What the placement should be, from what it is. O(groups × nodes) for each member that moves.
+/// Computes the target placement from the current one. O(groups × nodes) for each member that moves.
 ///
 /// With one node every group has one voter, with two a voter and a learner, from three on three voters. Nodes differ by at most one in
 /// members and, where their voters allow it, in leaders. Planning twice changes nothing more.
@@ -87,7 +87,7 @@ impl Members<'_> {
         loads
     }
 
-    /// How many of a group's members, but for one, are in the zone of `node`.
+    /// Counts a group's members in the zone of `node`, leaving out `but`.
     fn neighbours(&self, members: &BTreeSet<u64>, node: u64, but: Option<u64>) -> usize {
         members.iter().filter(|other| Some(**other) != but && self.zone(**other) == self.zone(node)).count()
     }

@@ -14,7 +14,7 @@ use crate::catalogue::roster::{Members, NodeRecord, NodeStanding, Roster};
 use crate::types::group::Group;
 use crate::types::limits::{LEADERS_MOVED_PER_ROUND, SHARDS_MOVING_MAX};
 
-/// What each group's members and leader should be, by nodes.
+/// The target members and leader of each group, as node ids.
 pub type Wanted = BTreeMap<Group, Placed>;
 
 /// The next entries towards what is wanted; none if nothing is to be done, or nothing can be begun before something has ended.
@@ -71,7 +71,7 @@ fn retarget(roster: &Roster, group: Group, placed: &Placed) -> MetaOp {
     MetaOp::Retarget { group, voters, learners, leader, pinned }
 }
 
-/// What everything comes to in the end, if no node changes meanwhile.
+/// Returns the final placement of all groups, assuming that no node changes meanwhile.
 pub fn wanted(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
     let mut wanted = shards(roster, silent);
     wanted.extend(meta(roster, silent).map(|placed| (Group::Meta, placed)));
@@ -96,7 +96,7 @@ fn has_quorum(voters: &BTreeSet<u64>, is_alive: impl Fn(u64) -> bool) -> bool {
     2 * voters.iter().filter(|node| is_alive(**node)).count() > voters.len()
 }
 
-/// How little a node is fit to hold or lead anything: what is smaller is better.
+/// Ranks how unfit a node is to hold or lead replicas. Smaller is better.
 fn unfitness(record: &NodeRecord, is_silent: bool) -> u8 {
     match (record.standing, is_silent) {
         (NodeStanding::Up, false) => 0,
@@ -300,7 +300,7 @@ pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<
     }
 }
 
-/// What there is to do until all is even, in words for an operator.
+/// Describes for an operator the work that remains until the cluster is balanced.
 pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
     let mut free = roster.clone();
     free.unpin();
@@ -317,7 +317,7 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
     }
 }
 
-/// Somebody has to be there besides.
+/// Checks that at least one other node remains.
 fn check_company(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
     let is_company =
         |(other, record): (u64, &NodeRecord)| other != node && !is_removing(record) && !gone.contains(&other);
@@ -343,7 +343,7 @@ fn now(roster: &Roster) -> Wanted {
     roster.groups().map(|(group, record)| (group, on_nodes(roster, &record.now))).collect()
 }
 
-/// What all comes to if that became of a node.
+/// Returns the final placement that would result if a node had this standing.
 fn settled(roster: &Roster, node: u64, standing: NodeStanding, gone: &BTreeSet<u64>) -> Wanted {
     let mut roster = roster.clone();
     match roster.set_standing(node, standing) {

@@ -1,4 +1,4 @@
-//! What the meta group replicates: catalogue and ledger, a pure state machine.
+//! The replicated state of the meta group: catalogue and ledger, a pure state machine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl MetaState {
         MetaState { founding: Some(founding), roster, ..self }
     }
 
-    /// What the cluster was created with.
+    /// Returns the parameters that the cluster was created with.
     pub fn founding(&self) -> Option<Founding> {
         self.founding
     }
@@ -87,17 +87,18 @@ impl MetaState {
         self.log_time
     }
 
-    /// Index of the last entry that changed the catalogue, or began a group anew.
+    /// Returns the index of the last entry that changed the catalogue or recovered a group.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Revision of the last emergency exclusion, change of a key, or group begun anew: no node decides under an older one (docs/adr/0013). 0 if there was none.
+    /// Returns the revision of the last emergency exclusion, key change or group recovery, or 0 if there was none. No node decides under an older
+    /// revision (docs/adr/0013).
     pub fn fence(&self) -> Revision {
         self.fence
     }
 
-    /// What was authored.
+    /// Returns the authored catalogue.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
     }
@@ -107,7 +108,7 @@ impl MetaState {
         &self.ledger
     }
 
-    /// Who is where.
+    /// Returns the roster of nodes and replicas.
     pub fn roster(&self) -> &Arc<Roster> {
         &self.roster
     }
@@ -200,8 +201,8 @@ impl MetaState {
         Ok(done)
     }
 
-    /// One node is all that is left of the cluster: every group begins anew there, this one too, whose log ends at `last`. What the
-    /// ledger granted and does not know to have come back is spent.
+    /// Starts a new generation of every group on the only surviving node of the cluster. This includes the meta group, whose log ends at `last`.
+    /// Units that the ledger granted and does not know to be returned count as spent.
     ///
     /// # Errors
     /// In words, if something does not lie there: nothing is changed.
@@ -221,7 +222,7 @@ impl MetaState {
         Ok(())
     }
 
-    /// What `shard` is to be told of all accounts: for a shard that says it knows less.
+    /// Returns the escrow message for `shard` about an account. It is meant for a shard that reports knowing less than the ledger.
     pub fn message(&self, account: AccountId, shard: ShardId) -> Option<EscrowMessage> {
         self.ledger.message(account, shard, self.log_time)
     }
@@ -429,7 +430,7 @@ impl MetaState {
         }
     }
 
-    /// How many shards share a pool: one that was begun anew takes nothing before it is led again.
+    /// Returns the number of shards that share a pool. A recovered shard takes nothing until it has a leader again.
     fn active_shards(&self) -> u64 {
         let is_active = |shard: &u16| !self.roster.is_unborn(Group::Shard(ShardId(*shard)));
         (0..self.shards()).filter(is_active).count() as u64

@@ -15,7 +15,7 @@ use crate::catalogue::roster::Roster;
 use crate::catalogue::state::MetaState;
 use crate::types::founding::Founding;
 
-/// What is small, by format version, and how many accounts come after it.
+/// The small fields of the stored state, by format version, and the number of accounts that follow.
 #[derive(Debug, PartialEq, Encode, Decode)]
 enum StoredHead {
     /// Held the whole ledger, so that a large one could not be stored. Never released, and not read.

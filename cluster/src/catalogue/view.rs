@@ -1,4 +1,4 @@
-//! What deciding threads see of the catalogue: one immutable view per tenant, swapped whole.
+//! The catalogue as deciding threads see it: one immutable view per tenant, replaced as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::types::error::Error;
 /// One tenant's catalogue and its compiled snapshot, both of the same revision.
 #[derive(Debug)]
 pub struct TenantView {
-    /// Whose.
+    /// The tenant that owns this view.
     pub tenant: TenantId,
     /// The tenant's number, never reused: accounts and ids carry it.
     pub number: u32,
     /// Revision of both.
     pub revision: Revision,
-    /// What was authored.
+    /// The authored catalogue.
     pub catalog: Arc<TenantCatalog>,
     /// The same, compiled for deciding.
     pub snapshot: Arc<Snapshot>,
@@ -42,7 +42,7 @@ pub struct CatalogueAt {
 }
 
 impl CatalogueAt {
-    /// What was authored, and the same compiled for deciding. O(catalogue) for one that is past; `None` if it cannot be made again.
+    /// Returns the authored catalogue and its compiled form for deciding. O(catalogue) for a past revision; `None` if that cannot be rebuilt.
     pub fn open(&self) -> Option<(Arc<TenantCatalog>, Arc<Snapshot>)> {
         let TenantView { tenant, revision, catalog, snapshot, .. } = &*self.view;
         if *revision == self.revision {
@@ -66,7 +66,7 @@ pub(crate) struct InForce {
 }
 
 impl InForce {
-    /// What was authored last of each tenant, also where an older one decides.
+    /// Returns the latest authored catalogue of each tenant, even if decisions use an older one.
     pub(crate) fn newest(&self) -> impl Iterator<Item = (&TenantId, &Arc<TenantCatalog>)> {
         let sound = self.tenants.iter().filter(|(tenant, _)| !self.broken.contains_key(tenant));
         sound.map(|(tenant, view)| (tenant, &view.catalog)).chain(&self.broken)
@@ -97,7 +97,7 @@ impl Views {
         self.in_force.load().tenants.get(tenant).cloned()
     }
 
-    /// What was authored last of a tenant, whether it can decide or not.
+    /// Returns a tenant's latest authored catalogue, whether or not decisions can use it.
     pub(crate) fn newest(&self, tenant: &TenantId) -> Option<Arc<TenantCatalog>> {
         let in_force = self.in_force.load();
         in_force.newest().find(|(known, _)| *known == tenant).map(|(_, catalog)| Arc::clone(catalog))
@@ -108,7 +108,7 @@ impl Views {
         self.in_force.load().tenants.keys().cloned().collect()
     }
 
-    /// Who holds the key whose secret has this MAC.
+    /// Returns the holder of the key whose secret has this MAC.
     pub(crate) fn identity(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
         self.in_force.load().keys.holder(mac).cloned()
     }

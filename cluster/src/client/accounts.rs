@@ -10,7 +10,7 @@ use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
 use crate::requests::{AccountReport, BudgetReport, ShardReport};
 
-/// What ledger and shards say of some accounts, each at its own instant.
+/// The state of some accounts according to the ledger and the shards, each read at its own instant.
 #[derive(Default)]
 pub(crate) struct Sides {
     pub(crate) ledger: Vec<LedgerRow>,
@@ -23,7 +23,7 @@ impl Sides {
         self.held.extend(held.into_iter().map(|held| ((held.account, shard), held)));
     }
 
-    /// Of a shard that cannot be asked, its last report is what there is.
+    /// Uses the last report of a shard that cannot be reached.
     pub(crate) fn put_reported(&mut self, shard: ShardId) {
         let reported = self.ledger.iter().filter_map(|row| {
             let EscrowReport { account, granted_seen, returned, minted, free, reserved, spent, as_of, .. } =

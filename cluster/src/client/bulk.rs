@@ -1,5 +1,5 @@
-//! Writes of many profiles at once: split by shard, each shard's share chunk by chunk through its own inbox, waiting its turn. Rows that
-//! all share go through the catalogue, a part of an entry at a time. And lists of whom there is.
+//! Bulk writes of profiles. A write is split by shard, and each shard's share goes through that shard's inbox chunk by chunk, waiting its turn.
+//! Shared rows go through the catalogue, a part of an entry at a time. This module also lists customers.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -107,7 +107,7 @@ impl Handle {
         }
     }
 
-    /// Where listings of customers begin, one a shard.
+    /// Returns the start positions for listing customers, one per shard.
     pub fn listings(&self) -> Vec<Listing> {
         self.inner.router.all().map(|shard| Listing { shard, part: 0 }).collect()
     }
@@ -167,13 +167,13 @@ impl Handle {
     }
 }
 
-/// What became of one shard's share of a bulk write.
+/// The result of one shard's share of a bulk write.
 #[derive(Default)]
 struct Written {
     applied: usize,
     /// By index in the whole.
     refused: Vec<(usize, Error)>,
-    /// Why the rest was not tried, or is not known of: a retry may cure it.
+    /// The reason that the rest was not tried or has an unknown outcome. A retry may succeed.
     stopped: Option<Error>,
 }
 

@@ -16,9 +16,10 @@ use crate::types::error::Error;
 use crate::types::limits::BULK_WAIT_MS;
 
 impl Handle {
-    /// What came of an experiment, or of a slice of it; with `versus`, among the treated, of those whom a challenger scores (treatment) and of the others. All shards are asked at once, each where it is led, for what is
-    /// committed: everything that was acknowledged before is in it, each thing once. A shard that cannot be asked, or has not counted, in four
-    /// fifths of the time left is named. O(profiles) of every shard, on copies outside their batches, one such count at a time in each.
+    /// Returns the results of an experiment, or of a slice of it. With `versus`, it compares two groups among the treated: those scored by a
+    /// challenger (treatment) and the others. All shard leaders are queried concurrently for committed state, so everything acknowledged earlier is
+    /// counted exactly once. The report names any shard that is unreachable, or has not finished counting, within four fifths of the remaining time.
+    /// O(profiles) of every shard. Each shard counts on a copy, outside its batches, and runs one such count at a time.
     ///
     /// # Errors
     /// See [`Error`].

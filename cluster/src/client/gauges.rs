@@ -1,4 +1,4 @@
-//! How the node stands now.
+//! The node's current gauges.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::requests::Status;
 use crate::storage::log::gauges::LogGauges;
 use crate::types::limits::HOLDINGS_WAIT_MS;
 
-/// How a node stands.
+/// The gauges of a node.
 #[derive(Clone, Debug)]
 pub struct Gauges {
     /// Whether it can decide, and under which catalogue.
@@ -48,12 +48,12 @@ pub struct Gauges {
 }
 
 impl Handle {
-    /// What was counted of each shard's calls here, whoever leads them now.
+    /// Returns this node's call counters for each shard, regardless of which node leads it now.
     pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
         self.inner.shards.iter().map(|inbox| &inbox.meter)
     }
 
-    /// How the node stands. O(shards), and where the catalogue is led O(accounts × shards) once in a while.
+    /// Returns the node's gauges. O(shards); on the catalogue's leader, occasionally O(accounts × shards).
     pub async fn gauges(&self) -> Gauges {
         let (inner, holdings) = (&self.inner, self.holdings().await);
         let usage = self.local_usage().await;

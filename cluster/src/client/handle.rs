@@ -59,15 +59,15 @@ pub(crate) struct Inner {
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) groups: Arc<dyn Groups>,
     pub(crate) leader_client: LeaderClient,
-    /// What ids are drawn from.
+    /// The source of randomness for ids.
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// What the cluster was created with.
+    /// The parameters that the cluster was created with.
     pub(crate) founding: Founding,
     /// The newest roster that this node has applied.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
-    /// How it gives up what it leads, if there can be others to take it.
+    /// Hands over this node's leaderships, if there can be other nodes to take them.
     pub(crate) step_down: Option<StepDown>,
-    /// What runs beside the actors, as long as the node does.
+    /// The tasks that run beside the actors for the lifetime of the node.
     pub(crate) tasks: Mutex<JoinSet<()>>,
     /// No call is admitted any more.
     pub(crate) closing: AtomicBool,
@@ -104,12 +104,12 @@ impl Handle {
         self.inner.views.tenant(tenant)
     }
 
-    /// What was authored last of a tenant, also if this release cannot decide by it. O(tenants).
+    /// Returns a tenant's latest authored catalogue, even if this release cannot decide with it. O(tenants).
     pub fn authored(&self, tenant: &TenantId) -> Option<Arc<TenantCatalog>> {
         self.inner.views.newest(tenant)
     }
 
-    /// What is known here of how a tenant's offers are received, in all shards together: at most about a second old. O(log tenants).
+    /// Returns this node's statistics on the responses to a tenant's offers, over all shards. They are at most about a second old. O(log tenants).
     pub fn learned(&self, tenant: &TenantId) -> Arc<Learned> {
         self.inner.learning.of(tenant)
     }
@@ -124,7 +124,7 @@ impl Handle {
         self.inner.router.secret()
     }
 
-    /// What was done in this time is lost: the cluster came out of a backup that was taken when it begins.
+    /// Returns the time span whose changes are lost, because the cluster was restored from a backup taken at its start.
     pub fn lost_time(&self) -> Option<Span> {
         self.inner.founding.restored.map(|restored| restored.lost)
     }
@@ -154,7 +154,7 @@ impl Handle {
         if self.inner.lease_holder.is_held() { self.time() } else { Err(self.inner.lease_holder.refusal()) }
     }
 
-    /// Who holds the API key whose secret has this MAC, unless it has expired.
+    /// Returns the holder of the API key whose secret has this MAC, unless the key has expired.
     ///
     /// # Errors
     /// [`Error::Unavailable`] without a catalogue lease: a key that is found here may have been revoked.
@@ -181,7 +181,7 @@ impl Handle {
         self.inner.views.revision()
     }
 
-    /// Where calls about a customer are answered: a hint, for leaders change. O(nodes).
+    /// Returns the location that answers calls about a customer. This is only a hint, because leaders change. O(nodes).
     pub fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation {
         let shard = self.inner.router.shard(tenant, customer);
         if self.inner.shards[usize::from(shard.0)].is_up() {

@@ -92,7 +92,7 @@ impl Merging {
         self.step(of, of.target, MergeStep::Settle, deadline).await
     }
 
-    /// What became of the merge for whose sake a profile is sealed.
+    /// Looks up the state of the merge for which a profile is sealed, and acts on it.
     async fn look_after(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
         let request = ToShard::Arrival { tenant, customer, merge };

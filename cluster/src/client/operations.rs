@@ -1,4 +1,4 @@
-//! What operators see of the cluster, and do to it.
+//! Operator queries and operations on the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 
 impl Handle {
-    /// Who is where, as far as this node has applied it.
+    /// Returns the roster as far as this node has applied it.
     pub fn roster(&self) -> Arc<Roster> {
         Arc::clone(&self.inner.roster.borrow())
     }
@@ -80,8 +80,8 @@ impl Handle {
         Ok(Ok(words))
     }
 
-    /// Begins a shard anew whose majority is lost for good, with the freshest of what is left of it. What the lost replicas alone knew is
-    /// lost: without `accept_loss` nothing is done, and the refusal says what that may be. `by`: who wants it, for the record.
+    /// Recovers a shard that permanently lost its majority, from its most up-to-date surviving replica. Data that only the lost replicas had is lost.
+    /// Without `accept_loss` nothing is done, and the refusal describes the possible loss. `by` is the requester, for the record.
     ///
     /// # Errors
     /// If it was not done, or is not known to be; [`Error::NotLed`] if the catalogue's majority is lost too.

@@ -49,11 +49,11 @@ pub(crate) struct Inputs {
 #[derive(Debug)]
 pub(crate) struct Raw {
     pub(crate) decided: Decided,
-    /// What it was decided on, if it is still to be explained.
+    /// The inputs of the decision, if it still has to be explained.
     pub(crate) inputs: Option<Box<Inputs>>,
-    /// What was asked, once it is answered.
+    /// The request, once it is answered.
     pub(crate) request: Option<Box<Request>>,
-    /// How long its stages took, once it is answered.
+    /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
 }
 

@@ -56,14 +56,14 @@ impl Waiting {
     }
 }
 
-/// What one generation of a shard reports.
+/// The reports of one generation of a shard.
 #[derive(Default)]
 struct Reports {
     generation: u64,
     by_account: BTreeMap<AccountId, EscrowReport>,
 }
 
-/// What a call occupies until it is answered.
+/// The inbox capacity that a call holds until it is answered.
 pub(crate) struct Room {
     _place: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
@@ -109,7 +109,7 @@ impl MetaInbox {
         waiting.hold = None;
     }
 
-    /// Who is woken while the catalogue is not led here and reports of shards wait.
+    /// Sets the waker to use when shard reports are waiting and this node does not lead the catalogue.
     pub(crate) fn when_not_led(&self, forwarder: Waker) {
         self.wake_signal.when_closed(forwarder);
     }
@@ -137,7 +137,7 @@ impl MetaInbox {
         Ok(())
     }
 
-    /// How many calls are admitted and not answered.
+    /// Returns the number of calls that are admitted and not yet answered.
     pub(crate) fn open_calls(&self) -> usize {
         META_OPEN_MAX - self.places.available_permits()
     }
@@ -155,7 +155,7 @@ impl MetaInbox {
         self.lease_signal.ring();
     }
 
-    /// What nodes have said for the sake of their leases; when there is nothing more, the next word rings.
+    /// Returns the next lease request from a node. If there is none, the next one to arrive triggers the wake signal.
     pub(crate) fn next_lease_request(&self) -> Option<LeaseRequest> {
         loop {
             let next = self.lock().leases.pop_front();

@@ -1,4 +1,4 @@
-//! What the meta group is asked.
+//! Requests to the meta group.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,10 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::ENTRY_OVERHEAD_BYTES;
 
-/// Where an answer goes.
+/// The sender for an answer.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
-/// What was done, or the words of a refusal: asking again changes nothing about it.
+/// The result of a request, or the reason for its refusal. A retry does not change it.
 pub(crate) type Verdict<T> = Result<T, String>;
 
 /// A node that was admitted.
@@ -44,7 +44,7 @@ pub(crate) enum MetaRequest {
     Budget { tenant: TenantId, offer: OfferKey, reply: Reply<Vec<LedgerRow>> },
     /// The global accounts all together.
     Holdings(Reply<Holdings>),
-    /// What shards were granted and have not counted.
+    /// Asks for the units that were granted to shards and that they have not counted.
     Grants(Reply<Grants>),
     /// By how much the limits of these accounts are exceeded.
     Over { accounts: Vec<AccountId>, reply: Reply<u64> },
@@ -56,15 +56,15 @@ pub(crate) enum MetaRequest {
     Able { disk: u128, level: Level },
     /// A group's leader reports its members.
     Configured(Configured),
-    /// What an operator wants. The answer is what it comes to, in words.
+    /// An operator's request. The answer describes its effect.
     Operate { operation: Operation, reply: Reply<Verdict<String>> },
-    /// Begin a group anew from what is left of it.
+    /// Start a new generation of a group from its surviving replica.
     Recover { recover: Recover, reply: Reply<Verdict<String>> },
     /// Answered when every node that holds a catalogue lease has put this revision in force.
     Everywhere { revision: Revision, reply: Reply<()> },
 }
 
-/// What nodes say for the sake of their catalogue leases. It never waits for the log.
+/// A node's request about catalogue leases. It never waits for the log.
 pub(crate) enum LeaseRequest {
     /// A lease is asked for.
     Renew { renew: Renew, reply: oneshot::Sender<Grant> },
@@ -93,7 +93,7 @@ impl MetaRequest {
         }
     }
 
-    /// Answers that it failed. Whoever asked may have stopped waiting.
+    /// Answers the request with an error. The caller may have stopped waiting.
     pub(crate) fn fail(self, error: Error) {
         match self {
             MetaRequest::Change { reply, .. } => drop(reply.send(Err(error))),
@@ -118,8 +118,8 @@ pub(crate) struct LedgerRow {
     pub(crate) span: Span,
     pub(crate) limit: u64,
     pub(crate) pool: i64,
-    /// What the ledger knows of each shard.
+    /// The ledger's totals for each shard.
     pub(crate) totals: BTreeMap<ShardId, Totals>,
-    /// What each shard last said of itself.
+    /// The last report of each shard.
     pub(crate) reports: BTreeMap<ShardId, EscrowReport>,
 }

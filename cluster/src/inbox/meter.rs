@@ -1,11 +1,11 @@
-//! What is counted of a shard's calls.
+//! Metrics of a shard's calls.
 
 use proffer_engine::profile::decision::{EmptyReason, PropositionKind};
 
 use crate::requests::{Decided, Responded};
 use crate::types::metrics::{Counter, Histogram, Stage, Times};
 
-/// Why places of answers stay empty, in the order of [`ShardMeter::empty`].
+/// The reasons for empty slots in answers, in the order of [`ShardMeter::empty`].
 pub const EMPTY_REASONS: [EmptyReason; 6] = [
     EmptyReason::NoCandidate,
     EmptyReason::Inactive,
@@ -15,10 +15,10 @@ pub const EMPTY_REASONS: [EmptyReason; 6] = [
     EmptyReason::Holdout,
 ];
 
-/// What came of the calls to one shard while it was led here, since the node started.
+/// The metrics of the calls to one shard while this node led it, since the node started.
 #[derive(Debug, Default)]
 pub struct ShardMeter {
-    /// How long answered decisions were in each of [`Stage::ALL`].
+    /// Time that answered decisions spent in each of [`Stage::ALL`].
     pub stages: [Histogram; Stage::ALL.len()],
     /// Decisions answered.
     pub decided: Counter,

@@ -35,11 +35,11 @@ pub(crate) struct ShardInbox {
     places: Arc<Semaphore>,
     /// Whether a merge is not over, as of what the replica behind the inbox has applied.
     merging: AtomicBool,
-    /// How many profiles that replica has.
+    /// Number of profiles in that replica.
     profiles: AtomicU64,
-    /// What is counted of the calls that come through here.
+    /// The metrics of the calls that pass through this inbox.
     pub(crate) meter: ShardMeter,
-    /// Held by whoever goes through all profiles for sums: copies of the state and threads are not to be had without end.
+    /// Held during a scan that sums over all profiles. It bounds the number of state copies and threads.
     counting: Arc<Turnstile<()>>,
 }
 
@@ -85,7 +85,7 @@ impl ShardInbox {
         self.profiles.store(state.profile_count(), Ordering::Relaxed);
     }
 
-    /// How the shard, which is led here, stands.
+    /// Returns the gauges of the shard, which this node leads.
     pub(crate) fn gauges(&self, shard: ShardId) -> ShardGauges {
         ShardGauges {
             shard,
@@ -121,13 +121,13 @@ impl ShardInbox {
         self.wake_signal.open(waker);
     }
 
-    /// The shard was begun anew: replicas before `founder` are of a lost generation, and nothing that they say counts any more.
+    /// Records that the shard was recovered. Replicas before `founder` belong to a lost generation, and all their answers are void from now on.
     pub(crate) fn begin_generation(&self, founder: u64, term_floor: u64) {
         self.term_floor.fetch_max(term_floor, Ordering::SeqCst);
         self.founder.fetch_max(founder, Ordering::SeqCst);
     }
 
-    /// The first replica of the generation that counts: whoever is answered while this rises was answered by nobody.
+    /// Returns the first replica of the current generation. An answer that arrives while this value rises is void.
     pub(crate) fn founder(&self) -> u64 {
         self.founder.load(Ordering::SeqCst)
     }
@@ -137,7 +137,7 @@ impl ShardInbox {
         self.behind.load(Ordering::SeqCst) < self.founder()
     }
 
-    /// Who leads in a term that is not higher leads a generation that was lost.
+    /// Returns the term floor. A leader whose term is not higher leads a lost generation.
     pub(crate) fn term_floor(&self) -> u64 {
         self.term_floor.load(Ordering::SeqCst)
     }
@@ -155,12 +155,12 @@ impl ShardInbox {
         self.wake_signal.close();
     }
 
-    /// Who is woken while the shard is not led here and something of the cluster's own waits.
+    /// Sets the waker to use when internal requests are waiting and this node does not lead the shard.
     pub(crate) fn when_not_led(&self, forwarder: Waker) {
         self.wake_signal.when_closed(forwarder);
     }
 
-    /// What waits of the cluster's own, if the shard is not led here.
+    /// Takes the waiting internal requests, if this node does not lead the shard.
     pub(crate) fn take_own_unless_led(&self) -> VecDeque<ShardRequest> {
         if self.is_up() { VecDeque::new() } else { std::mem::take(&mut self.lock().own) }
     }
@@ -240,7 +240,7 @@ impl ShardInbox {
         }
     }
 
-    /// How many calls wait.
+    /// Returns the number of waiting calls.
     pub(crate) fn waiting(&self) -> usize {
         let waiting = self.lock();
         waiting.calls + waiting.own.len()
@@ -287,7 +287,7 @@ impl Waiting {
 /// A shard that is led here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardGauges {
-    /// Which.
+    /// The shard's id.
     pub shard: ShardId,
     /// Calls that wait in its inbox.
     pub waiting: usize,

@@ -1,4 +1,4 @@
-//! What a shard is asked, each with the port for its answer.
+//! Requests to a shard, each with its reply port.
 
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
@@ -18,7 +18,7 @@ use crate::requests::{Call, ProfileView, RespondRequest, Responded};
 use crate::types::error::Error;
 use crate::types::metrics::StageTimer;
 
-/// Where an answer goes, with what is known of the attempts made so far.
+/// The reply port of a request, with what is known about the attempts so far.
 pub(crate) struct Reply<T> {
     port: oneshot::Sender<Result<T, Error>>,
     in_doubt: bool,
@@ -41,7 +41,7 @@ impl<T> Reply<T> {
         self.in_doubt = true;
     }
 
-    /// Nobody waits for the answer any more.
+    /// Whether the caller has stopped waiting for the answer.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.port.is_closed()
     }
@@ -53,7 +53,7 @@ impl<T> Reply<T> {
     }
 }
 
-/// Whose share of a shard's room a call uses.
+/// The share of a shard's capacity that a call uses.
 pub(crate) enum TrafficClass {
     /// The cluster's own: escrow, fences, ticks.
     Own,
@@ -74,7 +74,7 @@ pub(crate) enum ShardRequest {
 }
 
 impl ShardRequest {
-    /// How many commands of about the same cost it is.
+    /// Returns the size of the request, as a number of commands of about equal cost.
     pub(crate) fn writes(&self) -> usize {
         match self {
             ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_) | ShardRequest::Notice(_) => 1,
@@ -115,7 +115,7 @@ impl ShardRequest {
         }
     }
 
-    /// Nobody waits for its answer any more.
+    /// Whether the caller has stopped waiting for the answer.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
             ShardRequest::Decide(request) => request.reply.is_abandoned(),
@@ -148,13 +148,13 @@ pub(crate) struct DecideRequest {
     pub(crate) reply: Reply<Raw>,
     /// Offers that `apply` refused: not proposed again in this answer.
     pub(crate) masked: Vec<OfferKey>,
-    /// How often `apply` refused what it takes.
+    /// Number of times `apply` refused the units that the decision takes.
     pub(crate) contended: u8,
-    /// How often the log refused it.
+    /// Number of times the log refused the proposal.
     pub(crate) proposed: u8,
     /// It has waited for escrow: it takes what there is now.
     pub(crate) waited: bool,
-    /// Where its time went.
+    /// Time spent in each stage.
     pub(crate) stage_timer: StageTimer,
     /// The plan that a background thread has made for it.
     pub(crate) offloaded: Option<Box<Offloaded>>,
@@ -188,11 +188,11 @@ pub(crate) struct RecordRequest {
     pub(crate) told: CustomerEvent,
     pub(crate) call: Call,
     pub(crate) reply: Reply<Responded>,
-    /// How often the log refused it.
+    /// Number of times the log refused the proposal.
     pub(crate) proposed: u8,
 }
 
-/// What happened.
+/// An outcome or event of a customer.
 pub(crate) enum CustomerEvent {
     /// An outcome.
     Outcome(RespondRequest),
@@ -201,7 +201,7 @@ pub(crate) enum CustomerEvent {
 }
 
 impl CustomerEvent {
-    /// Whose catalogue says what it counts for.
+    /// Returns the tenant whose catalogue determines what the event counts for.
     pub(crate) fn tenant(&self) -> &TenantId {
         match self {
             CustomerEvent::Outcome(request) => &request.tenant,
@@ -209,7 +209,7 @@ impl CustomerEvent {
         }
     }
 
-    /// Whom it happened to.
+    /// Returns the customer that the event is about.
     pub(crate) fn customer(&self) -> &CustomerId {
         match self {
             CustomerEvent::Outcome(request) => &request.customer,
@@ -235,12 +235,12 @@ pub(crate) enum ReadRequest {
     Inputs { request: Request, reply: Reply<Inputs> },
     /// The committed state, shared, and the entry it stands at.
     State { reply: Reply<(ShardState, Position)> },
-    /// What the shard holds of accounts; those it never heard of are left out.
+    /// Reads the shard's escrow for these accounts. Accounts unknown to the shard are left out.
     Escrow { accounts: Vec<AccountId>, reply: Reply<Vec<Held>> },
 }
 
 impl ReadRequest {
-    /// Nobody waits for the answer any more.
+    /// Whether the caller has stopped waiting for the answer.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
             ReadRequest::Profile { reply, .. } => reply.is_abandoned(),
@@ -251,7 +251,7 @@ impl ReadRequest {
     }
 }
 
-/// What a shard holds of one account.
+/// A shard's escrow for one account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Held {
     pub(crate) account: AccountId,
@@ -264,10 +264,10 @@ pub(crate) struct Held {
     pub(crate) as_of: Timestamp,
 }
 
-/// What the ledger tells a shard.
+/// A notice from the ledger to a shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notice {
-    /// Which generation of the shard it is told to.
+    /// The generation of the shard that the notice is for.
     pub(crate) generation: u64,
     pub(crate) messages: Vec<EscrowMessage>,
     /// The reports that it answers: what they said is booked.

@@ -11,7 +11,7 @@ pub(crate) type Waker = Arc<dyn Fn() + Send + Sync>;
 pub(crate) struct WakeSignal {
     // Locked to look at it only, never while it is called.
     waker: Mutex<Option<Waker>>,
-    /// Whom to wake while there is no actor.
+    /// The waker to use while there is no actor.
     forwarder: OnceLock<Waker>,
     up: AtomicBool,
     /// The actor has been woken and has not come to rest yet.
@@ -39,7 +39,7 @@ impl WakeSignal {
         self.wake_forwarder();
     }
 
-    /// Who is woken from now on while no actor serves the inbox. Only the first is taken.
+    /// Sets the waker to use while no actor serves the inbox. Only the first call has an effect.
     pub(crate) fn when_closed(&self, forwarder: Waker) {
         // One forwarder serves a node for as long as it runs.
         let _ = self.forwarder.set(forwarder);

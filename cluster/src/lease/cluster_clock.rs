@@ -19,14 +19,14 @@ pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
     /// Cluster time at boottime 0, in milliseconds.
     ahead: AtomicI64,
-    /// When the grant was asked for that says so: an older one that comes late says nothing.
+    /// Time when the grant that set the clock was requested. An older grant that arrives late is ignored.
     asked_at: Mutex<Option<Duration>>,
     /// 0: it is not.
     off_ms: AtomicI64,
 }
 
 impl ClusterClock {
-    /// Nobody has said yet what time it is.
+    /// Creates a clock that does not know cluster time yet.
     pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
         ClusterClock { own, ahead: AtomicI64::new(NONE), asked_at: Mutex::default(), off_ms: AtomicI64::new(0) }
     }

@@ -15,12 +15,12 @@ use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 pub(crate) struct Granter {
     lease_ms: u32,
     leads: bool,
-    /// When it last began to lead; what others granted before was asked for before that.
+    /// Time when this node last became leader. Leases granted by other leaders were requested before that.
     led_since: Option<Duration>,
     nodes: BTreeMap<u64, Node>,
 }
 
-/// What the clocks of the nodes say of the leader's.
+/// The result of comparing the leader's clock with the nodes' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clocks {
     /// It is cluster time.
@@ -33,7 +33,7 @@ pub(crate) enum Clocks {
     Off(i64),
 }
 
-/// What is known of one node.
+/// The granter's record of one node.
 #[derive(Debug, Default)]
 struct Node {
     boots: u64,
@@ -41,9 +41,9 @@ struct Node {
     in_force: Revision,
     /// The fences that were named to it, rising, each with the last grant that did.
     named: VecDeque<(Revision, Duration)>,
-    /// What its clock showed, and when that came.
+    /// The node's reported wall clock time, and when the report arrived.
     wall: Option<(Timestamp, Duration)>,
-    /// What it knew cluster time to be, and when that came.
+    /// The cluster time that the node knew, and when the report arrived.
     known: Option<(Timestamp, Duration)>,
 }
 
@@ -58,8 +58,8 @@ impl Granter {
         *self = Granter { leads: true, led_since: Some(now), ..Granter::new(self.lease_ms) };
     }
 
-    /// It does not lead any more, and grants nothing. What it granted and heard remains true: whoever leads next knows every fence
-    /// that was committed before, and names it.
+    /// Stops granting, because this node no longer leads. Its record of grants and reports remains valid: the next leader knows every fence that was
+    /// committed before, and names it.
     pub(crate) fn stop(&mut self) {
         self.leads = false;
     }
@@ -156,8 +156,8 @@ impl Granter {
         lacking
     }
 
-    /// What the clocks of the group's `voters` that reported lately say of the leader's, whose own node is among them. Where all are heard and
-    /// no time is that of most, the median counts. O(voters²).
+    /// Compares the leader's clock with the recently reported clocks of the group's `voters`, which include the leader's own node. If all have
+    /// reported and no majority agrees on a time, the median is used. O(voters²).
     pub(crate) fn clocks(&self, own_wall: Timestamp, voters: &[u64], now: Duration) -> Clocks {
         let ahead = self.ahead(own_wall, voters, now);
         if ahead.len() * 2 <= voters.len() && !voters.is_empty() {
@@ -192,7 +192,7 @@ impl Granter {
         ahead
     }
 
-    /// How long after a grant its holder may go on, on a clock that is 5 % fast.
+    /// Returns the time after a grant for which its holder may continue, measured on a clock that is 5 % fast.
     fn window(&self) -> Duration {
         Duration::from_millis(u64::from(self.lease_ms)) * 105 / 100
     }

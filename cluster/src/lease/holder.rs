@@ -13,14 +13,14 @@ use crate::types::fault_injection::{InjectedFault, is};
 /// The lease that a node holds, or does not.
 pub(crate) struct Lease {
     clock: Arc<dyn Clock>,
-    /// When it runs out, in nanoseconds of the node's `boottime`; what it began with, if there never was one.
+    /// Time when the lease expires, in nanoseconds of the node's `boottime`. It keeps its initial value if there never was a lease.
     until: AtomicU64,
     /// The highest fence that was named.
     fence: AtomicU64,
 }
 
 impl Lease {
-    /// None yet.
+    /// Creates the state of a node that has no lease yet.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let until = AtomicU64::new(nanos(clock.boottime()));
         Lease { clock, until, fence: AtomicU64::new(0) }
@@ -31,7 +31,7 @@ impl Lease {
         self.clock.boottime()
     }
 
-    /// What was asked for at `asked_at` was granted. Grants may come in any order, and more than once.
+    /// Records the grant of the request made at `asked_at`. Grants may arrive in any order, and more than once.
     pub(crate) fn granted(&self, asked_at: Duration, grant: Grant) {
         let asked_at = if is(InjectedFault::LeaseFromReceipt) { self.clock.boottime() } else { asked_at };
         // On a clock that is 5 % slow this is the lease's whole length.

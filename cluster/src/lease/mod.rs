@@ -25,20 +25,20 @@ pub(crate) use renewal::LeaseHolder;
 /// A node asks for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Renew {
-    /// Who asks, and what it decides under.
+    /// The requesting node, and the revision that it decides under.
     pub(crate) report: Report,
-    /// What its own clock shows: the leader learns from it whether its own is wrong.
+    /// The node's wall clock time. The leader uses it to detect whether its own clock is wrong.
     pub(crate) wall: Timestamp,
     /// Cluster time, if it knows it from an earlier grant: a leader that has just begun may not.
     pub(crate) known: Option<Timestamp>,
 }
 
-/// What is in force on a node. It never falls while the node runs.
+/// The revision in force on a node. It never decreases while the node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Report {
-    /// Which node.
+    /// The node's id.
     pub(crate) node: u64,
-    /// Which of its starts: what an earlier one reported says nothing of this one.
+    /// The node's boot count. Reports from an earlier start do not apply to this one.
     pub(crate) boots: u64,
     /// The newest catalogue revision that is wholly in force there.
     pub(crate) in_force: Revision,
@@ -47,7 +47,7 @@ pub(crate) struct Report {
 /// The meta group's leader grants a lease, counted from before it was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Grant {
-    /// Nobody decides under an older revision.
+    /// No node decides under an older revision.
     pub(crate) fence: Revision,
     /// The newest revision that was committed.
     pub(crate) revision: Revision,
@@ -57,7 +57,7 @@ pub(crate) struct Grant {
     pub(crate) lease_ms: u32,
 }
 
-/// The way to whoever grants leases.
+/// The interface to the node that grants leases.
 pub(crate) trait Grantor: Send + Sync + 'static {
     /// Asks for a lease; `None` if none was granted, or the answer was lost. May take as long as it likes: the lease counts from
     /// before it was asked for.

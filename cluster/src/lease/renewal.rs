@@ -22,7 +22,7 @@ pub(crate) struct LeaseHolder {
     clock: Arc<ClusterClock>,
     /// The newest revision that a grant named.
     named: AtomicU64,
-    /// Somebody waits for a lease.
+    /// Signals that a caller is waiting for a lease.
     wanted: Notify,
 }
 
@@ -81,7 +81,7 @@ impl LeaseHolder {
         Ok(())
     }
 
-    /// What is said to whoever asks without a lease.
+    /// Returns the error for calls made while the node has no lease.
     pub(crate) fn refusal(&self) -> Error {
         let reason = match self.lost_for() {
             Some(lost) => format!("no catalogue lease for {} ms", lost.as_millis()),

@@ -1,5 +1,5 @@
-//! Holders and granters under every schedule that the assumptions allow: messages late, twice, in any order or never, clocks of
-//! different rates, leaders that change and old ones that do not know it, nodes that stop for as long as they like and start anew.
+//! Tests holders and granters under every schedule that the assumptions allow. Messages are delayed, duplicated, reordered or lost. Clocks run at
+//! different rates. Leaders change, and old leaders do not notice. Nodes stop for any length of time and restart.
 //!
 //! Time here is the true one, in milliseconds; each node sees it through its own clock.
 
@@ -17,7 +17,7 @@ use crate::types::limits::LEASE_MS;
 
 const NODES: u64 = 3;
 
-/// What is left out, to see that it is missed.
+/// A safeguard that is left out on purpose, to check that the test detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
     None,
@@ -43,12 +43,12 @@ struct Node {
     lease: Lease,
     in_force: u64,
     granter: Granter,
-    /// When it began to lead, counted in elections; `None` if it knows that it does not.
+    /// The election in which the node became leader; `None` if it knows that it does not lead.
     term: Option<u64>,
-    /// What it knows to be committed, while it leads.
+    /// The entries that the node knows to be committed, while it leads.
     applied: u64,
     waiting: Vec<(Question, Renew)>,
-    /// A round under way: whether it was the leader when that began, and for whom it is.
+    /// The round in progress: whether the node was the leader when it began, and the requests that it serves.
     round: Option<(bool, Vec<(Question, Renew)>)>,
     /// Exclusions that it has committed, each with when.
     pending: Vec<(u64, Duration)>,
@@ -81,7 +81,7 @@ struct World {
     seen: Seen,
 }
 
-/// What a schedule came upon, so that nobody is content with one in which nothing happens.
+/// Counts of the events in a schedule, so that a schedule in which nothing happens does not pass.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     decided: u64,

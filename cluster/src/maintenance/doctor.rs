@@ -17,21 +17,21 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION_MS, DISK_LOW_BYTES, STRANDED_MS};
 
-/// What was looked at. [`Diagnosis::findings`] says what is wrong with it.
+/// The observations of a health check. [`Diagnosis::findings`] lists the problems in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
     /// All nodes; `None`: it does not answer.
     pub nodes: BTreeMap<u64, Option<Condition>>,
     /// All groups, with their replicas.
     pub groups: Vec<Comparison>,
-    /// Actions of global caps that nobody can take, by the shard that they were granted to. `None`: whoever leads the catalogue did not say.
+    /// Actions of global caps that no decision can use, by the shard that they were granted to. `None`: the catalogue's leader did not answer.
     pub stranded: Option<Vec<Stranded>>,
 }
 
 /// The replicas of a group after one entry of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
-    /// Which group.
+    /// The group that is compared.
     pub group: Group,
     /// After which entry; `None`: none could be written.
     pub index: Option<u64>,
@@ -44,7 +44,7 @@ pub struct Comparison {
 pub struct Stranded {
     /// To which shard.
     pub shard: ShardId,
-    /// How many.
+    /// Number of stranded actions.
     pub actions: u64,
     /// Whether they are there, and nobody leads it. Else they do not arrive.
     pub is_unled: bool,
@@ -61,7 +61,7 @@ impl Comparison {
 }
 
 impl Diagnosis {
-    /// What is wrong, a sentence each.
+    /// Returns the problems found, one sentence each.
     pub fn findings(&self) -> Vec<String> {
         let mut findings = Vec::new();
         for (node, condition) in &self.nodes {
@@ -168,7 +168,7 @@ impl Handle {
     }
 }
 
-/// What was on its way at both looks, and what lies where nobody leads.
+/// Returns the actions that were in flight at both observations, and those held by leaderless shards.
 fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stranded> {
     let unled: BTreeSet<ShardId> =
         report.groups.iter().filter(|group| group.leader.is_none()).filter_map(|group| group.shard).collect();

@@ -1,5 +1,5 @@
-//! One disk is all that is left of a cluster: the catalogue and every shard begin anew with what lies there (docs/adr/0012). Done
-//! while nothing runs on it.
+//! Recovers a cluster from its only surviving disk: the catalogue and every shard start a new generation from the data on it (docs/adr/0012). Nothing
+//! may be running on the disk meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::types::error::StartError;
 use crate::types::group::Group;
 use crate::types::limits::GENERATION_GRACE_MS;
 
-/// Makes a disk all there is of its cluster: its node is the only one, with the only replica of everything. The other nodes' disks are
-/// barred; whoever had them must see to it that they never run again, for they do not know. What only they knew is lost: without
-/// `accept_loss` nothing is done. Says in words what it comes to. A try that was cut short is made again.
+/// Makes a disk's node the only node of its cluster, with the only replica of every group. The other nodes' disks are barred. Those nodes do not know
+/// this, so their operator must make sure that they never run again. Data that only they had is lost; without `accept_loss` nothing is done. Returns
+/// a description of the effect. An interrupted attempt is made again.
 ///
 /// # Errors
 /// [`StartError::Config`] with words if it is refused, and nothing was done; [`StartError::Recovery`] if what lies there cannot be read.
@@ -57,7 +57,7 @@ fn refused(words: &str) -> StartError {
     StartError::Config(words.to_owned())
 }
 
-/// What is left of a cluster.
+/// The surviving disk of a cluster, opened offline.
 struct Offline {
     identity_store: NodeIdentityStore,
     replicas: ReplicaPorts,

@@ -1,5 +1,5 @@
-//! What a node holds follows the roster: replicas that are placed here are begun, those that have left are destroyed, and the ways to
-//! the other nodes are kept.
+//! Keeps a node's replicas in line with the roster: starts replicas that are placed here, destroys those that have left, and maintains the routes to
+//! the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -133,7 +133,7 @@ impl Hosting {
         }
     }
 
-    /// Which groups have no voter but the one here, for a start that finds its replica damaged.
+    /// Records the groups whose only voter is on this node, for a later start that finds the replica damaged.
     async fn note_alone(&self, roster: &Roster) -> Result<(), String> {
         let is_alone = |(group, replica): &(Group, u64)| {
             roster.group(*group).is_some_and(|record| record.now.voters.iter().eq([replica]))
@@ -143,8 +143,8 @@ impl Hosting {
         noted.map_err(|error| error.to_string())
     }
 
-    /// Groups that are begun anew here, with what is left of them here (docs/adr/0012). Until the disk names the new replica the old one lies
-    /// there whole, and nothing else counts; from then on the new one is whole.
+    /// Starts the new generation of groups that are recovered on this node, from their surviving local replicas (docs/adr/0012). Until the disk names
+    /// the new replica, the old one is intact and is the only one that counts. From then on the new one is complete.
     async fn begin_generations(&mut self, roster: &Roster) -> Result<(), String> {
         for (group, recovery) in roster.recoveries() {
             let (Group::Shard(shard), survivor, heir) = (group, recovery.of.survivor, recovery.founder) else {
@@ -186,7 +186,7 @@ impl Hosting {
         Ok(())
     }
 
-    /// Where the others are: also on the disk, for a start when nobody can be asked.
+    /// Updates the addresses of the other nodes. It also stores them on disk, for a start when no node can be asked.
     async fn keep_links(&self, roster: &Roster) -> Result<(), String> {
         let others = roster.nodes().filter(|(node, _)| *node != self.node);
         let ways: BTreeMap<u64, String> = others

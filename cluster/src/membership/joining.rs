@@ -1,4 +1,4 @@
-//! How a disk that is of no cluster becomes a node of one: it asks any node, which asks the meta group.
+//! Joins a disk that belongs to no cluster to a cluster, as a new node. The newcomer asks any node, which asks the meta group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
 use crate::types::timing::Timing;
 
-/// What a newcomer asks.
+/// The request of a joining node.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum Request {
     V1(Newcomer),
@@ -39,13 +39,13 @@ pub(crate) struct Newcomer {
     pub(crate) info: NodeInfo,
     /// The highest feature level that it can.
     pub(crate) can: Level,
-    /// How long it waits for a leader.
+    /// The joining node's timing settings: how long it waits for a leader.
     pub(crate) timing: Timing,
     /// Whether everybody is to be let in, if that matters to it.
     pub(crate) is_open: Option<bool>,
 }
 
-/// What it is answered.
+/// The reply to a joining node.
 #[derive(Debug, PartialEq, Encode, Decode)]
 pub(crate) enum Reply {
     Admitted(Admitted),
@@ -63,7 +63,7 @@ pub(crate) struct Admitted {
     replica: u64,
     /// The others, and where they are.
     peers: BTreeMap<u64, String>,
-    /// How far replicas had come, as far as that is known there: a newcomer has heard nothing yet, and would let an older copy of a disk in.
+    /// The progress of replicas, as far as the answering node knows it. Without this, a newcomer would admit an older copy of a disk.
     seen: BTreeMap<u64, Reach>,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Admission {
     pub(crate) views: Arc<Views>,
     pub(crate) founding: Founding,
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
-    /// What the nodes of the cluster run with.
+    /// The timing settings of the cluster's nodes.
     pub(crate) timing: Timing,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
@@ -128,9 +128,9 @@ impl Admission {
     }
 }
 
-/// Why a node does not enter an open cluster.
+/// The reason that a node does not join an open cluster.
 const OPEN: &str = "this cluster lets everyone in who knows the well-known key of --dev: start the node with --dev, or with --admin-key-file FILE to close the cluster";
-/// Why one that would open it does not enter a closed one.
+/// The reason that a node does not join a closed cluster that it would open.
 const CLOSED: &str =
     "this cluster has keys of its own, and --dev would open it to everybody: start the node without it";
 

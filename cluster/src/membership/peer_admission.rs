@@ -15,17 +15,17 @@ use crate::storage::identity::Reach;
 use crate::transport::{Hello, PeerAdmission};
 use crate::types::timing::Timing;
 
-/// What a node's hello says of it.
+/// The description of a node in its hello message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum About {
     V1 {
-        /// How far its replicas have come, as far as that is synced.
+        /// The synced progress of the node's replicas.
         reaches: Vec<(u64, Reach)>,
         /// The highest feature level that it can.
         can: Level,
         /// The one that its cluster is at, as far as it knows.
         at: Level,
-        /// How long it waits for a leader.
+        /// The node's timing settings: how long it waits for a leader.
         timing: Timing,
     },
 }
@@ -37,7 +37,7 @@ pub(crate) struct RosterAdmission {
     pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
     /// The highest feature level that this node can.
     pub(crate) can: Level,
-    /// What this node runs with.
+    /// This node's timing settings.
     pub(crate) timing: Timing,
 }
 

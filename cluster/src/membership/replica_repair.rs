@@ -1,6 +1,6 @@
-//! What of a disk may go on at a start, and what may not: replicas whose log is rotten, or may lack what they acknowledged, never vote
-//! again. They are given up before anything runs and that is durable first; the cluster gives the node new ones (`hosting`), which
-//! the others bring up to date. What nobody else has is never given up.
+//! Decides at startup which replicas on a disk may continue. A replica never votes again if its log is corrupt or may lack entries that it
+//! acknowledged. Such replicas are given up durably before anything runs. The cluster gives the node new ones (`hosting`), which the other replicas
+//! bring up to date. Data that no other node has is never given up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A shard whose majority is lost for good (docs/adr/0012): what is left of it is asked for, and the meta group is told to begin it anew
-//! with the freshest of that.
+//! Recovery of a shard that permanently lost its majority (docs/adr/0012). It surveys the surviving replicas, and asks the meta group to start a new
+//! generation from the most up-to-date one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{PLACE_LOOK_MS, SURVEY_MS};
 
-/// What is left of a group, as far as nodes answer.
+/// The surviving replicas of a group, according to the nodes that answer.
 #[derive(Debug)]
 struct Survey {
     group: Group,
     /// The nodes on which it has replicas, each with its own.
     placed: BTreeMap<u64, u64>,
-    /// What nodes said; one that has nothing that runs said nothing.
+    /// The nodes' answers. A node with no running replica has no entry.
     found: BTreeMap<u64, ReplicaSurvey>,
 }
 
-/// The replica to begin anew with.
+/// The replica that the new generation starts from.
 #[derive(Debug, PartialEq, Eq)]
 struct Survivor {
     node: u64,
@@ -38,7 +38,7 @@ struct Survivor {
 }
 
 impl LeaderClient {
-    /// Has a shard begun anew, wherever the meta group is led; what it comes to is told in words, and so is why it is refused.
+    /// Has the meta group's leader recover a shard, on whichever node it runs. The answer describes the effect, or the reason for a refusal.
     ///
     /// # Errors
     /// If it was not done, or is not known to be.
@@ -109,7 +109,7 @@ impl LeaderClient {
         Ok(Answer::Operated(format!("{words}. {loss}{later}")))
     }
 
-    /// Who leads a group, of a generation that is not lost.
+    /// Returns a group's leader and term, unless it belongs to a lost generation.
     pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
         let Group::Shard(shard) = group else { return self.directory.leader(group) };
         let inbox = self.local.inbox(shard).ok()?;
@@ -142,7 +142,7 @@ impl LeaderClient {
 }
 
 impl Survey {
-    /// The one to begin anew with, and what may be lost by that, in words.
+    /// Returns the replica to recover from, and a description of the possible data loss.
     ///
     /// # Errors
     /// Why the group is not to be begun anew.
@@ -184,7 +184,7 @@ fn in_words<'a>(nodes: impl Iterator<Item = &'a u64>) -> String {
     if names.is_empty() { "no node".to_owned() } else { names.join(", ") }
 }
 
-/// Without the catalogue nothing can be begun anew: it says who holds what, and what was granted.
+/// Explains in the error that no recovery is possible without the catalogue, which records the placement of replicas and the grants.
 fn without_meta(error: Error) -> Error {
     if !matches!(error, Error::NotLed { .. }) {
         return error;

@@ -1,5 +1,5 @@
-//! What this node has heard of replicas elsewhere: how far each had come, for good. A disk whose replicas have come less far than that
-//! is an older copy of what it was, or has lost its end: it would vote against what it promised, and is not let in.
+//! Tracks the durable progress that this node has seen of remote replicas. A disk whose replicas are behind that progress is an older copy, or has
+//! lost the end of its log. It would vote against its earlier promises, so it is not admitted.
 //!
 //! Nodes tell each other about once a second, and only what is synced; what was heard is written down now and then. So an older copy
 //! is known for what it is if it is older than that, and nobody is taken for one who has only lost what was never told.
@@ -34,7 +34,7 @@ pub(crate) struct StaleDiskCheck {
 }
 
 impl StaleDiskCheck {
-    /// Of a node that wrote this down.
+    /// Creates the check from the progress that this node has stored.
     pub(crate) fn new(seen: BTreeMap<u64, Reach>) -> Self {
         StaleDiskCheck { seen: Mutex::new(seen) }
     }

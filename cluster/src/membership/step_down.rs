@@ -17,13 +17,13 @@ use crate::types::limits::{
     FENCE_LACKING_MS, HAND_OVER_RETRY_MS, REVISION_LACKING_MS, STEP_DOWN_AFTER_MS, STEP_DOWN_MS_MAX, STEP_DOWN_POLL_MS,
 };
 
-/// What was named to this node and has not come into force here, since then: it may be cut off from the catalogue's leader, and have its
-/// lease through another.
+/// A revision that was announced to this node and is not yet in force here, and since when. The node may be cut off from the catalogue's leader and
+/// get its lease through another node.
 #[derive(Default)]
 struct Lacking(Option<(Revision, Instant)>);
 
 impl Lacking {
-    /// What has been lacking for so long.
+    /// Returns the revision that has been missing for at least `patience`.
     fn look(&mut self, named: Revision, in_force: Revision, patience: Duration) -> Option<Revision> {
         let known = self.0.take().filter(|(lacked, _)| *lacked > in_force);
         self.0 = known.or_else(|| (named > in_force).then(|| (named, Instant::now())));

@@ -1,5 +1,5 @@
-//! Which nodes have been heard of lately. How long one was silent is counted in looks, each of which adds a bounded time: a process
-//! that was itself stopped for an hour does not take everybody else for dead.
+//! Tracks which nodes were heard from recently. Silence is measured in checks, each of which adds a bounded time. A process that was itself paused
+//! for an hour therefore does not declare all other nodes dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::types::limits::{NODE_GONE_MS, REPLACE_AFTER_MS, SILENCE_STEP_MS_MAX};
 
-/// Collects who was heard between two looks. Whoever talks with other nodes says so here.
+/// Collects the nodes heard from between two checks. All code that communicates with other nodes reports here.
 pub(crate) struct Heartbeats {
     heard: Mutex<BTreeSet<u64>>,
     replace_after: Duration,
@@ -22,7 +22,7 @@ impl Default for Heartbeats {
 }
 
 impl Heartbeats {
-    /// What a node holds is replaced when it was silent for so long.
+    /// Creates an empty collector. A node's replicas are replaced once it has been silent for `replace_after`.
     pub(crate) fn new(replace_after: Duration) -> Self {
         Heartbeats { heard: Mutex::default(), replace_after }
     }
@@ -37,7 +37,7 @@ impl Heartbeats {
     }
 }
 
-/// How long each node has been silent.
+/// Tracks how long each node has been silent.
 #[derive(Default)]
 pub(super) struct FailureDetector {
     of: BTreeMap<u64, Duration>,

@@ -1,4 +1,4 @@
-//! What the catalogue's leader has in its hands: calls that change it, and the space of an entry.
+//! The work in progress of the catalogue's leader: calls that change the catalogue, and the space left in an entry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,11 +15,11 @@ use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::requests::Changed;
 use crate::types::error::Error;
 
-/// What one entry may still take.
+/// The remaining capacity of one entry.
 pub(super) struct Space {
     pub(super) bytes: usize,
     pub(super) commands: usize,
-    /// What is written in it, and by which job.
+    /// The keys written in this entry, each with the job that writes it.
     written: BTreeMap<(TenantId, String), u64>,
 }
 
@@ -59,7 +59,7 @@ impl Space {
     }
 }
 
-/// Who waits for a command of the entry under way.
+/// The origin of a command in the entry in flight, which waits for its result.
 pub(super) enum Part {
     Change {
         job: u64,
@@ -68,7 +68,7 @@ pub(super) enum Part {
     Open {
         job: Option<u64>,
     },
-    /// What a shard reported.
+    /// A shard's escrow reports.
     Settle(ShardId, Vec<EscrowReport>),
     Roster(PendingMembershipChange),
     /// This node's own enrolment.
@@ -87,12 +87,12 @@ pub(super) struct Job {
     pub(super) room: Room,
 }
 
-/// What is to be done before a call is acknowledged.
+/// The work that must be done before a call is acknowledged.
 #[derive(Default)]
 pub(crate) struct Duties {
     /// The newest revision of its changes.
     pub(crate) revision: Revision,
-    /// Whose catalogues they change.
+    /// The tenants whose catalogues are changed.
     pub(super) tenants: BTreeSet<TenantId>,
     /// Totals that shards must have.
     pub(crate) told: Vec<(ShardId, EscrowMessage)>,
@@ -107,12 +107,12 @@ pub(crate) struct Acknowledgement {
     pub(crate) answers: Vec<Result<Changed, Error>>,
     pub(crate) reply: Reply<Vec<Result<Changed, Error>>>,
     pub(crate) duties: Duties,
-    /// Of which generation the shards are that have to be told.
+    /// The generation of each shard that must be notified.
     pub(crate) generations: BTreeMap<ShardId, u64>,
     pub(crate) room: Room,
-    /// Of an exclusion: every shard is to hear of this.
+    /// For an exclusion: the fence that every shard must receive.
     pub(crate) fence: Option<Revision>,
-    /// Of an exclusion: comes when no node can decide without it any more.
+    /// For an exclusion: resolves when no node can decide without it any more.
     pub(crate) fenced: Option<oneshot::Receiver<()>>,
 }
 

@@ -1,5 +1,5 @@
-//! The meta leader's part in catalogue leases (docs/adr/0013): who asks is granted one after a round that confirms the leader, and
-//! whoever waits for a fence or a revision is told when nobody can decide without it any more.
+//! The meta leader's part in catalogue leases (docs/adr/0013). It grants a requested lease after a round that confirms its leadership. It notifies
+//! callers that wait for a fence or a revision when no node can decide without it any more.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_WARNING_MS, LEASE_LOOK_MS, LEASE_MS};
 
-/// Who asked, with where the answer goes; of each node the newest.
+/// The newest renewal request of each node, with its reply channel.
 type WaitingRenewals = BTreeMap<u64, (Renew, oneshot::Sender<Grant>)>;
 
-/// What the leader has before its eyes: its state and the time.
+/// The leader's state and clock.
 pub(super) struct Sight<'a> {
     pub(super) state: &'a MetaState,
     pub(super) clock: &'a dyn Clock,
@@ -46,7 +46,7 @@ impl Sight<'_> {
 /// Grants catalogue leases for the meta leader.
 pub(super) struct LeaseGranter {
     granter: Granter,
-    /// Who waits for the next round.
+    /// The renewals that wait for the next round.
     asked: WaitingRenewals,
     /// The round under way.
     round: Option<WaitingRenewals>,
@@ -108,8 +108,9 @@ impl LeaseGranter {
         true
     }
 
-    /// The round has ended: whether this was the leader after it had begun; and cluster time as this node knew it, if it did. Each grant is noted before its answer goes. What the clocks of
-    /// those who asked say of this node's; `None` if this was not the leader. While nobody knows what time it is, nobody is granted anything.
+    /// Finishes a round. `is_leader` says whether this node was the leader after the round began. `known` is cluster time as this node knew it, if it
+    /// did. Each grant is recorded before its answer is sent. Returns the comparison of this node's clock with the requesters' clocks; `None` if this
+    /// node was not the leader. No lease is granted while cluster time is unknown.
     pub(super) fn confirmed(&mut self, is_leader: bool, sight: &Sight<'_>, known: Option<Timestamp>) -> Option<Clocks> {
         let round = self.round.take().unwrap_or_default();
         if !is_leader {
@@ -172,7 +173,7 @@ impl LeaseGranter {
         }
     }
 
-    /// When time alone may end somebody's wait.
+    /// Returns the next time when a wait may end through the passage of time alone.
     pub(super) fn next_timer(&self, sight: &Sight<'_>) -> Option<Instant> {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return None;
@@ -186,8 +187,8 @@ impl LeaseGranter {
     }
 }
 
-/// What time it is, if that is known: what most clocks show; or what was known before, here or by those who ask, for it goes on by itself. Where nobody knew and those heard
-/// disagree, somebody's clock has to do.
+/// Returns cluster time, if it is known. This is the time that most clocks show. Otherwise it is the time known earlier by this node or the
+/// requesters, which advances by itself. If no node knew it and the reported clocks disagree, this node's clock is used.
 fn cluster_time(clocks: Clocks, own: Timestamp, known: Option<Timestamp>) -> Option<Timestamp> {
     match clocks {
         Clocks::Right => Some(own),

@@ -1,5 +1,4 @@
-//! What the meta leader does about the roster: admits nodes, books what groups report, does what operators want, and lets the planner
-//! go on.
+//! The meta leader's work on the roster: it admits nodes, records the reports of groups, carries out operator requests, and runs the planner.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,18 +22,18 @@ use crate::types::limits::PLANNER_ROUND_MS;
 /// The parts of the node that the coordinator uses.
 #[derive(Clone)]
 pub(crate) struct Whereabouts {
-    /// What this node says of itself.
+    /// This node's description of itself.
     pub(crate) info: NodeInfo,
-    /// Who has been heard.
+    /// The nodes that were heard from.
     pub(crate) heartbeats: Arc<Heartbeats>,
-    /// The roster as it is applied here, whoever leads.
+    /// The roster as applied on this node, regardless of which node leads.
     pub(crate) roster: watch::Sender<Arc<Roster>>,
     /// Index of the entry that the published one stands at.
     pub(crate) published: Arc<AtomicU64>,
 }
 
 impl Whereabouts {
-    /// Of a node that says this.
+    /// Creates the initial state for a node with this description.
     pub(crate) fn of(info: NodeInfo) -> Self {
         Whereabouts {
             info,
@@ -45,7 +44,7 @@ impl Whereabouts {
     }
 }
 
-/// Who waits for a command about the roster.
+/// The requester that waits for a roster command.
 pub(super) enum PendingMembershipChange {
     Enroll(Reply<Verdict<Enrolled>>, Room),
     Operate { words: String, reply: Reply<Verdict<String>>, room: Room },
@@ -102,7 +101,7 @@ impl MembershipCoordinator {
         });
     }
 
-    /// This replica leads from now on: who is silent is found out anew.
+    /// Restarts failure detection, because this replica has become the leader.
     pub(super) fn lead(&mut self) {
         self.failure_detector = FailureDetector::default();
         self.settled = None;
@@ -135,7 +134,8 @@ impl MembershipCoordinator {
         !self.asked.is_empty()
     }
 
-    /// When the planner looks again though nothing has happened: a node may have fallen silent. One that is alone has nobody to miss.
+    /// Returns the time when the planner runs again without any event, because a node may have fallen silent. A node that is alone has no peers to
+    /// check.
     pub(super) fn next_round(&self, roster: &Roster) -> Option<Instant> {
         (roster.nodes().count() > 1 || roster.level() < roster.able_all()).then_some(self.next_round)
     }
@@ -223,7 +223,7 @@ impl MembershipCoordinator {
         }
     }
 
-    /// What the planner wants next, if it is time.
+    /// Returns the planner's next operations, if it is due to run.
     pub(super) fn plan(&mut self, roster: &Arc<Roster>, now: Instant) -> Vec<MetaOp> {
         if now < self.next_round {
             return Vec::new();
@@ -245,7 +245,7 @@ impl MembershipCoordinator {
         ops
     }
 
-    /// What became of a command.
+    /// Handles the outcome of a command.
     pub(super) fn settle(&mut self, change: PendingMembershipChange, outcome: MetaOutcome) {
         match (change, outcome) {
             (PendingMembershipChange::Enroll(reply, _room), MetaOutcome::Enrolled { node, replica }) => {

@@ -170,7 +170,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     Ok(Handle::new(node.inner))
 }
 
-/// What an empty disk becomes, and what it is told of how far replicas elsewhere had come.
+/// Bootstraps or joins a cluster with an empty disk. Returns the disk's membership, and the reported progress of remote replicas.
 async fn begin(
     config: &Config,
     info: &NodeInfo,
@@ -199,7 +199,7 @@ async fn begin(
     }
 }
 
-/// Where a node stands in its cluster.
+/// A node's identity and links in its cluster.
 pub(crate) struct NodePosition {
     pub(crate) founding: Founding,
     pub(crate) node: u64,
@@ -208,7 +208,7 @@ pub(crate) struct NodePosition {
 }
 
 impl NodePosition {
-    /// Of the node that founds a cluster, and knows no others.
+    /// Creates the position of a node that founds a cluster and knows no other nodes.
     #[cfg(test)]
     pub(crate) fn alone(founding: Founding, whereabouts: Whereabouts) -> Self {
         NodePosition { founding, node: crate::storage::identity::FOUNDER, whereabouts, ways: PeerLinks::default() }
@@ -369,7 +369,7 @@ async fn build(
     Ok(Built { inner, supervisor })
 }
 
-/// What a node meets the others with.
+/// The state that a node needs to connect to its peers.
 struct Standing {
     groups: Arc<RaftGroups>,
     identity_store: Arc<NodeIdentityStore>,
@@ -464,9 +464,8 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
 }
 
 impl Handle {
-    /// Returns when this node's catalogue is as new as it has to be, and everything that is in the cluster is led by somebody or has
-    /// not been for a while: from then on the node takes leads. A disk without room is no reason to wait for ever either: what is
-    /// missing is told to whoever asks.
+    /// Waits until this node's catalogue is recent enough, and every group in the cluster has a leader or has been without one for a while. From then
+    /// on the node accepts leaderships. A full disk does not make it wait forever either: callers are informed of what is missing.
     pub async fn settled(&self) {
         let inner = &self.inner;
         let all_led = async {

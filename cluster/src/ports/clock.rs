@@ -10,7 +10,7 @@ use proffer_engine::time::Timestamp;
 /// Contract: [`Clock::boottime`] never goes back while the machine is up, and runs on while it sleeps
 /// (`CLOCK_BOOTTIME`); two nodes' rates differ by at most 5 % (leases rest on it). [`Clock::wall`] may jump either way.
 pub trait Clock: Send + Sync + 'static {
-    /// What the clock on the wall shows: for a proposer to put into a command, never to be read in `apply`.
+    /// Returns the wall clock time. A proposer puts it into a command; it must never be read in `apply`.
     fn wall(&self) -> Timestamp;
 
     /// Time since the machine was started, with the time it slept. Only differences mean anything.

@@ -62,7 +62,7 @@ pub trait Disk: Send + Sync + 'static {
     }
 }
 
-/// Why a disk call failed.
+/// The error of a failed disk call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// There is no such file.
@@ -92,11 +92,11 @@ pub enum DiskError {
     /// Anything else.
     #[error("cannot {operation} {name}: {reason}")]
     Io {
-        /// What was tried, as a verb.
+        /// The attempted operation, as a verb.
         operation: &'static str,
         /// The file.
         name: String,
-        /// What the system said.
+        /// The system's error message.
         reason: String,
     },
 }

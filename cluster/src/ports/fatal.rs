@@ -1,4 +1,4 @@
-//! How a node ends itself when going on could lose what it acknowledged.
+//! Terminates a node when continuing could lose acknowledged data.
 
 use std::sync::Mutex;
 
@@ -18,7 +18,7 @@ pub struct RecordedFatal {
 }
 
 impl RecordedFatal {
-    /// What was reported, in order.
+    /// Returns the reported reasons, in order.
     pub fn reasons(&self) -> Vec<String> {
         self.reasons.lock().expect("no holder panics").clone()
     }

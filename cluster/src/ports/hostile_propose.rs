@@ -11,7 +11,7 @@ use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::memory_propose::MemoryPropose;
 use crate::ports::propose::{Machine, Pending, Propose, Proposed, Reason};
 
-/// How often each fault strikes, in thousandths.
+/// The probability of each fault, in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Faults {
     /// Refused although the leader was right.

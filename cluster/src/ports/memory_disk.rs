@@ -98,12 +98,12 @@ impl MemoryDisk {
         self.lock().faults.syncs_left = Some(syncs);
     }
 
-    /// How many file syncs succeeded so far.
+    /// Returns the number of successful file syncs so far.
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 
-    /// How many bytes of a file are synced; 0 if there is none.
+    /// Returns the number of synced bytes of a file; 0 if the file does not exist.
     pub fn synced_len(&self, name: &str) -> usize {
         self.lock().file(name).map_or(0, |file| file.synced)
     }

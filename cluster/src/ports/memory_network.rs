@@ -19,7 +19,7 @@ const PIPE_BYTES_MAX: usize = 64 * 1024;
 /// Connections that wait to be accepted; beyond, dialling is refused.
 const BACKLOG_MAX: usize = 128;
 
-/// How one host's bytes reach another.
+/// The state of the one-way link from one host to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Way {
     silent: bool,

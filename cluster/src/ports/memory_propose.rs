@@ -44,7 +44,7 @@ impl<C, R> MemoryPropose<C, R> {
 }
 
 impl<C: Clone, R> MemoryPropose<C, R> {
-    /// What was written, in order.
+    /// Returns the written entries, in order.
     pub fn entries(&self) -> Entries<C> {
         self.entries.lock().expect("no holder panics").clone()
     }

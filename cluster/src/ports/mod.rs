@@ -1,4 +1,4 @@
-//! Where the world begins: time, chance, disks, networks and threads, each behind a small trait whose contract is its doc comment.
+//! The interfaces to the outside world: time, randomness, disks, networks and threads. Each is a small trait whose doc comment is its contract.
 //!
 //! `node` brings the real adapters, the simulator its own; tests use the ones in memory that live beside the traits.
 //! Timers are no port: `tokio::time` is used directly, since a simulation controls it.
@@ -27,7 +27,7 @@ use crate::ports::fatal::Fatal;
 use crate::ports::network::Network;
 use crate::ports::offload::Offload;
 
-/// What a node needs of the world.
+/// The interfaces to the outside world that a node needs.
 #[derive(Clone)]
 pub struct Ports {
     /// Log and snapshots lie here.

@@ -23,11 +23,11 @@ pub struct Caller {
     pub stream: Stream,
     /// Its address in words, for logs.
     pub from: String,
-    /// `None`: whoever gets this far is trusted.
+    /// `None`: any caller that gets this far is trusted.
     pub proof: Option<Proof>,
 }
 
-/// What a node reaches other nodes through, and is reached.
+/// The network through which a node reaches other nodes and is reached by them.
 ///
 /// Contract:
 /// * Bytes arrive in the order they were written, each once, or not at all: there are no gaps. A connection may end at any

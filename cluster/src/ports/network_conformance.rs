@@ -1,4 +1,4 @@
-//! What every adapter of [`Network`] must pass.
+//! Conformance tests that every adapter of [`Network`] must pass.
 
 use std::time::Duration;
 

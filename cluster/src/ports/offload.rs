@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Where a job runs.
+/// The thread pool that a job runs in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Pool {
     /// The log's writes and syncs: one dedicated thread, jobs strictly in the order in which they were submitted. Nothing
@@ -94,7 +94,7 @@ impl Offload for InlineOffload {
     }
 }
 
-/// What every adapter must pass: `make` gives a fresh one. Call it inside a tokio runtime.
+/// Runs the conformance tests that every adapter must pass. `make` returns a new adapter. Call it inside a tokio runtime.
 ///
 /// # Panics
 /// On the first breach of the contract.

@@ -1,4 +1,4 @@
-//! How a command becomes part of a group's log: the only way through which replicated state changes.
+//! Proposing commands to a group's log. This is the only way to change replicated state.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 /// An answer under way.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What became of a proposal.
+/// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed<R> {
     /// It is durable and applied: the results, one per command, in order.
@@ -25,13 +25,13 @@ pub enum Proposed<R> {
 /// An applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed<R> {
-    /// Where it stands in the log.
+    /// The position of the entry in the log.
     pub position: Position,
-    /// What applying each command gave.
+    /// The result of applying each command.
     pub results: Vec<R>,
 }
 
-/// Why a proposal was refused.
+/// The reason that a proposal was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// This replica does not lead under the expected leader; under which it does, if it does.
@@ -61,7 +61,7 @@ pub trait Propose<C, R>: Send + Sync + 'static {
     /// Under which leader this replica leads, if it does.
     fn leader(&self) -> watch::Receiver<Option<Leader>>;
 
-    /// Why the log takes nothing for the moment, though what is under way may still come to an end.
+    /// Returns the reason that the log currently accepts no proposals. Proposals in flight may still complete.
     fn stuck(&self) -> Option<String>;
 
     /// Whether this replica's state, while it leads, is certain to be the newest.
@@ -100,11 +100,11 @@ pub trait Replicated<C, R>: Machine<C, R> {
     /// Takes the state of these pieces, which has applied everything up to `position`, in place of its own.
     fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>>;
 
-    /// Nothing will ever come out of the log again: whoever owns the machine recovers it.
+    /// Signals that the log will never deliver another entry. The machine's owner recovers it.
     fn abandon(&self, reason: &str);
 }
 
-/// Why a state was not taken in.
+/// The reason that a state was not installed.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     /// The state machine does not exist any more.

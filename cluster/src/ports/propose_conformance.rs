@@ -1,4 +1,4 @@
-//! What every adapter of [`Propose`] must pass.
+//! Conformance tests that every adapter of [`Propose`] must pass.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! What a replica writes, in order: one operation at a time goes to the node's log, and what is appended meanwhile goes together.
+//! Orders a replica's writes. One operation at a time goes to the node's log, and entries appended meanwhile are batched.
 //!
 //! A full disk is waited for: openraft takes any error for the end of the replica, and nothing is wrong with this one. Nobody is
 //! told that anything was written until it was.
@@ -19,7 +19,8 @@ use crate::types::task;
 
 /// One operation.
 pub(super) enum Op {
-    /// Append entries with ascending indices; whoever waits is told when they are durable. `is_synced`: whatever the log's durability.
+    /// Append entries with ascending indices. The waiter is notified when they are durable. `is_synced`: sync them regardless of the log's durability
+    /// setting.
     Append { first: u64, payloads: Vec<Vec<u8>>, is_synced: bool, flushed: IOFlushed<Types> },
     /// Drop the entries from an index on.
     Truncate { from: u64, done: oneshot::Sender<io::Result<()>> },
@@ -53,8 +54,8 @@ struct Task {
 }
 
 impl Appender {
-    /// Starts the writer as a task of the current runtime. `recent` is told what is durable. Whoever ends the task before its time
-    /// lets the log [settle](Log::settle) afterwards.
+    /// Starts the writer as a task of the current runtime. The writer reports durable entries to `recent`. A caller that ends the task early must let
+    /// the log [settle](Log::settle) afterwards.
     pub(super) fn start(log: Log, group: GroupId, recent: Arc<Mutex<Recent>>) -> (Self, JoinHandle<()>) {
         let (sender, queue) = mpsc::channel(APPENDS_WAITING_MAX);
         let task = task::spawn(Task { log, group, recent, queue, next: None }.run());

@@ -1,5 +1,5 @@
-//! What a replica leaves to the one that begins its group anew, because the others are lost for good (docs/adr/0012): all of its log
-//! counts, known to be committed or not, for an acknowledged entry may be among what it does not know of.
+//! The data that a surviving replica passes to the replica that re-creates its group after the others are permanently lost (docs/adr/0012). The whole
+//! log counts, known to be committed or not, because an entry that the survivor does not know to be committed may have been acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,12 +17,12 @@ use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
 use crate::storage::log::GroupId;
 
-/// What there is of a group on a node.
+/// A summary of a group's replica on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ReplicaSurvey {
     /// The replica that runs there.
     pub(crate) replica: u64,
-    /// Where its log ends.
+    /// Position of the last entry in the replica's log.
     pub(crate) last: Option<Position>,
     /// The highest term that it has voted in.
     pub(crate) term: u64,
@@ -109,7 +109,7 @@ impl RecoverySource {
         }
     }
 
-    /// Where the log ends, once all is read.
+    /// Returns the position of the last log entry. Valid once everything has been read.
     pub(crate) fn last(&self) -> Option<Position> {
         self.last.as_ref().map(position_of)
     }

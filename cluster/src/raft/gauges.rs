@@ -1,4 +1,4 @@
-//! How a replica stands, for whoever watches it.
+//! Gauges of a replica, for monitoring.
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -25,7 +25,7 @@ impl Replica {
 /// A replica that runs here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaGauges {
-    /// Of which group.
+    /// The replica's group.
     pub group: Group,
     /// Whether it leads.
     pub leads: bool,

@@ -56,7 +56,7 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn give_up(&self, group: Group, reason: String) -> Pending<'_, bool>;
     /// Whether a replica of the group belongs here.
     fn holds(&self, group: Group) -> bool;
-    /// What there is of the group here; `None` if its replica does not run here, or not yet.
+    /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
     fn remains(&self, group: Group) -> Option<ReplicaSurvey>;
     /// The state of the replica that is here; `None` if none runs.
     fn examine(&self, _group: Group) -> Pending<'_, Option<Examined>> {
@@ -82,17 +82,17 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn answers_reads(&self) -> Vec<(Group, u64)> {
         Vec::new()
     }
-    /// How the replicas that run here stand.
+    /// Returns the gauges of the replicas that run on this node.
     fn replicas(&self) -> Vec<ReplicaGauges> {
         Vec::new()
     }
-    /// How the log stands that they share; `None` if there is none.
+    /// Returns the gauges of the log that the replicas share; `None` if there is no log.
     fn log(&self) -> Option<LogGauges> {
         None
     }
-    /// What stands in the way of writing, if something does.
+    /// Returns the problem that prevents writes, if any.
     fn trouble(&self) -> Option<String>;
-    /// What stands in nobody's way, and an operator should know.
+    /// Returns notices for the operator that do not block anything.
     fn remarks(&self) -> Vec<String>;
     /// Ends all groups and closes the log.
     fn close(&self) -> Pending<'_, ()>;
@@ -112,13 +112,13 @@ pub(crate) struct ConsistentSnapshot {
 pub(crate) struct RaftGroups {
     node: u64,
     ports: ReplicaPorts,
-    /// Which replica of a group belongs here.
+    /// The id of the replica assigned to this node, by group.
     seats: Mutex<BTreeMap<Group, u64>>,
     hosted: Mutex<BTreeMap<Group, Hosted>>,
-    /// Where it is written down that a replica was given up.
+    /// The store that records that a replica was given up.
     identity_store: Option<Arc<NodeIdentityStore>>,
     given_up: Mutex<GivenUp>,
-    /// How far each replica had come at this start.
+    /// The progress of each replica when this node started.
     begun_at: BTreeMap<u64, Reach>,
 }
 
@@ -130,7 +130,7 @@ enum Hosted {
 }
 
 impl RaftGroups {
-    /// Of a node that holds these replicas.
+    /// Creates the groups of a node that holds the given replicas.
     pub(crate) fn new(node: u64, seats: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
         let (seats, hosted, given_up) = (Mutex::new(seats), Mutex::default(), Mutex::default());
         RaftGroups { node, ports, seats, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
@@ -146,7 +146,7 @@ impl RaftGroups {
         RaftGroups { begun_at, ..self }
     }
 
-    /// How far the replicas here have come for good, those that are synced. What is not known of one is left out.
+    /// Returns the durable progress of the local replicas that are synced to disk. Omits replicas whose progress is unknown.
     pub(crate) fn reaches(&self) -> Vec<(u64, Reach)> {
         let is_synced = |group: Group| group == Group::Meta || self.ports.log.durability() == Durability::Fsync;
         let begun_at = |replica: u64| self.begun_at.get(&replica).copied();
@@ -160,7 +160,7 @@ impl RaftGroups {
         synced.filter_map(|(group, replica)| Some((replica, reach((group, replica))?))).collect()
     }
 
-    /// Which replicas belong here.
+    /// Returns the replicas assigned to this node.
     pub(crate) fn seats(&self) -> BTreeMap<Group, u64> {
         self.lock_seats().clone()
     }
@@ -249,7 +249,7 @@ impl RaftGroups {
         Ok((source, state))
     }
 
-    /// Where the log of a replica ends that does not run.
+    /// Returns the last log position of a replica that is not running.
     ///
     /// # Errors
     /// If it cannot be read.

@@ -13,7 +13,7 @@ use super::replica::Replica;
 use super::types::Types;
 use crate::types::limits::HAND_OVER_ENTRIES_MAX;
 
-/// Why leadership was not handed over.
+/// The reason why a leadership transfer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandOver {
     /// There is nothing to hand over.
@@ -22,20 +22,20 @@ pub(crate) enum HandOver {
     /// The other is no voter, or has not everything yet.
     #[error("the other replica has not everything yet")]
     Behind,
-    /// It was begun and did not end: the replica must be started anew.
+    /// The transfer started but did not finish. The replica must be restarted.
     #[error("leadership was neither taken nor kept")]
     Stuck,
 }
 
-/// How many entries a member lacks, as far as this leader knows.
+/// Returns the number of entries that a member lacks, as far as this leader knows.
 fn lacks(metrics: &RaftMetrics<Types>, member: u64) -> Option<u64> {
     let matching = metrics.replication.as_ref()?.get(&member)?.as_ref()?;
     Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matching.index))
 }
 
 impl Replica {
-    /// Hands the leadership over to another voter, if this replica leads and the other has everything. Returns when another term has
-    /// begun, or when it is clear that none will: then this replica must be started anew, since openraft stays silent.
+    /// Transfers leadership to another voter, if this replica leads and the other has all entries. Returns when a new term has begun, or when it is
+    /// clear that none will. In the second case this replica must be restarted, because openraft stays silent.
     ///
     /// # Errors
     /// Why it was not begun; [`HandOver::Stuck`] if the replica must be started anew.

@@ -85,7 +85,7 @@ pub(super) struct SnapshotFile {
     pub(super) snapshots: Snapshots,
 }
 
-/// Where a replica's snapshots lie.
+/// The storage for a replica's snapshots.
 #[derive(Clone)]
 pub(super) struct SnapshotStore {
     pub(super) group: GroupId,
@@ -93,7 +93,7 @@ pub(super) struct SnapshotStore {
     pub(super) offload: Arc<dyn Offload>,
     /// One build at a time on a node.
     pub(super) building: Arc<tokio::sync::Mutex<()>>,
-    /// Why the last one was not written, if it was not.
+    /// The error of the last snapshot write, if it failed.
     pub(super) failed: Arc<Mutex<Option<String>>>,
 }
 

@@ -14,7 +14,7 @@ use super::types::{LogId, ReplicaNode, leader_id, position_of};
 /// A group's configuration as its leader has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
-    /// Where it stands in the log.
+    /// Position of this membership configuration in the log.
     pub at: Option<Position>,
     /// Whether it is committed.
     pub is_committed: bool,
@@ -22,11 +22,12 @@ pub struct Members {
     pub is_joint: bool,
     /// All voters.
     pub voters: BTreeSet<u64>,
-    /// Those that vote once it has changed.
+    /// The voters after the membership change completes.
     pub next_voters: BTreeSet<u64>,
     /// All members, with their nodes.
     pub seats: BTreeMap<u64, ReplicaNode>,
-    /// How many entries each member lacks that has answered within the longest election timeout, as far as this leader knows.
+    /// Number of entries that each member lacks, as far as this leader knows. Includes only members that answered within the longest election
+    /// timeout.
     pub behind: BTreeMap<u64, u64>,
 }
 
@@ -41,7 +42,7 @@ pub enum Step {
     Remove(BTreeSet<u64>),
 }
 
-/// Why a step was not made, or may not have been.
+/// The reason why a membership step failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StepError {
     /// Nothing was changed: another leads, or the configuration is not the one the step was decided on.

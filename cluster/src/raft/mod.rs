@@ -44,6 +44,5 @@ pub use types::ReplicaNode;
 pub(crate) use types::{Commands, Kind, Results};
 pub(crate) use wire::{RaftAnswer, RaftMessage};
 
-/// What a node logs unless asked for otherwise. A heartbeat that comes late is no news for an operator; what comes of it is told by
-/// the cluster itself.
+/// The default log filter of a node. A late heartbeat is of no interest to an operator; the cluster itself logs the consequences.
 pub const LOG_FILTER: &str = "warn,openraft=error";

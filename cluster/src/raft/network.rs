@@ -40,7 +40,7 @@ pub(crate) trait Carrier: Send + Sync + 'static {
     ) -> Pending<'_, Result<RaftAnswer, Unreached>>;
 }
 
-/// Why there is no answer.
+/// The reason why a request got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unreached {
     /// There is no connection, and trying again at once is of no use.
@@ -60,9 +60,9 @@ pub(super) struct Network {
     pub(super) carrier: Arc<dyn Carrier>,
     pub(super) offload: Arc<dyn Offload>,
     pub(super) pace: Arc<Pace>,
-    /// How long entries may take to be durable on the other side.
+    /// Time allowed for entries to become durable on the receiver.
     pub(super) append_within: Duration,
-    /// How long the bare news of a commit may wait for entries to go with.
+    /// Maximum time that a commit-only update waits for entries to be sent with.
     pub(super) news_within: Duration,
 }
 
@@ -127,8 +127,8 @@ fn senseless(answer: &RaftAnswer) -> RPCError<Types> {
     broken(format!("an answer to something else: {answer:?}"))
 }
 
-/// What of `requests` is worth a message: one without entries only tells how far the group has committed, which the next one tells as
-/// well. It waits so long for that. A request that is passed over is answered by the answer to a later one.
+/// Filters `requests` down to those worth sending. A request without entries only carries the commit index, which the next request carries too, so it
+/// waits up to `news_within` for the next one. The answer to a later request also answers a skipped one.
 fn worth_sending<S>(requests: S, news_within: Duration) -> BoxStream<'static, AppendEntriesRequest<Types>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,

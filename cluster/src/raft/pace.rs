@@ -1,4 +1,4 @@
-//! How fast snapshots leave a node.
+//! Rate limit for the snapshots that a node sends.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::types::limits::SNAPSHOT_SEND_BYTES_PER_S;
 /// the network and the other node's disk to those who decide. Time in which nothing was sent is not made up for.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// When the next may go.
+    /// Earliest time of the next send.
     next: Mutex<Instant>,
 }
 

@@ -24,7 +24,7 @@ impl<C, R> fmt::Debug for Port<C, R> {
 }
 
 impl<C, R> Port<C, R> {
-    /// Of a replica whose group takes what `wrap` makes of commands.
+    /// Creates the port of a replica. `wrap` converts commands into the form that the replica's group accepts.
     pub(crate) fn new(replica: Arc<Replica>, wrap: fn(Vec<C>) -> Commands, unwrap: fn(Results) -> Vec<R>) -> Self {
         Port { replica, wrap, unwrap }
     }

@@ -1,4 +1,4 @@
-//! What a replica answers the others.
+//! A replica's handling of requests from other replicas.
 
 use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
@@ -16,7 +16,7 @@ use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 /// A snapshot that is coming in.
 pub(super) struct Receiving {
     meta: SnapshotMeta,
-    /// Whose it is: parts of another one must not get into it.
+    /// Identifies the snapshot and its sender, so that parts of another snapshot are not mixed in.
     from: (VoteBytes, Vec<u8>),
     next: u64,
     piece: Vec<u8>,

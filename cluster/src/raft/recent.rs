@@ -59,7 +59,7 @@ impl Recent {
         self.entries.front().map(|(entry, _)| entry.index())
     }
 
-    /// Where the last entry here stands.
+    /// Returns the log id of the last entry held here.
     pub(super) fn last(&self) -> Option<LogId> {
         self.entries.back().map(|(entry, _)| entry.log_id())
     }

@@ -45,7 +45,7 @@ use crate::types::timing::Timing;
 
 pub(super) type Running = Raft<Types, RaftMachine>;
 
-/// What a replica needs of its node.
+/// The dependencies that a replica gets from its node.
 #[derive(Clone)]
 pub(crate) struct ReplicaPorts {
     pub(crate) log: Log,
@@ -54,21 +54,21 @@ pub(crate) struct ReplicaPorts {
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) carrier: Arc<dyn Carrier>,
     pub(crate) timing: Timing,
-    /// What a run before this one wrote last may have gone with the power.
+    /// Whether the last writes of a previous run may have been lost in a power failure.
     pub(crate) was_unsynced: bool,
     /// One snapshot at a time is written on a node.
     pub(crate) building: Arc<AsyncMutex<()>>,
-    /// How fast they leave it.
+    /// Rate limit for the snapshots that the node sends.
     pub(crate) pace: Arc<Pace>,
 }
 
-/// What a replica finds of its own on the disk.
+/// The state that a replica finds on disk.
 pub(crate) struct Found {
-    /// Whose.
+    /// The replica's id.
     pub(crate) replica: u64,
-    /// What the newest sound snapshot is of.
+    /// Metadata of the newest valid snapshot.
     pub(super) snapshot: Option<SnapshotMeta>,
-    /// Where the state stands that the snapshot's pieces decode to.
+    /// Log position of the state that the snapshot's pieces decode to.
     pub(crate) position: Position,
     /// The snapshot's pieces.
     pub(crate) pieces: Option<Vec<Vec<u8>>>,
@@ -84,9 +84,10 @@ pub(crate) struct Replica {
     applied: Arc<Applied>,
     marks: Arc<Marks>,
     pub(super) leader: watch::Sender<Option<Leader>>,
-    /// When it was started on what the disk held.
+    /// Time when the replica was started from its on-disk state.
     pub(super) began: Instant,
-    /// Before this it neither votes nor campaigns, unless it is alone: openraft forgets at a restart to whom it promised.
+    /// The replica neither votes nor campaigns before this time, unless it is alone. On a restart, openraft forgets which leader it made a promise
+    /// to.
     pub(super) silent_until: Instant,
     pub(super) receiving: AsyncMutex<Option<Receiving>>,
     /// It hands its leadership over: from here on others may lead although the lease has not run out.
@@ -291,8 +292,8 @@ impl Replica {
         }
     }
 
-    /// How long ago a quorum must have answered at most, and how much of that is left: `None` if it was longer ago, `Some(None)`
-    /// if no other's answer is needed.
+    /// Returns the remaining time of the lease, within which a quorum must have answered. `None` if the quorum answered longer ago, `Some(None)` if
+    /// no other replica's answer is needed.
     fn lease_left(
         &self,
         members: &StoredMembership,
@@ -346,12 +347,12 @@ impl Replica {
         }
     }
 
-    /// Why it must not be started again, if it must not.
+    /// Returns the reason why the replica must not be restarted, if any.
     pub(crate) fn breach(&self) -> Option<String> {
         self.applied.breach()
     }
 
-    /// How far it has come for good, if that can be told without reading; `before`: where it was when its node started.
+    /// Returns the replica's durable progress, if it is known without a read. `before` is its progress when its node started.
     pub(crate) fn reach(&self, before: Option<Reach>) -> Option<Reach> {
         match self.store.get() {
             Some(store) => store.reach(before),
@@ -379,7 +380,7 @@ impl Replica {
         self.marks.at(mark, deadline).await
     }
 
-    /// When it was started on what the disk held.
+    /// Returns the time when the replica was started from its on-disk state.
     pub(crate) fn began(&self) -> Instant {
         self.began
     }
@@ -389,7 +390,7 @@ impl Replica {
         Some(self.store.get()?.last().map_or(0, |last| last.index))
     }
 
-    /// Which replica it is.
+    /// Returns the replica's id.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -399,7 +400,7 @@ impl Replica {
         self.raft.get().is_some_and(|raft| raft.metrics().borrow_watched().running_state.is_err())
     }
 
-    /// How far its log goes, what it has voted and whom it knows: what is left of the group here, if it is lost elsewhere.
+    /// Returns the replica's last log position, vote and known voters. This is what remains of the group here if it is lost elsewhere.
     pub(crate) fn remains(&self) -> Option<ReplicaSurvey> {
         let (raft, store) = (self.raft.get()?, self.store.get()?);
         let metrics = raft.metrics();
@@ -417,12 +418,12 @@ impl Replica {
         self.raft.get()
     }
 
-    /// Who leads, if it is this replica.
+    /// Returns a watch that holds the leader while this replica leads.
     pub(crate) fn leads(&self) -> watch::Receiver<Option<Leader>> {
         self.leader.subscribe()
     }
 
-    /// Why nothing can be written for the moment.
+    /// Returns the reason why nothing can be written at the moment, if any.
     pub(crate) fn stuck(&self) -> Option<String> {
         self.ports.log.is_full().then(|| "the disk is full: nothing can be written".to_owned())
     }

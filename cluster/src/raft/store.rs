@@ -24,8 +24,8 @@ use crate::storage::log::{GroupId, Log};
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
 
-/// What was applied is never taken back: a leader that wants that has forgotten what it committed, and this replica is not of its
-/// history any more.
+/// Guards applied entries, which are never rolled back. A leader that asks for a rollback has forgotten what it committed, and this replica no longer
+/// shares its history.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     /// The entry after the last one applied.
@@ -39,7 +39,7 @@ impl Applied {
         self.next.store(last.map_or(0, |last| last.index + 1), Ordering::SeqCst);
     }
 
-    /// Why this replica must not go on.
+    /// Returns the reason why this replica must stop, if any.
     pub(super) fn breach(&self) -> Option<String> {
         let next = self.next.load(Ordering::SeqCst);
         let is_broken = self.broken.load(Ordering::SeqCst);
@@ -57,7 +57,7 @@ pub(super) struct Store {
     applied: Arc<Applied>,
     /// Whether all of it is synced, whatever the log's durability.
     is_synced: bool,
-    /// What is read of vote and ends, without asking the disk.
+    /// The vote and the log bounds, cached so that reads need no disk access.
     known: Arc<Mutex<Known>>,
 }
 
@@ -138,13 +138,13 @@ impl Store {
         self.known().head.purged
     }
 
-    /// Where the log ends; `None` while there never was anything.
+    /// Returns the last log position; `None` if the log never had an entry.
     pub(super) fn last(&self) -> Option<Position> {
         self.known().last.as_ref().map(position_of)
     }
 
-    /// How far this replica has come for good: its last entry is one that is in memory, the last one purged, or the last there was
-    /// `before`. `None` if it is none of these.
+    /// Returns this replica's durable progress. Its last entry must be one in memory, the last one purged, or the last one in `before`. Returns
+    /// `None` if it is none of these.
     pub(super) fn reach(&self, before: Option<Reach>) -> Option<Reach> {
         let head = self.known().head.clone();
         let purged = head.purged.as_ref().map(position_of);

@@ -44,7 +44,7 @@ pub(crate) struct VoteBytes {
     committed: bool,
 }
 
-/// What a replica keeps beside its entries, by format version.
+/// The metadata that a replica stores besides its entries, by format version.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 enum HeadBytes {
     V1 {
@@ -54,7 +54,7 @@ enum HeadBytes {
     },
 }
 
-/// What a replica keeps beside its entries: a small record in the log.
+/// The metadata that a replica stores besides its entries: a small record in the log.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Head {
     pub(super) vote: Option<Vote>,

@@ -1,4 +1,4 @@
-//! What a replica left on the disk, told without starting it.
+//! Inspects a replica's on-disk state without starting the replica.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +10,7 @@ use crate::storage::identity::{FIRST_REPLICAS, Reach};
 use crate::storage::log::GroupId;
 use crate::types::limits::SURVEY_ENTRIES;
 
-/// How far a replica came, as its part of the log says. Reads one entry.
+/// Returns a replica's progress according to its part of the log. Reads one entry.
 ///
 /// # Errors
 /// If what is there cannot be read.

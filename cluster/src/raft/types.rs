@@ -1,4 +1,4 @@
-//! What openraft is configured with: one configuration for every group of the node.
+//! The openraft configuration, shared by all groups of the node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(super) type Payload = openraft::EntryPayload<Proposal, u64, ReplicaNode>;
 /// A snapshot's description.
 pub(super) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
-/// Where a replica lives. Only the node: addresses change, and openraft keeps what a configuration says of a member.
+/// The node that hosts a replica. It holds no address: addresses change, and openraft keeps what a configuration says about a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct ReplicaNode {
     /// The node.
@@ -52,7 +52,7 @@ impl fmt::Display for ReplicaNode {
     }
 }
 
-/// Which state machine a group is.
+/// The kind of state machine that a group runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Kind {
     Meta,
@@ -97,7 +97,7 @@ impl Commands {
     }
 }
 
-/// What applying an entry gave, one result per command.
+/// The results of applying an entry, one per command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Results {
     /// The entry held no commands: openraft's own.

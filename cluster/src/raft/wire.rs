@@ -9,7 +9,7 @@ use proffer_engine::profile::command::Position;
 use super::stored::{VoteBytes, decode_entry, encode_entry, log_id_of};
 use super::types::{Entry, LogId, Types, Vote, position_of};
 
-/// What a replica asks of another.
+/// A request from one replica to another.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum RaftMessage {
     /// Take entries (or none: a heartbeat), and learn what is committed.
@@ -48,9 +48,9 @@ pub(crate) struct Ballot {
 pub(crate) struct Part {
     /// The sender's vote.
     pub(super) vote: VoteBytes,
-    /// What the snapshot is of, encoded.
+    /// The snapshot's metadata, encoded.
     pub(super) meta: Vec<u8>,
-    /// Which part, from 0 on.
+    /// The part number, starting at 0.
     pub(super) number: u64,
     /// Bytes of a piece.
     pub(super) bytes: Vec<u8>,
@@ -60,7 +60,7 @@ pub(crate) struct Part {
     pub(super) is_last: bool,
 }
 
-/// What the other answers.
+/// The other replica's answer.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum RaftAnswer {
     Append(Appended),

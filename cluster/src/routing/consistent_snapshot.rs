@@ -1,4 +1,5 @@
-//! What a node does for whoever takes a backup: holds back what would tear it, and keeps the state of a group as it stood until that is fetched.
+//! A node's part in taking a backup. It holds back changes that would make the backup inconsistent, and keeps a snapshot of a group's state until it
+//! is fetched.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,7 +16,7 @@ use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS, RETRY_AFTER_START_MS};
 use crate::types::task;
 
-/// What a node is asked for a backup, which is named by a number that was drawn for it.
+/// A backup request to a node. A randomly drawn number identifies the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToBackup {
     /// To who leads the catalogue: nothing that shards give back is booked until that group is cut.

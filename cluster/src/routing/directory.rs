@@ -1,5 +1,6 @@
-//! Who leads what, as far as this node has heard: each node says what it leads when that changes and a few times a second, and what it
-//! hears of others itself, for those that have no way to each other. A hint and nothing more: whoever is asked and does not lead says so.
+//! This node's view of which node leads which group. Each node announces the groups it leads on every change and a few times a second. It also relays
+//! what it hears directly from others, for nodes that cannot reach each other. The view is only a hint: a node that gets a request for a group it
+//! does not lead says so.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,15 +15,15 @@ use tokio::time::Instant;
 use crate::types::group::Group;
 use crate::types::limits::{GOSSIP_SILENT_MS, GOSSIP_UNLINKED_MS, RUMOURS_UNLINKED_MS};
 
-/// What a node says it leads: groups, each with the term.
+/// The groups that a node claims to lead, each with the term.
 pub(crate) type LedGroups = BTreeMap<Group, u64>;
 
-/// What a node says of itself, as it goes from node to node.
+/// A node's announcement about itself, passed from node to node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct LeadershipGossip {
-    /// Who says it.
+    /// The announcing node.
     pub(crate) node: u64,
-    /// Which start of that node, and the how-manieth of its words: of two the later one holds, whatever came last.
+    /// The node's boot count and the announcement's sequence number. The higher pair wins, regardless of the order of arrival.
     pub(crate) word: (u64, u64),
     /// The groups that it leads, each with the term, and no others.
     pub(crate) leads: Vec<(Group, u64)>,
@@ -30,7 +31,7 @@ pub(crate) struct LeadershipGossip {
     pub(crate) takes_leads: bool,
     /// The newest catalogue revision in force there.
     pub(crate) in_force: Revision,
-    /// How long ago it said so, in milliseconds, what the way took aside.
+    /// Age of the announcement in milliseconds, excluding time in transit.
     pub(crate) age_ms: u64,
 }
 
@@ -39,11 +40,11 @@ struct Heard {
     claims: LedGroups,
     takes_leads: bool,
     in_force: Revision,
-    /// When it said so.
+    /// Time when the node made the announcement.
     at: Instant,
-    /// Who brought that, if it did not come itself.
+    /// The node that relayed the announcement, if it did not arrive directly.
     via: Option<u64>,
-    /// When something came from itself.
+    /// Time when something last arrived directly from the node.
     itself_at: Option<Instant>,
 }
 
@@ -51,7 +52,7 @@ struct Heard {
 pub(crate) struct Directory {
     own: u64,
     claims: Mutex<BTreeMap<u64, Heard>>,
-    /// How often each node had been started when it was heard last.
+    /// The boot count of each node when it was last heard.
     boots: Mutex<BTreeMap<u64, u64>>,
     /// This node takes nothing: it is not ready yet, or about to end.
     leaving: AtomicBool,
@@ -62,7 +63,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Of the node `own`.
+    /// Creates the directory of the node `own`.
     pub(crate) fn new(own: u64) -> Self {
         Directory {
             own,
@@ -109,7 +110,7 @@ impl Directory {
         true
     }
 
-    /// What is told to other nodes of those that are heard here themselves.
+    /// Returns the announcements to relay to other nodes: those that this node received directly.
     pub(crate) fn rumours(&self) -> Vec<LeadershipGossip> {
         let claims = self.claims();
         let heard = claims.iter().filter(|(node, heard)| **node != self.own && heard.via.is_none());
@@ -131,12 +132,12 @@ impl Directory {
         known.insert(node, boots) != Some(boots)
     }
 
-    /// How often a node had been started when it was heard last; 0 if it never was.
+    /// Returns a node's boot count when it was last heard; 0 if it was never heard.
     pub(crate) fn heard_boots(&self, node: u64) -> u64 {
         self.boots.lock().expect("no holder panics").get(&node).copied().unwrap_or(0)
     }
 
-    /// Of nodes that have said nothing for long, nothing is known any more.
+    /// Forgets nodes that have been silent for a long time.
     pub(crate) fn lose_silent(&self) {
         let mut known = self.claims();
         let before = known.len();
@@ -170,7 +171,7 @@ impl Directory {
         self.claims().get(&node).is_some_and(|heard| heard.takes_leads && is_heard(heard))
     }
 
-    /// Who tells of a node that is not heard itself, and so may have a way to it.
+    /// Returns the node that relays the announcements of a node that is not heard directly. The relay may have a route to that node.
     pub(crate) fn way_to(&self, node: u64) -> Option<u64> {
         self.claims().get(&node).and_then(|heard| heard.via)
     }
@@ -205,7 +206,7 @@ impl Directory {
         self.leader(group).map(|(node, _)| node).filter(|node| *node != self.own)
     }
 
-    /// How many groups each node leads.
+    /// Returns the number of groups that each node leads.
     pub(crate) fn counts(&self) -> BTreeMap<u64, usize> {
         self.claims().iter().map(|(node, heard)| (*node, heard.claims.len())).collect()
     }

@@ -10,7 +10,7 @@ use crate::types::error::Error;
 /// An [`Error`] of another node.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum Failure {
-    /// Of one thing.
+    /// A single error.
     Plain(Plain),
     /// See [`Error::Partial`].
     Partial { applied: u64, asked: u64, refused: Vec<(u64, Plain)>, cause: Plain },

@@ -98,7 +98,7 @@ fn shard(request: ToShard) -> Message {
     Message::Shard(ShardId(5), request)
 }
 
-/// One of each: the name makes whoever adds a kind add its bytes.
+/// Returns the name of a message's kind. The match forces anyone who adds a kind to add its golden bytes, one sample for each kind.
 fn name(message: &Message) -> &'static str {
     match message {
         Message::Leading(_) => "leading",

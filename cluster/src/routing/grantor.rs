@@ -1,4 +1,5 @@
-//! How a node gets its catalogue lease: from itself if it leads the meta group, from the node that does, or through any that has a way.
+//! Obtains a node's catalogue lease: locally if the node leads the meta group, otherwise from the leader, directly or through any node that can reach
+//! it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(crate) struct NearestGrantor {
 }
 
 impl NearestGrantor {
-    /// Of the node that `leader_client` is of.
+    /// Creates the grantor for the node that owns `leader_client`.
     pub(crate) fn new(leader_client: LeaderClient) -> Self {
         NearestGrantor { leader_client, relays: AtomicUsize::new(0) }
     }

@@ -11,7 +11,7 @@ use crate::raft::groups::RaftGroups;
 use crate::routing::directory::LeadershipGossip;
 use crate::types::limits::{GOSSIP_INTERVAL_MS, GOSSIP_POLL_MS};
 
-/// Tells it of a node in its so-manieth start. Runs for ever: stop it by dropping its task.
+/// Announces which groups this node leads. `boots` is the node's boot count. Runs forever: stop it by dropping its task.
 pub(crate) async fn gossip_leadership(
     leader_client: LeaderClient,
     groups: Arc<RaftGroups>,

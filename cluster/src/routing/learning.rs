@@ -37,7 +37,7 @@ async fn learn_from(leader_client: &LeaderClient, learning: &Learning, node: u64
     }
 }
 
-/// How much may be answered on a lane.
+/// Returns the maximum size of an answer on a lane, in bytes.
 pub(crate) fn room_on(lane: Lane) -> usize {
     match lane {
         Lane::Control => LEARN_CONTROL_BYTES_MAX,

@@ -38,7 +38,7 @@ pub(crate) struct Local {
     pub(crate) groups: Arc<dyn Groups>,
     /// The roster as it is applied here.
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
-    /// What was cut here for backups and is not fetched yet.
+    /// The snapshots taken on this node for backups and not yet fetched.
     pub(crate) snapshots: ConsistentSnapshots,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) lease_holder: Arc<LeaseHolder>,

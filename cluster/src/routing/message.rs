@@ -1,4 +1,4 @@
-//! What nodes say to each other for the cluster's own sake, and the bytes of it. Versioned by the peers' protocol, like all they say.
+//! The cluster's internal messages between nodes, and their encoding. Versioned by the peer protocol, like all messages between nodes.
 
 use std::collections::BTreeMap;
 
@@ -38,40 +38,40 @@ use crate::types::group::Group;
 /// One node to another.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Message {
-    /// What the sender leads, and what it hears that others do.
+    /// The groups that the sender leads, and the announcements that it has heard from other nodes.
     Leading(Vec<LeadershipGossip>),
-    /// To whoever leads the shard.
+    /// A request to the shard's leader.
     Shard(ShardId, ToShard),
-    /// To whoever leads the meta group.
+    /// A request to the meta group's leader.
     Meta(ToMeta),
-    /// To a node that the sender has no way to: these are the bytes of a message, which is none of this kind. Whoever has no way
-    /// either says so; it goes through one node and not through another.
+    /// An encoded message to relay to a node that the sender cannot reach. The inner message is never of this kind. A relay that cannot reach the
+    /// node either says so: a message passes through one relay at most.
     Pass { to: u64, message: Vec<u8> },
-    /// What is left of a group on the node that is asked.
+    /// Asks what remains of a group on the receiving node.
     ReplicaSurvey(Group),
-    /// To whoever leads the meta group: begin a shard anew.
+    /// Asks the meta group's leader to re-create a shard by forced recovery.
     Recover(ToRecover),
-    /// How far the sender's replicas have come, for good. Safe to lose.
+    /// The durable progress of the sender's replicas. Safe to lose.
     Reached(Vec<(u64, Reach)>),
-    /// What others know that is later than these marks of what shards have counted.
+    /// Asks for shard counts that are newer than these marks.
     Learn(Vec<(ShardId, Mark)>),
-    /// Whoever takes a backup wants a part of it.
+    /// A request for a part of a backup.
     Backup(ToBackup),
-    /// Somebody wants to know whether the cluster is well.
+    /// A request that is part of a cluster health check.
     Doctor(ToDoctor),
 }
 
-/// What an operator wants who wants a shard begun anew.
+/// An operator's request to re-create a shard by forced recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct ToRecover {
     pub(crate) shard: ShardId,
-    /// What the lost replicas alone knew may be lost. Without it nothing is done but telling what that may be.
+    /// Accepts the loss of data that only the lost replicas had. Without it, the request only reports what may be lost.
     pub(crate) accept_loss: bool,
-    /// Who wants it.
+    /// The requester.
     pub(crate) by: String,
 }
 
-/// What a shard is asked on behalf of another node.
+/// A request to a shard on behalf of another node.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum ToShard {
     /// The ledger's totals. Safe to lose.
@@ -80,17 +80,17 @@ pub(crate) enum ToShard {
     Order(Vec<ShardOp>),
     /// A share of a tenant's bulk write.
     Write { tenant: TenantId, ops: Vec<ShardOp> },
-    /// What it holds of accounts.
+    /// Return the shard's holdings in these accounts.
     Held { tenant: TenantId, accounts: Vec<AccountId> },
     /// Whether any profile has an impression or outcome of an offer.
     History { tenant: TenantId, offer: OfferKey },
-    /// Whom it has, part by part.
+    /// List the shard's customers, part by part.
     Customers { tenant: TenantId, segment: Option<String>, part: u16 },
-    /// What came of an experiment, or of a slice of it; with two models, of those that they score.
+    /// Return the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
     Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, versus: Option<Versus> },
     /// Seal a profile that is merged into another, and say what it holds.
     Seal { tenant: TenantId, customer: CustomerId, into: CustomerId, merge: MergeId },
-    /// How far a profile is with a merge into it.
+    /// Return the progress of a merge into this profile.
     Arrival { tenant: TenantId, customer: CustomerId, merge: MergeId },
     /// Count the types of a page of attributes.
     Attributes { tenant: TenantId, after: String },
@@ -102,7 +102,7 @@ pub(crate) enum ToShard {
     Erasures { part: u8 },
 }
 
-/// What the meta group is asked on behalf of another node.
+/// A request to the meta group on behalf of another node.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum ToMeta {
     /// A shard's totals. Safe to lose.
@@ -119,15 +119,15 @@ pub(crate) enum ToMeta {
     Able { disk: u128, level: Level },
     /// A group's leader says how its members stand. Safe to lose.
     Configured(Configured),
-    /// What an operator wants.
+    /// An operator's request.
     Operate(Operation),
-    /// A node wants its catalogue lease renewed. Whoever does not lead passes it on, once.
+    /// A node asks to renew its catalogue lease. A receiver that is not the leader relays the request, once.
     Renew { renew: Renew, relayed: bool },
-    /// What has come into force on a node. Safe to lose.
+    /// A report of what has come into force on a node. Safe to lose.
     InForce(Report),
-    /// When a revision is in force on every node that may decide.
+    /// Answer when a revision is in force on every node that may decide.
     Everywhere(Revision),
-    /// What shards were granted and have not counted.
+    /// Return the units that shards were granted and have not counted.
     Grants,
 }
 
@@ -136,13 +136,13 @@ pub(crate) enum ToMeta {
 pub(crate) enum Answer {
     /// It was heard.
     Heard,
-    /// So many were applied.
+    /// Number of commands applied.
     Applied(u64),
-    /// What the shard holds.
+    /// The shard's holdings.
     Held(Vec<Held>),
     /// Whether there is one.
     Seen(bool),
-    /// What became of each change.
+    /// The result of each change.
     Changed(Vec<Result<Changed, Failure>>),
     /// The ledger's rows.
     Rows(Vec<LedgerRow>),
@@ -154,31 +154,31 @@ pub(crate) enum Answer {
     Operated(String),
     /// The lease is renewed.
     Granted(Grant),
-    /// What the other node answered: the bytes.
+    /// The other node's answer, encoded.
     Passed(Vec<u8>),
-    /// What is left there, if anything.
+    /// The survey of the node's replica, if it has one.
     ReplicaSurvey(Option<ReplicaSurvey>),
     /// Some customers, and the part of the shard to go on with.
     Customers(Vec<CustomerId>, Option<u16>),
-    /// What shards have counted, and whether there is more than fits.
+    /// The shards' counts, and whether there are more than fit in the answer.
     Learned(Vec<Counted>, bool),
-    /// What came of an experiment.
+    /// The results of an experiment.
     Experiment(ExperimentTally),
-    /// What a sealed profile holds.
+    /// The contents of a sealed profile.
     ProfileTransfer(Box<ProfileTransfer>),
-    /// How far the merge is; `None`: nobody knows of it.
+    /// The progress of the merge; `None` if the merge is unknown.
     Arriving(Option<Arriving>),
     /// The group's state is kept as it stood at this entry.
     Cut(Position),
     /// Pieces of that state, and how many come after them.
     Pieces(Vec<Vec<u8>>, u64),
-    /// How the node is.
+    /// The node's health.
     Condition(Condition),
     /// There is a mark in the group's log.
     Marked(Position),
     /// Hash of the state after a mark.
     Hash(u128),
-    /// What shards were granted and have not counted.
+    /// The units that shards were granted and have not counted.
     Grants(Grants),
     /// A page of attributes.
     Attributes(AttributeCounts),
@@ -195,7 +195,7 @@ pub(crate) fn encode_answer(answer: Result<Answer, Error>) -> Vec<u8> {
     codec::encode(&answer.map_err(|error| Failure::from(&error)))
 }
 
-/// What was answered.
+/// Decodes an answer.
 pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
     let read: Result<Result<Answer, Failure>, DecodeError> = codec::decode("an answer of another node", bytes);
     match read {
@@ -207,25 +207,25 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
     }
 }
 
-/// How a node is, by its own account.
+/// A node's health, as reported by the node itself.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Condition {
     /// Milliseconds by which its clock is ahead of cluster time; `None`: it does not know what time it is.
     pub clock_ahead_ms: Option<i64>,
     /// Bytes that are left on its disk; `None`: it has none, or cannot tell.
     pub free_bytes: Option<u64>,
-    /// Why it cannot do what it is there for, if it cannot.
+    /// The problems that keep the node from doing its work, if any.
     pub trouble: Vec<String>,
 }
 
-/// What a node is asked for a diagnosis.
+/// A diagnostic request to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToDoctor {
-    /// How it is.
+    /// Report the node's health.
     Condition,
     /// To who leads a group: write a mark into its log.
     Mark { group: Group },
-    /// What its replica holds after that.
+    /// Return the hash of the replica's state after the mark.
     Hash { group: Group, mark: Position },
 }
 

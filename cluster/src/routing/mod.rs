@@ -52,7 +52,7 @@ pub(crate) use undelivered::forward_undelivered;
 /// The ways to the other nodes, once there are any.
 pub(crate) type PeerLinks = Arc<ArcSwapOption<Peers>>;
 
-/// Who answers the calls that others forward.
+/// The handler of calls that other nodes forward.
 #[derive(Default)]
 enum Answerer {
     /// The node has not opened yet.
@@ -69,7 +69,7 @@ pub(crate) struct LeaderClient {
     pub(crate) local: Arc<Local>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) ways: PeerLinks,
-    /// What answers forwarded calls. It asks this node, and so owns its leader client: a node that ends lets go of it.
+    /// The handler of forwarded calls. It calls this node and therefore owns its leader client, so a node drops the handler when it shuts down.
     answerer: Arc<Mutex<Answerer>>,
 }
 
@@ -100,7 +100,7 @@ impl LeaderClient {
         self.answerer.lock().expect("no holder panics")
     }
 
-    /// What answers forwarded calls, once the node has opened.
+    /// Returns the handler of forwarded calls, once the node has opened.
     pub(crate) async fn answerer(&self) -> Arc<dyn Forwarded> {
         loop {
             if let Answerer::Open(answerer) = &*self.face() {
@@ -266,7 +266,7 @@ impl LeaderClient {
     }
 }
 
-/// What moves much goes where it does not stand before calls.
+/// Chooses a message's lane. Messages that move a lot of data take the bulk lane, so that they do not delay calls.
 fn lane_of(message: &Message, bytes: usize) -> Lane {
     match message {
         // What a profile holds does not fit between heartbeats.

@@ -9,9 +9,9 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::PLACE_LOOK_MS;
 
-/// Something that a node does for whoever asks.
+/// A request that a node executes for any caller.
 pub(crate) trait NodeRequest: Copy + Send + Sync {
-    /// How another node is asked.
+    /// Returns the message that sends this request to another node.
     fn message(self) -> Message;
 
     /// Does it here.
@@ -32,7 +32,7 @@ impl LeaderClient {
         self.ask(node, &request.message(), deadline).await
     }
 
-    /// Has whoever leads a group do it, as soon as somebody does; says who that is.
+    /// Sends the request to the group's leader, as soon as there is one. Returns the leader's node with the answer.
     pub(crate) async fn send_to_leader(
         &self,
         group: Group,

@@ -34,7 +34,7 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS, RETRY_AFTER_START_MS};
 use crate::types::metrics::Stage;
 
-/// What deciding keeps between decisions to be fast: nothing that changes an answer.
+/// Caches kept between decisions for speed. They never change an answer.
 #[derive(Default)]
 pub(super) struct Frames {
     by_tenant: BTreeMap<TenantId, Workbench>,
@@ -48,7 +48,7 @@ struct Workbench {
 }
 
 impl Frames {
-    /// What symbols stand for is looked up again.
+    /// Clears the cached meanings of symbols, so that they are looked up again.
     pub(super) fn forget_names(&mut self) {
         self.by_tenant.clear();
     }
@@ -177,7 +177,7 @@ impl ShardLeader {
         self.trim(id, &view, leader);
     }
 
-    /// What deciding keeps between decisions may be half written.
+    /// Logs a panic and resets the caches kept between decisions, which may be half written.
     pub(super) fn panicked(&mut self, what: &str) {
         tracing::error!(shard = self.context.shard.0, what, "a request makes this panic; it is refused");
         self.frames = Frames::default();
@@ -400,7 +400,7 @@ impl ShardLeader {
     }
 }
 
-/// What a caller is told of a refusal that deciding again cannot cure.
+/// Returns the caller's error for a refusal that deciding again cannot fix.
 pub(super) fn refused(refusal: &Refusal) -> Error {
     match refusal {
         Refusal::IdempotencyConflict => Error::KeyReused,
@@ -441,8 +441,8 @@ pub(super) fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
     DecisionId(xxh3_64(&bytes))
 }
 
-/// When the first of the units that are held for each proposition lapses. What the decision itself uses is not held: where it is the impression, too, that is
-/// most of it.
+/// Returns the expiry time of each proposition's earliest reservation. Units that the decision itself consumes are not reserved. If the decision also
+/// counts as the impression, that is most of them.
 pub(super) fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Timestamp>> {
     let of_one = |proposition: &Proposition| {
         let channel = view.catalog.channels().get(proposition.channel);
@@ -457,7 +457,7 @@ pub(super) fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Tim
     decision.propositions.iter().map(of_one).collect()
 }
 
-/// What a key is known by: the same under every leader.
+/// Returns the form in which a key is stored. It is the same under every leader.
 fn known_under(key: CallKey, leader: Leader) -> CallKey {
     if is(InjectedFault::KeysForgottenOnFailover) {
         CallKey { key: key.key & !0xFFFF | u128::from(leader.term), ..key }

@@ -30,7 +30,7 @@ pub(crate) struct EscrowClient {
     /// Units were taken here since the last report: only then is more asked for ahead of need. A shard that gave units back
     /// to others who starve would otherwise ask for them again, for ever.
     used: BTreeSet<AccountId>,
-    /// Those of them in which something may have become free.
+    /// The accounts in which units may have become free.
     freed: BTreeSet<AccountId>,
     /// Changed, and not known to be booked by the ledger.
     unbooked: BTreeSet<AccountId>,
@@ -41,7 +41,7 @@ pub(crate) struct EscrowClient {
     asked: BTreeSet<AccountId>,
     /// The pool had nothing: not asked again until it has, or until the next round.
     empty: BTreeSet<AccountId>,
-    /// Of soft accounts: the total counted here that was last reported.
+    /// The last reported total counted on this shard, for each soft account.
     told: BTreeMap<AccountId, u64>,
     /// Others starve, or the limit was lowered: what becomes free goes back.
     recalled: BTreeMap<AccountId, EscrowMessage>,
@@ -222,7 +222,7 @@ impl EscrowClient {
         true
     }
 
-    /// When the next round is due; `None` while there is nothing to say.
+    /// Returns the time when the next round is due; `None` while there is nothing to report.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let idle = self.unbooked.is_empty()
             && self.wanted.is_empty()
@@ -273,7 +273,7 @@ impl EscrowClient {
         told
     }
 
-    /// What became free in recalled accounts goes back: the recall is committed again.
+    /// Returns a command that commits the recall again, to give back the units that became free in recalled accounts.
     pub(crate) fn give_back_again(&mut self, state: &ShardState) -> Option<ShardOp> {
         let freed = std::mem::take(&mut self.freed);
         let has_free = |message: &&EscrowMessage| {
@@ -302,7 +302,8 @@ impl EscrowClient {
         }
     }
 
-    /// Whatever is done to a profile first takes out what has lapsed.
+    /// Marks the global accounts of a profile's reservations as touched and possibly freed. Every operation on a profile first removes its expired
+    /// reservations.
     fn note_held(&mut self, state: &ShardState, tenant: &TenantId, customer: &CustomerId) {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let Some(interactions) = state.profile(&id).and_then(|profile| profile.interactions.as_ref()) else { return };

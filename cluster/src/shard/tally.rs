@@ -9,7 +9,7 @@ use crate::types::error::Error;
 pub(crate) struct Tally {
     // Shared by the commands of one call, all of them in one actor's hands: never contended.
     count: Arc<Mutex<Count>>,
-    /// Which of the call's commands.
+    /// Index of the command within its call.
     index: usize,
 }
 
@@ -52,7 +52,7 @@ impl Tally {
         }
     }
 
-    /// Nobody waits for the answer any more.
+    /// Returns whether the caller has stopped waiting for the answer.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.count.lock().expect("no holder panics").reply.as_ref().is_none_or(Reply::is_abandoned)
     }

@@ -17,21 +17,21 @@ pub(super) struct PendingCommand {
     pub(super) sequence: Sequence,
     pub(super) command: Command,
     pub(super) bytes: usize,
-    /// What the leader's own `apply` gave.
+    /// The result of the leader's own `apply`.
     pub(super) expected: Outcome,
     pub(super) origin: Origin,
     /// Stands in the same entry as the one after it: one cannot be applied without the other.
     pub(super) joined: bool,
 }
 
-/// Who waits for a command.
+/// The caller that waits for a command.
 pub(super) enum Origin {
     Decide(Box<DecideRequest>, Box<Raw>),
     Respond(Box<RecordRequest>),
     Write(Arc<Tally>),
-    /// Nobody: ticks and escrow.
+    /// No caller: ticks and escrow.
     Own,
-    /// Nobody any more: whoever did was told that it is not known. It may still be applied, and is not begun again.
+    /// No caller any more: the caller was informed that the outcome is unknown. The command may still be applied and is not started again.
     Doubted,
 }
 
@@ -50,7 +50,7 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    /// Nobody waits for it any more.
+    /// Returns whether the caller has stopped waiting for the answer.
     pub(super) fn is_abandoned(&self) -> bool {
         match self {
             Answer::Decide(request, _) => request.reply.is_abandoned(),
@@ -68,7 +68,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    /// Nobody waits for it any more.
+    /// Returns whether the caller has stopped waiting for the work.
     pub(super) fn is_abandoned(&self) -> bool {
         match self {
             Work::ShardRequest(request) => request.is_abandoned(),
@@ -89,7 +89,7 @@ impl Origin {
         }
     }
 
-    /// Somebody waits for what becomes of it.
+    /// Returns whether a caller waits for the command's result.
     pub(super) fn is_awaited(&self) -> bool {
         match self {
             Origin::Decide(..) | Origin::Respond(_) | Origin::Write(_) => true,

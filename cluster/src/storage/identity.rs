@@ -1,4 +1,4 @@
-//! Which disk this is and how often it was started: with it, a wiped, doubled or older copy of a disk is told apart.
+//! A disk's identity and boot count. They are used to detect a wiped disk, a duplicated disk or an older copy of one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,22 +31,22 @@ pub struct DiskIdentity {
     pub log: Option<u64>,
     /// The cluster that the disk is of, once it is of one.
     pub cluster: Option<Belonging>,
-    /// What is to be known of it at the next start.
+    /// The notes for the next start.
     pub notes: Notes,
 }
 
-/// What a run of a node leaves to the next one, so that no replica votes that has forgotten what it promised.
+/// Notes that one run of a node leaves for the next, so that no replica votes after forgetting its promises.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Notes {
-    /// What was acknowledged may not have been synced: replicas that share a group with others begin again under new ids.
+    /// Acknowledged writes may not have been synced. Replicas that share a group with others then start over under new ids.
     pub unsynced: bool,
     /// Groups that had no other voter when that was last looked at: what lies here of them lies nowhere else.
     pub alone: BTreeSet<Group>,
-    /// How far replicas elsewhere had come, as they said when that was last written down.
+    /// The progress that replicas on other nodes had reported when this was last written.
     pub seen: BTreeMap<u64, Reach>,
 }
 
-/// How far a replica has come: what of it is on its disk for good.
+/// A replica's progress: the state that is durable on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Reach {
     /// The highest term that it has heard of.
@@ -55,10 +55,10 @@ pub struct Reach {
     pub last: Option<Position>,
 }
 
-/// What a disk is in its cluster.
+/// A disk's membership in its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Belonging {
-    /// What was fixed when the cluster was created.
+    /// The parameters fixed when the cluster was created.
     pub founding: Founding,
     /// The node that it is.
     pub node: u64,
@@ -68,7 +68,7 @@ pub struct Belonging {
     pub left: BTreeMap<Group, u64>,
     /// Replicas that have left, and of which something may lie here still.
     pub leaving: BTreeSet<u64>,
-    /// The other nodes and where they were reached last: whom to ask when nothing else is known.
+    /// The other nodes and their last known addresses. They are contacted when nothing else is known.
     pub peers: BTreeMap<u64, String>,
 }
 
@@ -100,13 +100,13 @@ pub fn first_replicas(shards: u16) -> impl Iterator<Item = (Group, u64)> {
     std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard)).zip(FIRST_REPLICA..)
 }
 
-/// Why a disk's identity cannot be told.
+/// The reason why a disk's identity cannot be determined.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The disk failed.
     #[error("cannot keep the disk's identity: {0}")]
     Disk(#[from] DiskError),
-    /// Nobody did the work.
+    /// The offloaded disk operation was lost.
     #[error("cannot keep the disk's identity: {0}")]
     Lost(String),
     /// The file is not what was written.
@@ -164,7 +164,7 @@ pub fn remember(disk: &dyn Disk, identity: &DiskIdentity) -> Result<(), Identity
     Ok(())
 }
 
-/// What a disk says of itself, without counting a start; `None` if nothing was ever begun on it. Blocking.
+/// Reads a disk's identity without counting a start; `None` if the disk was never initialized. Blocking.
 ///
 /// # Errors
 /// See [`IdentityError`].
@@ -175,7 +175,7 @@ pub(crate) fn look(disk: &dyn Disk) -> Result<Option<DiskIdentity>, IdentityErro
     read(disk).map(Some)
 }
 
-/// What a disk says of itself, without counting a start.
+/// Reads a disk's identity without counting a start.
 #[cfg(test)]
 pub(crate) fn peek(disk: &dyn Disk) -> DiskIdentity {
     read(disk).expect("it was started")

@@ -1,5 +1,5 @@
-//! What a node keeps of itself on its disk while it runs, beside log and snapshots: changed rarely, and durable before anything
-//! rests on it.
+//! The data that a running node keeps about itself on disk, besides log and snapshots. It changes rarely and is durable before anything depends on
+//! it.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ pub(crate) struct NodeIdentityStore {
 }
 
 impl NodeIdentityStore {
-    /// Of a disk that says this of itself.
+    /// Creates the store for a disk with the given identity.
     pub(crate) fn new(identity: DiskIdentity, disk: Arc<dyn Disk>, offload: Arc<dyn Offload>) -> Self {
         NodeIdentityStore { identity: Mutex::new(identity), disk, offload }
     }
 
-    /// What the disk says.
+    /// Returns the disk's identity.
     pub(crate) async fn identity(&self) -> DiskIdentity {
         self.identity.lock().await.clone()
     }

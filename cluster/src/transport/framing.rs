@@ -10,7 +10,7 @@ use super::wire::LENGTH_BYTES;
 use crate::ports::network::Stream;
 use crate::types::limits::PEER_STEP_BYTES;
 
-/// Why a connection is over.
+/// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
     /// The other side closed it.
@@ -44,7 +44,7 @@ impl FrameReader {
         FrameReader { stream: BufReader::new(stream), silence }
     }
 
-    /// What follows a frame's length, which is at most `max`. The buffer grows with what arrives.
+    /// Reads the next frame and returns the bytes after its length, which is at most `max`. The buffer grows as data arrives.
     pub(super) async fn next(&mut self, max: usize) -> Result<Vec<u8>, Ended> {
         let mut length = [0; LENGTH_BYTES];
         let mut filled = 0;

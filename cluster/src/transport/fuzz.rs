@@ -1,4 +1,4 @@
-//! What strangers and bad links may send: any bytes, and hellos and frames with faults.
+//! Fuzzes the input that unknown peers and bad links may send: arbitrary bytes, and faulty hellos and frames.
 
 use std::time::Duration;
 

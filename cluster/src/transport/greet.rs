@@ -1,4 +1,4 @@
-//! How two nodes make themselves known: each says who it is, each judges the other.
+//! The handshake between two nodes: each identifies itself and checks the other.
 
 use tokio::time::timeout;
 
@@ -12,7 +12,7 @@ use crate::types::limits::{
     PEER_ABOUT_BYTES_MAX, PEER_ADDRESS_BYTES_MAX, PEER_HELLO_BYTES_MAX, PEER_STRANGER_BYTES_MAX, PEER_STRANGER_MS,
 };
 
-/// What a browser is shown.
+/// The response sent to a browser.
 const NOT_HTTP: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
     This port is for the nodes of a proffer cluster, not for HTTP.\n";
 

@@ -65,7 +65,7 @@ impl Node {
         Node { route, standing, control, bulk, there }
     }
 
-    /// The node was heard of: whoever waits before dialling it again need not.
+    /// Signals that the node was heard from, which ends any wait before redialling it.
     pub(super) fn is_there(&self) {
         self.there.notify_waiters();
     }
@@ -93,7 +93,7 @@ impl Node {
         }
     }
 
-    /// Starts both links anew at the address given, if it is another one.
+    /// Restarts both links at the given address, if it differs from the current one.
     pub(super) fn set_route(&self, address: &str) {
         self.route.send_if_modified(|route| {
             let is_new = route.as_deref() != Some(address);
@@ -120,7 +120,7 @@ impl Drop for Node {
 
 pub(super) const NO_ADDRESS: &str = "its address is not known";
 
-/// What keeps one link up.
+/// The task that keeps one link up.
 struct Dialler {
     common: Arc<Common>,
     node: u64,
@@ -263,7 +263,7 @@ fn jittered(back_off: Duration, draw: u64) -> Duration {
     half + Duration::from_nanos(draw % nanos.max(1))
 }
 
-/// One request to whoever is at an address, on a connection of its own.
+/// Sends one request to the node at an address, on a dedicated connection.
 pub(super) async fn ask_address(
     common: &Common,
     address: &str,

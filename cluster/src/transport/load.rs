@@ -1,4 +1,4 @@
-//! How much of each class is under way on a connection.
+//! The in-flight load of each class on a connection.
 
 use std::sync::{Arc, Mutex};
 

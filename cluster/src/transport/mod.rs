@@ -1,4 +1,4 @@
-//! How nodes talk: requests and answers over links that come and go.
+//! Transport between nodes: requests and answers over links that come and go.
 //!
 //! [`Peers::ask`] asks another node, a [`Service`] answers what others ask. Two lanes, a connection each and each dialled by the side
 //! that asks: *control* for what is small and urgent, *bulk* for the rest. On a lane Raft's messages go first, the cluster's own next, channels' calls
@@ -50,12 +50,12 @@ use registry::Registry;
 use requests::deadline;
 use server::Nodes;
 
-/// What a request is for: what goes first when not everything can.
+/// The purpose of a request, which determines its priority under load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Class {
     /// Raft's messages. Never answered *busy*.
     Raft,
-    /// What the cluster asks for itself: fences, totals, budgets.
+    /// The cluster's internal requests: fences, totals, budgets.
     Own,
     /// Calls of channels, forwarded.
     Call,
@@ -101,7 +101,7 @@ impl Lane {
     }
 }
 
-/// What a process says of itself at the beginning of each connection.
+/// The self-description that a process sends at the start of each connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Lowest version of the protocol that it speaks.
@@ -118,11 +118,11 @@ pub struct Hello {
     pub boots: u64,
     /// Drawn at its start: another process has another, also one with a copy of the disk.
     pub nonce: u64,
-    /// What the connection is for.
+    /// The purpose of the connection.
     pub lane: Lane,
-    /// Where it listens for nodes.
+    /// The address on which the process listens for other nodes.
     pub address: String,
-    /// What the layer above wants known of it, ≤ 16 KiB.
+    /// Data about the process from the layer above, ≤ 16 KiB.
     pub about: Vec<u8>,
 }
 
@@ -137,7 +137,7 @@ pub struct PeersConfig {
     pub disk: u128,
     /// Starts of that disk, this one included.
     pub boots: u64,
-    /// Where it listens for nodes.
+    /// The address on which this node listens for other nodes.
     pub address: String,
     /// A connection on which nothing is heard for so long is closed: twice the longest election timeout.
     pub silence: Duration,
@@ -173,7 +173,7 @@ impl PeersConfig {
 
 /// Says who is let in, on both sides of a connection.
 pub trait PeerAdmission: Send + Sync + 'static {
-    /// What to tell others of this node, asked at each connection: at most 16 KiB, the rest is cut off.
+    /// Returns the description of this node to send to others. Called for each connection. Anything beyond 16 KiB is cut off.
     fn about(&self) -> Vec<u8>;
 
     /// Whether the process that says `hello` is who it says. Called after versions and cluster were found to fit; must not
@@ -187,13 +187,13 @@ pub trait PeerAdmission: Send + Sync + 'static {
 /// A request as it arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// What it is for.
+    /// The request's class.
     pub class: Class,
     /// The lane it came on: the answer has to fit ([`Lane::body_bytes_max`]).
     pub lane: Lane,
-    /// How long the other side waits.
+    /// Time that the sender waits for the answer.
     pub within: Duration,
-    /// What is asked.
+    /// The request's payload.
     pub body: Vec<u8>,
 }
 
@@ -204,7 +204,7 @@ pub trait Service: Send + Sync + 'static {
     fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>>;
 }
 
-/// Why a request has no answer.
+/// The reason why a request got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
     /// There is no connection. It did not reach the other node, and trying again at once is of no use.
@@ -232,16 +232,16 @@ pub enum Unreached {
     TimedOut,
 }
 
-/// How it stands with the control link to a node.
+/// The status of the control link to a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// Whether it is connected.
     pub is_up: bool,
-    /// How often it came up.
+    /// Number of times that the link came up.
     pub times: u64,
 }
 
-/// What all parts need.
+/// The state shared by all parts of the transport.
 struct Common {
     config: PeersConfig,
     nonce: u64,
@@ -325,7 +325,7 @@ impl Peers {
         requests.ask(class, body, deadline).await
     }
 
-    /// Where a node is reached; its control link is kept up from now on. Another address than before ends its connections.
+    /// Sets a node's address and keeps its control link up from now on. A changed address closes the node's connections.
     pub fn set_route(&self, node: u64, address: &str) {
         self.node(node).set_route(address);
     }
@@ -369,7 +369,7 @@ impl Drop for Peers {
     }
 }
 
-/// Asks whoever is at `address`, without being a peer: how a node that has no id and no cluster yet asks to join.
+/// Sends a request to the node at `address` without being a peer. A node that has no id and no cluster yet uses this to ask to join.
 ///
 /// # Errors
 /// As [`Peers::ask`].

@@ -1,4 +1,4 @@
-//! What waits to be written on a connection: Raft's messages first, the cluster's own next, channels' calls last.
+//! The outgoing queue of a connection: Raft messages first, the cluster's internal messages next, channels' calls last.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -17,7 +17,7 @@ use crate::types::limits::{PEER_FRAME_OVERHEAD_BYTES, PEER_REFUSALS_WAITING_MAX}
 pub(super) enum Outgoing {
     /// Ours to the other side; of no use after `deadline`.
     Request { class: Class, deadline: Instant, body: Vec<u8> },
-    /// Nobody here waits any more.
+    /// The local caller has stopped waiting.
     Cancel,
     /// Our answer. The room it takes is free once it is being written.
     Answer { body: Vec<u8>, slot: Slot },

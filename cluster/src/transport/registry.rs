@@ -1,4 +1,4 @@
-//! Which processes are connected: a disk that was doubled, or an older copy of one, is noticed here.
+//! The registry of connected processes. It detects a duplicated disk or an older copy of one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::{Hello, Lane};
 use crate::types::limits::PEER_NODES_SEEN_MAX;
 
-/// Who dialled.
+/// The side that dialled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Theirs,

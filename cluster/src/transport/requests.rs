@@ -113,7 +113,7 @@ impl Drop for OpenRequest<'_> {
     }
 }
 
-/// How long from now on.
+/// Returns the deadline that is `within` from now.
 pub(super) fn deadline(within: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(within).unwrap_or(now + Duration::from_secs(86_400))

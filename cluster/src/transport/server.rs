@@ -21,7 +21,7 @@ use crate::types::task;
 /// The nodes that are dialled, by id.
 pub(super) type Nodes = Mutex<BTreeMap<u64, Arc<Node>>>;
 
-/// Serves whoever dials. Ends never; all of it ends when it is dropped.
+/// Serves incoming connections. Never returns; dropping it ends all of its work.
 pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes: Arc<Nodes>) {
     let strangers = Arc::new(Semaphore::new(PEER_STRANGERS_MAX));
     let mut connections = JoinSet::new();

@@ -1,4 +1,4 @@
-//! What is said between two nodes, byte by byte.
+//! The wire format between two nodes.
 //!
 //! A connection begins with [`MAGIC`] each way; then come frames: length (u32, little endian, of all that follows), length of the head
 //! (one byte), head, body. Heads are encoded by the codec and hold nothing that is allocated; what varies in length is the body.
@@ -20,7 +20,7 @@ pub(super) const PROTOCOLS: (u16, u16) = (FORMAT as u16, FORMAT as u16);
 /// Heads of the frames with which two nodes make themselves known: the same in all versions of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Greeting {
-    /// Who I am. Body: address, then what the layer above says.
+    /// The sender's identity. Body: the address, then the data of the layer above.
     Hello(Introduction),
     /// I take you for what you say.
     Accepted,
@@ -58,13 +58,13 @@ pub(super) enum Message {
     Answer { id: u64 },
     /// There is none.
     Failed { id: u64, why: Failure },
-    /// Nobody waits for it any more.
+    /// The caller has stopped waiting for the request.
     Cancel { id: u64 },
     /// I am here, and have nothing to say.
     Alive,
 }
 
-/// Why a request was not answered.
+/// The reason why a request was not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Failure {
     /// Too much is under way; this was not begun.
@@ -120,7 +120,7 @@ impl Hello {
         pack(&Greeting::Hello(introduction), &[self.address.as_bytes(), &self.about].concat())
     }
 
-    /// What an introduction and the body behind it say.
+    /// Decodes a hello from an introduction and the body that follows it.
     pub(super) fn read(introduction: Introduction, mut body: Vec<u8>) -> Result<Hello, DecodeError> {
         let wrong = |reason: &str| DecodeError::new("a hello", reason.to_owned());
         let address_bytes = usize::from(introduction.address_bytes);

@@ -1,4 +1,4 @@
-//! What a node is told at its start.
+//! The startup configuration of a node.
 
 use std::time::Duration;
 
@@ -13,17 +13,18 @@ use crate::types::timing::Timing;
 /// A node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// How an empty disk begins; one that is of a cluster stays in it.
+    /// The way to initialize an empty disk. A disk that already belongs to a cluster stays in it.
     pub begin: Begin,
-    /// What an acknowledgement promises.
+    /// The durability that an acknowledgement guarantees.
     pub durability: Durability,
-    /// How much of its log the node keeps. Nobody has to change that: the simulator does, so that snapshots take the place of logs in runs of a minute.
+    /// The amount of log that the node keeps. There is no need to change it. The simulator does, so that snapshots replace logs in runs of one
+    /// minute.
     pub log: LogSizes,
     /// The time after which erased data has left this node's log and snapshots.
     pub erase_within: Duration,
-    /// What a read at a leader rests on.
+    /// The mechanism that keeps reads at a leader linearizable.
     pub reads: Reads,
-    /// How fast the cluster notices that a node is gone: the same on all nodes.
+    /// The timeouts that determine how fast the cluster detects a failed node. They are the same on all nodes.
     pub timing: Timing,
     /// Whether the well-known key lets everybody in: a node does not enter a cluster where it is otherwise. `None`: it enters either.
     pub is_open: Option<bool>,
@@ -31,15 +32,15 @@ pub struct Config {
     pub level: Level,
     /// Name of the node, in the names of its actors: unique in the process.
     pub node: String,
-    /// Where other nodes reach this one.
+    /// The address at which other nodes reach this node.
     pub peer_address: String,
-    /// Where its HTTP interface is reached, for those who ask where a node is.
+    /// The address of this node's HTTP interface, given to callers that ask where a node is.
     pub http_address: String,
     /// Nodes of one zone fail together; replicas of a shard are spread over zones.
     pub zone: String,
 }
 
-/// What a read at a shard's leader rests on.
+/// The mechanism that keeps reads at a shard's leader linearizable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reads {
     /// A quorum has acknowledged the leader so lately that no other leads yet: costs nothing, and counts on clocks that run evenly.
@@ -49,7 +50,7 @@ pub enum Reads {
     Quorum,
 }
 
-/// How an empty disk begins.
+/// The way to initialize an empty disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Begin {
     /// With a new cluster of one node.
@@ -102,7 +103,7 @@ impl Config {
     }
 }
 
-/// What an acknowledgement promises.
+/// The durability that an acknowledgement guarantees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// The entry is synced: it outlives a power cut.
@@ -111,7 +112,7 @@ pub enum Durability {
     Memory,
 }
 
-/// How much of a log is kept, and in what pieces. In bytes.
+/// The amount of log to keep and the size of its pieces, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSizes {
     /// A segment is closed before a batch would take it past this.

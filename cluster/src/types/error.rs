@@ -1,4 +1,4 @@
-//! Why a call to the cluster failed, and what is known of its effect.
+//! Errors of calls to the cluster, and what is known about their effect.
 
 use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
@@ -7,7 +7,7 @@ use proffer_engine::model::quotas::ShardTable;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
 
-/// What is known of the effect of a call that failed.
+/// The known effect of a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It took effect wholly.
@@ -18,7 +18,7 @@ pub enum Outcome {
     Unknown,
 }
 
-/// Why a call failed.
+/// The reason why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The catalogue refused a change.
@@ -53,21 +53,21 @@ pub enum Error {
     /// Too much is waiting.
     #[error("too many calls are waiting; try again in {retry_after_ms} ms")]
     Overloaded {
-        /// When it may be worth trying again.
+        /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
     },
     /// The node (or the part of it that is needed) is not ready.
     #[error("not ready: {reason}")]
     Unavailable {
-        /// Why.
+        /// The reason why it is not ready.
         reason: String,
-        /// When it may be worth trying again.
+        /// Suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
     },
     /// Another node leads what the call is about, or nobody does for the moment: nothing was done.
     #[error("not led here: {reason}")]
     NotLed {
-        /// What is not led.
+        /// A description of what this node does not lead.
         reason: String,
     },
     /// The deadline passed before the call was begun.
@@ -79,20 +79,20 @@ pub enum Error {
     /// A bulk write was not applied wholly.
     #[error("applied {applied} of {asked}: {cause}")]
     Partial {
-        /// How many items are known to be applied: any, not the first ones.
+        /// Number of items known to be applied. They are not necessarily the first ones.
         applied: usize,
-        /// How many were asked for.
+        /// Number of items requested.
         asked: usize,
         /// Items that were refused, by their index in what was asked, each with its reason. The rest was not tried, or it is not
         /// known what became of it.
         refused: Vec<(usize, Error)>,
-        /// Why not all were: what a retry can cure, if there is such a reason, else the first refusal.
+        /// The reason why not all items were applied: a retryable error if there is one, otherwise the first refusal.
         cause: Box<Error>,
     },
     /// The customer's profile was merged into another: nothing was done, ask about that one.
     #[error("the profile was merged into {:?}", into.0)]
     Moved {
-        /// Whose.
+        /// The customer whose profile it was merged into.
         into: CustomerId,
     },
     /// Two profiles cannot be merged; says why.
@@ -137,7 +137,7 @@ impl Error {
         }
     }
 
-    /// What is known of the effect.
+    /// Returns what is known about the call's effect.
     pub fn outcome(&self) -> Outcome {
         match self {
             Error::Unknown => Outcome::Unknown,
@@ -206,7 +206,7 @@ impl Error {
     }
 }
 
-/// Why a node could not start.
+/// The reason why a node could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration contradicts itself or what is stored.
@@ -215,23 +215,23 @@ pub enum StartError {
     /// The log or a snapshot cannot be read.
     #[error("cannot recover {what}: {reason}")]
     Recovery {
-        /// Which part.
+        /// The part that cannot be read.
         what: String,
-        /// Why.
+        /// The reason why it cannot be read.
         reason: String,
     },
     /// The cluster did not let the node in.
     #[error("cannot join: {reason}")]
     Join {
-        /// Why.
+        /// The reason why the node was not admitted.
         reason: String,
     },
     /// An actor did not start.
     #[error("cannot start {what}: {reason}")]
     Spawn {
-        /// Which.
+        /// The actor.
         what: String,
-        /// Why.
+        /// The reason why it did not start.
         reason: String,
     },
 }

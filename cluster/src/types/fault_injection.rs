@@ -29,14 +29,14 @@ pub enum InjectedFault {
     TimeFromLocalClock,
     /// A leader that has not heard from the others for long goes on reading.
     ReadsWithoutLease,
-    /// A replica whose log is rotten begins anew under the id that it had, and nobody asks how far it had come. (Planted in three places: each
-    /// makes up for the other.)
+    /// A replica with a corrupt log starts over under its old id, and its earlier progress is not checked. (Injected in three places, because each
+    /// compensates for the others.)
     ReplicaIdReused,
     /// Only the node that leads a shard keeps what the ledger gave it.
     EscrowPerNode,
     /// Shards are told of units before the ledger has given them away.
     AddBeforeSubtract,
-    /// What shards and ledger tell each other is said once, and never again.
+    /// Messages between shards and ledger are sent once and never repeated.
     SaidOnce,
 }
 

@@ -6,28 +6,28 @@ use bincode::{Decode, Encode};
 use proffer_engine::time::Span;
 use siphasher::sip::SipHasher13;
 
-/// What a cluster is created with.
+/// The parameters that a cluster is created with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Founding {
     /// Key of the routing hash.
     pub secret: [u8; 16],
     /// Number of shards.
     pub shards: u16,
-    /// How it came out of a backup, if it did: beside the one that the backup was taken of it is another cluster.
+    /// The restore that created this cluster from a backup, if any. A restored cluster is distinct from the one that the backup was taken from.
     pub restored: Option<Restored>,
 }
 
-/// How a cluster came out of a backup, the last time.
+/// The most recent restore of a cluster from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Restored {
     /// Drawn then.
     pub number: u64,
-    /// What was done in this time is lost: since the backup was taken, until it was restored.
+    /// The time from taking the backup until restoring it. Changes made in this time are lost.
     pub lost: Span,
 }
 
 impl Founding {
-    /// Of a cluster that begins with nothing.
+    /// Creates the parameters of a new, empty cluster.
     pub fn new(secret: [u8; 16], shards: u16) -> Self {
         Founding { secret, shards, restored: None }
     }

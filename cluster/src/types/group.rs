@@ -5,7 +5,7 @@ use std::fmt;
 use bincode::{Decode, Encode};
 use proffer_engine::keys::ShardId;
 
-/// Which group.
+/// Identifies a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Group {
     /// Catalogue, ledger and roster.

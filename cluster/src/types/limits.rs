@@ -20,9 +20,9 @@ pub const LOG_SEGMENT_BYTES_MAX: u64 = 2 * LOG_SEGMENT_BYTES;
 pub const LOG_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An idle writer marks what it synced after this long: half of the 10 ms promised, so that the promise holds.
 pub const LOG_IDLE_MARK_MS: u64 = 5;
-/// How often a full disk is tried for room, in milliseconds.
+/// Interval between checks of a full disk for free space, in milliseconds.
 pub const LOG_FULL_PROBE_MS: u64 = 1_000;
-/// How much room there has to be then.
+/// Free space that the check of a full disk requires, in bytes.
 pub const LOG_PROBE_BYTES: usize = ENTRY_BYTES_MAX;
 /// Largest payload of a group's state record (a Raft vote and the like). Every segment begins with all of them.
 pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
@@ -47,23 +47,23 @@ pub const FILE_NAME_BYTES_MAX: usize = 100;
 pub const SHARD_WAITING_MAX: usize = 256;
 /// Most calls of one shard that are admitted and not answered yet, whatever they wait for.
 pub const SHARD_OPEN_MAX: usize = 4_096;
-/// How often calls that nobody waits for any more are dropped, in milliseconds.
+/// Interval between sweeps that drop abandoned calls, in milliseconds.
 pub const WAITERS_SWEEP_MS: u64 = 1_000;
-/// How long a group's own commands wait after the log did not take one, in milliseconds.
+/// Delay of a group's internal commands after the log rejected one, in milliseconds.
 pub const OWN_RETRY_MS: u64 = 1_000;
 /// Most estimated work that may wait for one shard, in nanoseconds: 5 ms.
 pub const SHARD_WORK_NS_MAX: u64 = 5_000_000;
-/// What the estimate of one command starts with, in nanoseconds.
+/// Initial estimate of the work for one command, in nanoseconds.
 pub const WORK_NS_START: u64 = 20_000;
 /// Share of a shard's room that bulk writes may use, as a divisor.
 pub const BULK_SHARE_DIVISOR: usize = 4;
-/// How long a call waits before it looks again who leads its shard, if it hears nothing, in milliseconds.
+/// Time that a call waits before it looks up its shard's leader again, if it gets no update, in milliseconds.
 pub const PLACE_LOOK_MS: u64 = 20;
-/// What `Retry-After` says to a caller who was not admitted, in milliseconds.
+/// The `Retry-After` value for a caller that was not admitted, in milliseconds.
 pub const RETRY_AFTER_BUSY_MS: u64 = 50;
-/// What `Retry-After` says while a part is starting, in milliseconds.
+/// The `Retry-After` value while a component is starting, in milliseconds.
 pub const RETRY_AFTER_START_MS: u64 = 1_000;
-/// How long a bulk write waits before it asks a busy shard again, in milliseconds.
+/// Time that a bulk write waits before it retries a busy shard, in milliseconds.
 pub const BULK_WAIT_MS: u64 = 2;
 /// Calls decided in one batch before the mailbox is looked at again.
 pub const BATCH_REQUESTS_MAX: usize = 16;
@@ -73,18 +73,18 @@ pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
 /// Bytes added to each of the commands' own when an entry is made.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// How often a decision is made again because `apply` refused what it takes.
+/// Maximum number of times a decision is retried because `apply` refused the units that it takes.
 pub const CONTENTION_TRIES: u8 = 3;
-/// How often a call is proposed again because the leader changed or the log refused.
+/// Maximum number of times a call is proposed again because the leader changed or the log refused it.
 pub const PROPOSE_TRIES: u8 = 8;
-/// How many terms a generation of a group has before those of the next begin: more than elections can be held.
+/// Number of terms reserved for each generation of a group. It exceeds the number of elections that can be held.
 pub const TERMS_PER_GENERATION: u64 = 1 << 32;
-/// How long after the entry that begins a group anew a node may still have decided for the lost generation, in milliseconds: the rest of
-/// a lease, on clocks that differ.
+/// Time after the entry that starts a group's new generation in which a node may still have decided for the lost generation, in milliseconds. It
+/// covers the rest of a lease, with clock skew.
 pub const GENERATION_GRACE_MS: i64 = 5_000;
-/// How long a node is waited for that is asked what is left of a group, in milliseconds.
+/// Timeout for asking a node what remains of a group, in milliseconds.
 pub const SURVEY_MS: u64 = 1_000;
-/// Longest name of who wants a group begun anew.
+/// Maximum length of the name of the caller that requests a new generation of a group.
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 /// Longest wait of a decision for escrow, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
@@ -138,9 +138,9 @@ pub const META_OPEN_MAX: usize = 4_096;
 pub const META_OPEN_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The ledger's round: opening periods, sending again what was not confirmed, in milliseconds.
 pub const LEDGER_ROUND_MS: u64 = 1_000;
-/// The global accounts are summed up for whoever watches them at most once in so long, in milliseconds.
+/// Minimum interval between two summations of the global accounts for monitoring, in milliseconds.
 pub const HOLDINGS_KEPT_MS: u64 = 5_000;
-/// How long whoever watches waits for these sums, in milliseconds.
+/// Maximum time that monitoring waits for these sums, in milliseconds.
 pub const HOLDINGS_WAIT_MS: u64 = 200;
 /// Escrow totals in one entry or message.
 pub const ESCROW_MESSAGES_MAX: usize = 4_096;
@@ -160,23 +160,23 @@ pub const REMOVED_NODES_MAX: usize = 1_024;
 pub const SHARDS_MOVING_MAX: usize = 2;
 /// Shards whose leader alone is changed in one round of the planner.
 pub const LEADERS_MOVED_PER_ROUND: usize = 16;
-/// How often the placement is looked at, in milliseconds.
+/// Interval between checks of the placement, in milliseconds.
 pub const PLANNER_ROUND_MS: u64 = 200;
 /// A node that was not heard for so long is gone, as far as an operator who removes it is concerned, in milliseconds.
 pub const NODE_GONE_MS: u64 = 2_000;
-/// What a node holds that was not heard for so long is replaced while there is a quorum, in milliseconds.
+/// Time of silence after which a node's replicas are replaced, provided there is a quorum, in milliseconds.
 pub const REPLACE_AFTER_MS: u64 = 600_000;
 /// The most that one look adds to how long a node was not heard: a process that was stopped itself does not count that.
 pub const SILENCE_STEP_MS_MAX: u64 = 1_000;
-/// How soon it looks where nothing changes, in milliseconds.
+/// Interval between a group leader's membership checks while nothing changes, in milliseconds.
 pub const RECONCILE_IDLE_MS: u64 = 1_000;
-/// How soon it tells again what the meta group has not booked, in milliseconds.
+/// Delay before a group's leader resends a report that the meta group has not recorded, in milliseconds.
 pub const REPORT_AGAIN_MS: u64 = 500;
-/// How long new replicas of one group may keep those of others waiting, in milliseconds.
+/// Maximum time that new replicas of one group may keep new replicas of other groups waiting, in milliseconds.
 pub const CATCH_UP_MS_MAX: u64 = 60_000;
 /// Groups of a node that bring new replicas up to date at a time.
 pub const FILLING_MAX: usize = 2;
-/// How often a leader tries to hand over before it takes a pause.
+/// Number of attempts at a leadership transfer before the leader pauses.
 pub const HAND_OVER_TRIES: usize = 2;
 /// Wait between those tries, in milliseconds.
 pub const HAND_OVER_RETRY_MS: u64 = 20;
@@ -184,50 +184,50 @@ pub const HAND_OVER_RETRY_MS: u64 = 20;
 pub const ZONE_BYTES_MAX: usize = 64;
 /// Most shards of a cluster.
 pub const SHARDS_MAX: u16 = 256;
-/// How often the sides of a budget that do not fit together are read again.
+/// Maximum number of reads of a budget while its ledger side and its shard sides are inconsistent.
 pub const BUDGET_READS_MAX: usize = 16;
 /// A shard that has counted this part of what is left of a soft cap says so at once: four to each shard of a usual cluster.
 pub const SOFT_SHARES: u64 = 64;
-/// How often a change that lowered a limit looks whether the shards have given enough back.
+/// Maximum number of times a change that lowered a limit checks whether the shards have returned enough units.
 pub const OVER_READS_MAX: usize = 10;
 /// Wait between those looks, in milliseconds.
 pub const OVER_READ_MS: u64 = 5;
-/// How long an answer to a change of the catalogue waits for shards to have heard of their totals, in milliseconds.
+/// Maximum time that the response to a catalogue change waits for the shards to receive their totals, in milliseconds.
 pub const SHARDS_TOLD_MS: u64 = 300;
-/// How soon a shard is told again what it did not confirm, in milliseconds.
+/// Delay before a message that a shard did not confirm is resent, in milliseconds.
 pub const TELL_SHARDS_AGAIN_MS: u64 = 50;
-/// How often it is looked whether snapshots are due, in milliseconds.
+/// Interval between checks for due snapshots, in milliseconds.
 pub const SNAPSHOT_ROUND_MS: u64 = 1_000;
-/// How often a draining node looks whether it is idle, in milliseconds.
+/// Interval at which a draining node checks whether it is idle, in milliseconds.
 pub const DRAIN_POLL_MS: u64 = 5;
 /// Profiles and accounts that have fallen due and are seen to by one entry.
 pub const TICK_DUE_MAX: usize = 2_048;
-/// How often a decision is made again because an offer in it was excluded before the answer left the node.
+/// Maximum number of times a decision is retried because one of its offers was excluded before the response left the node.
 pub const EXCLUDED_TRIES: u8 = 3;
 /// Commands queued and not yet proposed: beyond, callers wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
-/// How soon a call that needs a newer catalogue looks again, in milliseconds.
+/// Delay before a call that needs a newer catalogue checks again, in milliseconds.
 pub const BEHIND_MS: u64 = 5;
 /// Bytes of a replica's newest entries that stay decoded in memory beside those that are not durable yet.
 pub const RECENT_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes of entries in one message to a follower (one entry goes whatever its size).
 pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
-/// How long the news that a shard's entries are committed wait for the next entries to go with, in milliseconds: nobody reads at a
-/// follower, and heartbeats bring them too.
+/// Time that a shard's commit notification waits to be sent with the next entries, in milliseconds. Followers serve no reads, and heartbeats carry
+/// the notification too.
 pub const COMMIT_NEWS_MS: u64 = 20;
 /// Writes of one replica that may wait for its writer.
 pub const APPENDS_WAITING_MAX: usize = 256;
 /// Bytes of a snapshot in one message.
 pub const SNAPSHOT_PART_BYTES_MAX: usize = 256 * 1024;
-/// So many customers of a shard are listed at a time, and those of the part of it in which they are reached.
+/// Page size for listing the customers of a shard. A page also includes the rest of the part of the shard in which this number is reached.
 pub const CUSTOMERS_PAGE: usize = 1_000;
-/// How fast snapshots leave a node, all together: half of what a gigabit carries.
+/// Maximum combined rate at which a node sends snapshots: half the bandwidth of a gigabit link.
 pub const SNAPSHOT_SEND_BYTES_PER_S: usize = 64 * 1024 * 1024;
 /// Longest wait for the answer to a part of a snapshot, the last of which installs it, in milliseconds.
 pub const SNAPSHOT_INSTALL_MS: u64 = 10_000;
 /// Log bytes of a group since its newest snapshot below which another is not worth writing: a start replays them in no time.
 pub const SNAPSHOT_WORTH_BYTES: u64 = 512;
-/// How soon a leader whose lease has run out looks whether it has another, in milliseconds.
+/// Delay before a leader whose lease has expired checks for a new one, in milliseconds.
 pub const LEASE_RETRY_MS: u64 = 10;
 
 /// Largest frame on the control lane of two nodes. What is larger goes on the bulk lane, so that nothing stands long before a
@@ -239,7 +239,7 @@ pub const PEER_BULK_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const PEER_FRAME_OVERHEAD_BYTES: usize = 256;
 /// Largest frame before two nodes know each other.
 pub const PEER_HELLO_BYTES_MAX: usize = PEER_ABOUT_BYTES_MAX + 1_024;
-/// What the layer above may say of itself in a hello.
+/// Maximum size of the upper layer's self-description in a hello.
 pub const PEER_ABOUT_BYTES_MAX: usize = 16 * 1024;
 /// Longest address of a node.
 pub const PEER_ADDRESS_BYTES_MAX: usize = 256;
@@ -263,29 +263,29 @@ pub const PEER_CALLS_OPEN_MAX: usize = 512;
 pub const PEER_CALLS_OPEN_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Refusals that wait to be written: a peer that asks on and does not read them is disconnected.
 pub const PEER_REFUSALS_WAITING_MAX: usize = 1_024;
-/// Connections that other nodes (or whoever finds the port) have open at a time.
+/// Maximum number of open inbound connections, from other nodes or from anything else that finds the port.
 pub const PEER_CONNECTIONS_MAX: usize = 1_024;
-/// Of those, connections that have not said yet who they are.
+/// Maximum number of inbound connections that have not identified themselves yet.
 pub const PEER_STRANGERS_MAX: usize = 128;
 /// Nodes remembered with their disk and boots.
 pub const PEER_NODES_SEEN_MAX: usize = 1_024;
-/// What a stranger may go on sending before it is left, so that it can read why.
+/// Maximum number of bytes read from a rejected peer before the connection is closed. Reading them lets the peer receive the reason.
 pub const PEER_STRANGER_BYTES_MAX: usize = 64 * 1024;
-/// How long it is listened to, in milliseconds.
+/// Maximum time spent reading from a rejected peer, in milliseconds.
 pub const PEER_STRANGER_MS: u64 = 500;
 /// Time between two warnings about refused connections, in milliseconds.
 pub const PEER_WARNING_MS: u64 = 60_000;
 /// Wait after a connection could not be accepted, in milliseconds.
 pub const PEER_ACCEPT_PAUSE_MS: u64 = 20;
-/// How long a start waits for groups to be led while nothing can be written, in milliseconds; then it says what is missing.
+/// Maximum time that startup waits for group leaders while nothing can be written, in milliseconds. The node then reports what is missing.
 pub const START_IN_TROUBLE_MS: u64 = 10_000;
-/// How long a catalogue lease is, in milliseconds (docs/adr/0013).
+/// Duration of a catalogue lease, in milliseconds (docs/adr/0013).
 pub const LEASE_MS: u32 = 2_000;
-/// How often a node renews it, in milliseconds.
+/// Interval at which a node renews its catalogue lease, in milliseconds.
 pub const LEASE_RENEW_MS: u64 = 300;
-/// How soon a node that was granted nothing asks again, in milliseconds.
+/// Delay before a node that was granted no lease asks again, in milliseconds.
 pub const LEASE_ASK_AGAIN_MS: u64 = 20;
-/// How long a call waits for a node's lease that has run out, in milliseconds: a renewal is asked for at once.
+/// Maximum time that a call waits when the node's lease has expired, in milliseconds. A renewal is requested at once.
 pub const LEASE_WAIT_MS: u64 = 250;
 /// Fences that are told apart in what was granted to one node.
 pub const LEASE_FENCES_MAX: usize = 16;
@@ -295,35 +295,35 @@ pub const CLOCK_OFF_MS: i64 = 1_000;
 pub const LEASE_REQUESTS_MAX: usize = 4_096;
 /// Longest wait for the answer to a renewal before another is asked for, in milliseconds.
 pub const LEASE_ANSWER_MS: u64 = 600;
-/// How often it is looked whether a revision is in force everywhere, beside when a node reports, in milliseconds.
+/// Interval between checks whether a revision is in force on all nodes, in milliseconds. The check also runs when a node reports.
 pub const LEASE_LOOK_MS: u64 = 100;
-/// How often it is said at most that the leader's clock is wrong, in milliseconds.
+/// Minimum interval between warnings that the leader's clock is wrong, in milliseconds.
 pub const CLOCK_WARNING_MS: u64 = 60_000;
 
-/// How long the answer to a change waits for it to be in force also where it was asked for, in milliseconds: that node may be cut off
-/// from the catalogue's leader.
+/// Maximum time that the response to a change waits for the change to be in force on the node that received the request, in milliseconds. That node
+/// may be cut off from the catalogue's leader.
 pub const CHANGED_HERE_MS: u64 = 500;
-/// How long a node that ends tries to hand over what it leads, in milliseconds.
+/// Maximum time that a stopping node spends transferring its leaderships, in milliseconds.
 pub const STEP_DOWN_MS_MAX: u64 = 2_000;
 /// Entries that a replica may lack to be handed the leadership: they reach it while nothing new is proposed.
 pub const HAND_OVER_ENTRIES_MAX: u64 = 256;
 /// Largest part of a change of the catalogue that goes to its leader at a time.
 pub const CHANGE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// How often a node looks whether it holds the replicas that it should, if it hears of no change, in milliseconds.
+/// Interval at which a node checks that it hosts the replicas it should, unless it is notified of a change, in milliseconds.
 pub const HOSTING_ROUND_MS: u64 = 60_000;
-/// How long it waits after that failed, in milliseconds.
+/// Delay before a node retries a failed check of its hosted replicas, in milliseconds.
 pub const HOSTING_RETRY_MS: u64 = 1_000;
-/// How often the leader of a group looks whether its members are as they should be, in milliseconds.
+/// Interval at which a group's leader checks that the group has the intended members, in milliseconds.
 pub const RECONCILE_MS: u64 = 50;
 /// A node that has been there for so long without a break, in milliseconds, may be handed a leadership that it does not have to get.
 pub const SETTLED_MS: u64 = 2_000;
 /// Entries that a replica may lack when it is made a voter.
 pub const CAUGHT_UP_ENTRIES: u64 = 64;
-/// How long a node that starts waits for somebody to lead each shard, in milliseconds.
+/// Maximum time that a starting node waits for every shard to have a leader, in milliseconds.
 pub const START_UNLED_MS_MAX: u64 = 10_000;
-/// How often a node looks whether it leads something else than before, in milliseconds.
+/// Interval at which a node checks whether the set of groups it leads has changed, in milliseconds.
 pub const GOSSIP_POLL_MS: u64 = 10;
-/// How often a node tells the others what it leads when nothing changes, in milliseconds.
+/// Interval at which a node announces the groups it leads while nothing changes, in milliseconds.
 pub const GOSSIP_INTERVAL_MS: u64 = 250;
 /// After so long without a word of a node, in milliseconds, nothing is known of what it leads.
 pub const GOSSIP_SILENT_MS: u64 = 1_000;
@@ -331,26 +331,27 @@ pub const GOSSIP_SILENT_MS: u64 = 1_000;
 pub const GOSSIP_UNLINKED_MS: u64 = 300;
 /// The same of one that only others hear: its words have two rounds to come.
 pub const RUMOURS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
-/// How often a replica tells its node what it has counted for learning, in milliseconds.
+/// Interval at which a replica reports its counts for learning to its node, in milliseconds.
 pub const EVIDENCE_POST_MS: u64 = 200;
-/// How long a node waits at least before it adds up again what shards have counted, in milliseconds.
+/// Minimum interval at which a node sums up the shards' counts, in milliseconds.
 pub const LEARN_MERGE_MS: u64 = 50;
-/// How often a node asks the others what they know of that, in milliseconds. With the two above: within a second it is known everywhere.
+/// Interval at which a node asks the other nodes for their counts, in milliseconds. Together with the two intervals above, a count reaches every node
+/// within a second.
 pub const LEARN_ASK_MS: u64 = 250;
 /// Bytes of tallies in an answer where heartbeats go too.
 pub const LEARN_CONTROL_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of tallies in an answer elsewhere. Of a shard that has more, what is counted of groups of customers is left out, a tenant after the
 /// other: eleven tenants that are full of it find room. Of one whose offers alone are more, 350,000 of them, other nodes learn nothing.
 pub const LEARN_BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How often a node looks for merges of profiles that are not over, in milliseconds.
+/// Interval at which a node looks for unfinished profile merges, in milliseconds.
 pub const MERGES_ROUND_MS: u64 = 250;
 /// Merges that it goes on with at a time.
 pub const MERGES_AT_ONCE: usize = 64;
 /// Longest time that one request of the cluster's own takes on its way, in milliseconds; it is made again.
 pub const DELIVERY_MS: u64 = 2_000;
-/// How often a node that wants to join asks again, in milliseconds.
+/// Interval between the requests of a node that wants to join, in milliseconds.
 pub const JOIN_RETRY_MS: u64 = 500;
-/// How long it asks before it gives up, in milliseconds.
+/// Time after which a node gives up trying to join, in milliseconds.
 pub const JOIN_MS_MAX: u64 = 60_000;
 /// Nodes start one after the other. For this long, a peer that cannot be reached is no cause for a warning.
 pub const PEER_START_GRACE_MS: u64 = 10_000;
@@ -360,13 +361,13 @@ pub const STEP_DOWN_AFTER_MS: u64 = 500;
 pub const FENCE_LACKING_MS: u64 = 500;
 /// The same of any other revision: compiling one takes its time, and not the same on every node.
 pub const REVISION_LACKING_MS: u64 = 3_000;
-/// How often it looks, in milliseconds.
+/// Interval at which a node checks whether it must step down, in milliseconds.
 pub const STEP_DOWN_POLL_MS: u64 = 100;
 
 /// Entries of a log that are looked through at a time, from its end, for the group's configuration.
 pub const SURVEY_ENTRIES: u64 = 1_024;
 
-/// How often a node tells the others how far its replicas have come, in milliseconds.
+/// Interval at which a node reports the progress of its replicas to the other nodes, in milliseconds.
 pub const REACH_TELL_MS: u64 = 1_000;
 /// Every so many of these rounds what the others told is written down.
 pub const REACHES_KEPT_EVERY: u64 = 10;
@@ -375,27 +376,27 @@ pub const REACHES_MAX: usize = 16_384;
 
 /// Longest that a quorum is asked whether a replica leads, in milliseconds; it is asked again.
 pub const CONFIRM_MS_MAX: u64 = 1_000;
-/// For how long a replica keeps its state as it stood after a mark: whoever compares replicas asks at once.
+/// Time for which a replica keeps its state as of a mark. A comparison of replicas asks for that state at once.
 pub const MARK_KEPT_MS: u64 = 30_000;
-/// How long all replicas of a group may take to get to a mark and say what they hold there.
+/// Timeout for all replicas of a group to reach a mark and report their state at it.
 pub const COMPARE_MS: u64 = 10_000;
-/// What every node is asked about itself is answered within this.
+/// Timeout for each node to answer a query about its own condition.
 pub const CONDITION_MS: u64 = 2_000;
-/// So many groups are compared at a time: each node encodes its states of them.
+/// Number of groups compared concurrently. Each node encodes its state of each of them.
 pub const COMPARED_AT_ONCE: usize = 4;
 /// Less than this is too little room on a disk: snapshots are written beside the older ones.
 pub const DISK_LOW_BYTES: u64 = 1 << 30;
 /// Units that are on their way between ledger and a shard for so long are stranded.
 pub const STRANDED_MS: u64 = 2_000;
-/// So many grants that were not seen are looked at.
+/// Maximum number of unacknowledged grants that are examined.
 pub const UNSEEN_GRANTS_MAX: usize = 1_000;
 /// For how long the ledger books nothing that shards give back while a backup is taken, at most: all groups are cut within it.
 pub const BACKUP_HOLD_MS: u64 = 2_000;
-/// For how long a node keeps what it has cut for a backup: whoever takes it fetches everything within it.
+/// Time for which a node keeps the snapshot it took for a backup. The backup must fetch everything within this time.
 pub const BACKUP_KEPT_MS: u64 = 600_000;
-/// How many bytes of it are fetched at a time; one piece may be larger.
+/// Number of bytes of a backup fetched in one batch. A single piece may be larger.
 pub const BACKUP_BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// How long one fetching of these may take.
+/// Timeout for fetching one batch of a backup.
 pub const BACKUP_BATCH_MS: u64 = 30_000;
 /// Steps of merges that were taken this much before a backup may be missing in a part of it: clocks of leaders differ.
 pub const BACKUP_MERGES_MS: i64 = 10_000;

@@ -1,4 +1,4 @@
-//! Which shard a profile lives in: a function of the cluster's secret, tenant and customer, the same for ever.
+//! Maps a profile to its shard. The mapping is a function of the cluster's secret, the tenant and the customer, and never changes.
 
 use std::hash::Hasher;
 
@@ -29,7 +29,7 @@ impl Router {
         std::array::from_fn(|index| if index < 8 { low[index] } else { high[index - 8] })
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     pub fn shards(&self) -> u16 {
         self.shards
     }

@@ -1,4 +1,4 @@
-//! How fast a cluster notices that one of its nodes is gone.
+//! Timing profiles, which determine how fast a cluster detects a failed node.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub enum Timing {
 }
 
 impl Timing {
-    /// How often a leader that has nothing to say shows that it is there, in milliseconds.
+    /// Returns the interval between heartbeats of an idle leader, in milliseconds.
     pub const fn heartbeat_ms(self) -> u64 {
         match self {
             Timing::Fast => 50,
@@ -58,7 +58,7 @@ impl Timing {
         self.longest_election().max(Timing::Fast.read_lease()).max(Timing::Slow.read_lease())
     }
 
-    /// Why a node that runs with `other` is not one of those that run with this profile.
+    /// Returns the message that explains why a node with the profile `other` cannot join nodes with this profile.
     pub(crate) fn unlike(self, other: Timing) -> String {
         format!(
             "it runs with timing profile {other}, this cluster's nodes with {self}: start all with the same --timing"

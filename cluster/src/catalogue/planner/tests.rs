@@ -89,7 +89,7 @@ impl World {
         panic!("it goes on and on: {:?}", next(&self.roster, &self.silent));
     }
 
-    /// What holds once nothing is left to do.
+    /// Checks the invariants that hold once no work is left.
     fn check(&self) {
         let taking: BTreeSet<u64> =
             self.nodes().into_iter().filter(|node| takes(&self.roster, &self.silent, *node)).collect();

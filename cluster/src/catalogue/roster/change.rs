@@ -1,5 +1,5 @@
-//! What entries do to the roster. Each change is made wholly, or refused with words and not at all: whoever calls keeps the roster as it
-//! was then.
+//! Applies log entries to the roster. Each change is either made completely or refused with a reason. After a refusal the caller keeps the previous
+//! roster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -284,7 +284,7 @@ impl GroupRecord {
     }
 }
 
-/// Why a node that can one feature level is not of a cluster that is at another.
+/// Returns the reason for refusing a node that supports only level `can` in a cluster at feature level `at`.
 pub(crate) fn too_old(can: Level, at: Level) -> String {
     format!("the cluster is at feature level {at}, and this release can {can}: upgrade it")
 }

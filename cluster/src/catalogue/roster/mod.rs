@@ -1,5 +1,5 @@
-//! Who is where (docs/adr/0012): the nodes of the cluster, the replicas on them, and for each group which of these are its members
-//! and which should be. A pure part of the meta group's state; only its entries change it.
+//! The roster (docs/adr/0012): the nodes of the cluster, the replicas on them, and the current and target members of each group. It is a pure part of
+//! the meta group's state; only that group's entries change it.
 //!
 //! `change` and `recover` are what they do to it, `stored` its bytes.
 
@@ -20,27 +20,27 @@ use proffer_engine::time::Timestamp;
 use crate::types::group::Group;
 use crate::types::limits::TERMS_PER_GENERATION;
 
-/// What a node says of itself when it joins and at each start.
+/// The description that a node gives of itself when it joins and at each start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct NodeInfo {
     /// Its disk: no two disks have the same id.
     pub disk: u128,
     /// Starts of the disk so far.
     pub boots: u64,
-    /// Where other nodes reach it, as `host:port`; empty while it is alone and nobody needs to.
+    /// The address for other nodes, as `host:port`. Empty while the node is alone and needs none.
     pub peer_address: String,
-    /// Where channels reach it, as `host:port`; empty as above.
+    /// The address for channels, as `host:port`. Empty in the same case as above.
     pub http_address: String,
     /// Nodes of one zone fail together. May be empty.
     pub zone: String,
 }
 
-/// What is meant to become of a node.
+/// The intended state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum NodeStanding {
     /// It holds replicas and leads.
     Up,
-    /// What it holds goes elsewhere, if there is an elsewhere.
+    /// The node's replicas move to other nodes, if there are any to take them.
     Draining,
     /// It goes for good.
     Removing,
@@ -49,16 +49,16 @@ pub enum NodeStanding {
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct NodeRecord {
-    /// What it said at its last start.
+    /// The description that the node gave at its last start.
     pub info: NodeInfo,
-    /// What is meant to become of it.
+    /// The intended state of the node.
     pub standing: NodeStanding,
 }
 
 /// One placing of a group on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ReplicaRecord {
-    /// Of which group.
+    /// The replica's group.
     pub group: Group,
     /// On which node.
     pub node: u64,
@@ -67,9 +67,9 @@ pub struct ReplicaRecord {
 /// Replicas of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Members {
-    /// Those that vote.
+    /// The replicas that vote.
     pub voters: BTreeSet<u64>,
-    /// Those that are sent everything and do not vote.
+    /// The replicas that receive all entries and do not vote.
     pub learners: BTreeSet<u64>,
 }
 
@@ -90,13 +90,13 @@ impl Members {
 pub struct GroupRecord {
     /// As its leader last reported them.
     pub now: Members,
-    /// Where that configuration stands in the group's log; `None` while none was reported.
+    /// The position of that configuration in the group's log; `None` while none was reported.
     pub at: Option<Position>,
     /// As they should be, where that differs.
     pub target: Option<Members>,
-    /// How often the target was changed.
+    /// Number of times the target was changed.
     pub targets: u64,
-    /// Of which of these the leader knew that last reported.
+    /// The value of `targets` that the last reporting leader knew.
     pub heard: u64,
     /// The node that should lead.
     pub leader: Option<u64>,
@@ -105,59 +105,59 @@ pub struct GroupRecord {
 }
 
 impl GroupRecord {
-    /// What the members are meant to be.
+    /// Returns the intended members.
     pub fn meant(&self) -> &Members {
         self.target.as_ref().unwrap_or(&self.now)
     }
 }
 
-/// What a group's leader reports: a committed configuration with one set of voters.
+/// The report of a group's leader: a committed configuration with one set of voters.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Configured {
-    /// Of which group.
+    /// The reporting group.
     pub group: Group,
     /// Its members.
     pub members: Members,
-    /// Where the configuration stands in the group's log.
+    /// The position of the configuration in the group's log.
     pub at: Position,
-    /// Which target the leader knew before it read the configuration: [`GroupRecord::targets`].
+    /// The target that the leader knew before it read the configuration: [`GroupRecord::targets`].
     pub targets: u64,
 }
 
-/// What is left of a group whose majority was lost for good, as it was found: what it begins anew with.
+/// The surviving state of a group that permanently lost its majority, as it was found. The new generation starts from it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Recover {
-    /// Which group.
+    /// The group to recover.
     pub group: Group,
-    /// Which generation begins: one more than there was. The one that the cluster was founded with is 0.
+    /// The new generation: the previous one plus one. The cluster is founded with generation 0.
     pub generation: u64,
     /// The replica whose log goes furthest of those that were found.
     pub survivor: u64,
-    /// Where its log ends.
+    /// The last position in the survivor's log.
     pub last: Position,
-    /// Who wants it: an API key's id, and its tenant.
+    /// The requester: an API key's id, and its tenant.
     pub by: String,
 }
 
 /// One node with what lies on its disk: all that is left of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SurvivingReplica {
-    /// Which node.
+    /// The node's id.
     pub(crate) node: u64,
-    /// Of each group the replica that lies there, and where its log ends.
+    /// For each group, the replica on that node and the last position in its log.
     pub(crate) found: BTreeMap<Group, (u64, Position)>,
-    /// Who wants it.
+    /// The requester.
     pub(crate) by: String,
 }
 
-/// How a group came to its generation.
+/// The recovery that started a group's current generation.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Recovery {
-    /// What was found, and who wanted it.
+    /// The surviving state that was found, and the requester.
     pub of: Recover,
     /// The replica that began it, beside the survivor. All replicas of this generation have ids from this one up, all earlier ones lower ids.
     pub founder: u64,
-    /// When, in cluster time.
+    /// Time of the recovery, in cluster time.
     pub at: Timestamp,
     /// The revision of the entry. It is a fence: who decides has applied it.
     pub revision: Revision,
@@ -182,13 +182,13 @@ pub struct Roster {
     recovered: BTreeMap<Group, Recovery>,
     /// The feature level that the cluster is at.
     level: Level,
-    /// What nodes can beyond the first level.
+    /// The highest feature level of each node that supports more than the first.
     able: BTreeMap<u64, Level>,
     last_id: u64,
 }
 
 impl Roster {
-    /// Of a cluster at this feature level, of which no node is known yet.
+    /// Creates a roster with no nodes, for a cluster at this feature level.
     pub(super) fn at_level(level: Level) -> Self {
         Roster { level, ..Roster::default() }
     }
@@ -243,12 +243,12 @@ impl Roster {
         })
     }
 
-    /// Where a replica lives.
+    /// Returns the node that hosts a replica.
     pub fn node_of(&self, replica: u64) -> Option<u64> {
         self.replicas.get(&replica).map(|record| record.node)
     }
 
-    /// Where replicas live; one that has left is nowhere.
+    /// Returns the nodes that host these replicas. Replicas that have left are skipped.
     pub fn nodes_of(&self, replicas: &BTreeSet<u64>) -> BTreeSet<u64> {
         replicas.iter().filter_map(|replica| self.node_of(*replica)).collect()
     }
@@ -269,22 +269,22 @@ impl Roster {
         self.groups.get(&group)
     }
 
-    /// Groups that were begun anew, each with how it came to the generation that it is of.
+    /// Returns the recovered groups, each with the recovery that started its current generation.
     pub fn recoveries(&self) -> impl Iterator<Item = (Group, &Recovery)> {
         self.recovered.iter().map(|(group, recovery)| (*group, recovery))
     }
 
-    /// How a group came to its generation; `None` while it is of the first.
+    /// Returns the recovery that started a group's current generation; `None` while the group is in its first generation.
     pub fn recovery(&self, group: Group) -> Option<&Recovery> {
         self.recovered.get(&group)
     }
 
-    /// Which generation a group is of.
+    /// Returns a group's current generation.
     pub fn generation(&self, group: Group) -> u64 {
         self.recovery(group).map_or(0, |recovery| recovery.of.generation)
     }
 
-    /// Whether a group was begun anew, and nobody has led it since.
+    /// Whether a group was recovered and has had no leader since.
     pub fn is_unborn(&self, group: Group) -> bool {
         self.recovered.contains_key(&group) && self.group(group).is_some_and(|record| record.at.is_none())
     }

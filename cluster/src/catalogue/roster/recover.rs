@@ -1,4 +1,4 @@
-//! A group whose majority was lost for good begins anew with one replica, in place of all it had.
+//! Recovery of a group that permanently lost its majority: one new replica replaces all its replicas.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::types::group::Group;
 use crate::types::limits::{RECOVERED_BY_BYTES_MAX, REMOVED_NODES_MAX};
 
 impl Roster {
-    /// Begins a group anew: a new replica beside the survivor is all it has, and every other has left.
+    /// Starts a new generation of a group. Its only member is a new replica on the survivor's node; all other replicas have left.
     pub(crate) fn recover(&mut self, recover: &Recover, at: Timestamp, revision: Revision) -> Result<(), String> {
         if recover.group == Group::Meta {
             return Err("the catalogue is not begun anew by an entry of its own".to_owned());
@@ -33,7 +33,7 @@ impl Roster {
         self.recovered.insert(group, Recovery { of: recover.clone(), founder, at, revision });
     }
 
-    /// One node is all that is left of the cluster, and begins every group anew. The others' disks never come back.
+    /// Starts a new generation of every group on the only surviving node of the cluster. The other nodes' disks never rejoin.
     pub(in crate::catalogue) fn begin_alone(
         &mut self,
         surviving: &SurvivingReplica,
@@ -70,7 +70,7 @@ impl Roster {
         Ok(())
     }
 
-    /// The survivor's node, if the group may be begun anew from it.
+    /// Returns the survivor's node, if the group may be recovered from it.
     ///
     /// # Errors
     /// Why not.

@@ -16,7 +16,7 @@ enum Part {
     Group(Group, GroupRecord),
     Removed(u64, u128),
     Recovered(Group, Recovery),
-    /// Where it is not the first.
+    /// The feature level, if it is not the first.
     Level(Level),
     Able(u64, Level),
 }
@@ -28,7 +28,7 @@ enum StoredParts {
 }
 
 impl Roster {
-    /// How many parts there are.
+    /// Returns the number of parts.
     pub(crate) fn len(&self) -> u64 {
         let tables = [self.nodes.len(), self.replicas.len(), self.groups.len(), self.removed.len()];
         let later = [self.recovered.len(), usize::from(self.level > Level::FIRST), self.able.len()];

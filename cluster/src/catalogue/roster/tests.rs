@@ -1,4 +1,4 @@
-//! What entries do to the roster, and its bytes.
+//! Tests of how entries change the roster, and of its encoding.
 
 use proffer_engine::codec;
 use proffer_engine::keys::ShardId;
@@ -8,7 +8,7 @@ use super::*;
 use crate::storage::identity::{FIRST_REPLICA, FOUNDER};
 use crate::types::limits::REMOVED_NODES_MAX;
 
-/// What a node on this disk says at this start.
+/// Returns the description that a node on this disk gives at this start.
 pub(in crate::catalogue) fn says(disk: u128, boots: u64) -> NodeInfo {
     let (peer_address, http_address) = (format!("n{disk}:7000"), format!("n{disk}:8000"));
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
@@ -21,7 +21,7 @@ pub(in crate::catalogue) fn founded(shards: u16) -> Roster {
     roster
 }
 
-/// What a group's leader would report once the group is as it is meant to be.
+/// Returns the report that a group's leader would send once the group has its intended members.
 pub(in crate::catalogue) fn as_meant(roster: &Roster, group: Group, index: u64) -> Configured {
     let record = roster.group(group).unwrap();
     let at = Position { leader: Leader { term: 1, replica: 1 }, index };

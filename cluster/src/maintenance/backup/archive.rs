@@ -26,7 +26,7 @@ const MAGIC: [u8; 8] = *b"PROFBKUP";
 const PREFIX_BYTES: usize = 8;
 const HASH_BYTES: usize = 16;
 
-/// What a backup is of.
+/// Identifies the cluster and the time of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Manifest {
     V1 {
@@ -36,14 +36,14 @@ pub(super) enum Manifest {
     },
 }
 
-/// What comes before a group's state.
+/// The header that precedes a group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum GroupHead {
     V1 {
         group: Group,
         /// The last entry that is in it.
         position: Position,
-        /// How many pieces follow.
+        /// Number of pieces that follow.
         pieces: u64,
     },
 }

@@ -18,7 +18,7 @@ use crate::catalogue::state::MetaState;
 use crate::types::group::Group;
 use crate::types::limits::BACKUP_MERGES_MS;
 
-/// What a sound backup holds.
+/// The contents of a valid backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     /// Id of the cluster that it was taken of.
@@ -34,7 +34,7 @@ pub struct Contents {
 /// One group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupContents {
-    /// Which shard; `None`: the catalogue with the ledger.
+    /// The shard; `None` for the catalogue with the ledger.
     pub shard: Option<ShardId>,
     /// Index of the last entry that is in it.
     pub entry: u64,
@@ -61,7 +61,7 @@ pub(super) enum State {
     Shard(Box<ShardState>),
 }
 
-/// What is known of the parts read so far.
+/// The state collected from the parts read so far.
 pub(super) struct Checker {
     manifest: Manifest,
     catalogue: Option<Box<MetaState>>,
@@ -164,7 +164,7 @@ impl Checker {
         }
     }
 
-    /// What the backup holds, once all of it was taken.
+    /// Returns the contents of the backup, once all its parts were read.
     pub(super) fn finish(self) -> Result<Contents, ArchiveError> {
         let Manifest::V1 { founding, .. } = self.manifest;
         let expected = usize::from(founding.shards) + 1;

@@ -1,4 +1,4 @@
-//! The node that was asked for a backup: has every group cut by whoever leads it, and fetches what was cut.
+//! Coordinates a backup on the node that received the request: has every group's leader take a consistent snapshot, and fetches the snapshots.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl std::fmt::Debug for Backup {
 /// A group's state, as far as it is not fetched yet.
 struct Part {
     group: Group,
-    /// Where it lies.
+    /// The node that holds the snapshot.
     node: u64,
     position: Position,
     fetched: u64,

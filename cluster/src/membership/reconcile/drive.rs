@@ -22,7 +22,7 @@ pub(crate) struct OwnStart {
     pub(crate) boots: u64,
 }
 
-/// What the loop needs of its node.
+/// The node resources that the loop needs.
 #[derive(Clone)]
 pub(crate) struct Context {
     /// Nothing is done on the word of a roster that does not know of this start: it may be one that the node was past before.
@@ -33,9 +33,9 @@ pub(crate) struct Context {
     pub(crate) report: Arc<dyn Fn(Configured) + Send + Sync>,
     /// Whether a node may lead, as far as is known here.
     pub(crate) is_fit: Arc<dyn Fn(u64) -> bool + Send + Sync>,
-    /// The replica began to hand over and was left hanging: it has to be started anew.
+    /// Called when the replica is stuck in a leadership transfer and must be restarted.
     pub(crate) is_stuck: Arc<dyn Fn(Group) + Send + Sync>,
-    /// How many groups of this node bring new replicas up to date at a time.
+    /// Limits the number of this node's groups that bring new replicas up to date at a time.
     pub(crate) bulk: Arc<Semaphore>,
 }
 
@@ -76,13 +76,13 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Contex
 
 struct Stuck;
 
-/// What one loop remembers between its rounds.
+/// The state that one loop keeps between its rounds.
 struct Drive {
     group: Group,
     caught_up: CaughtUp,
     /// New replicas are being sent what there is, since then.
     filling: Option<(OwnedSemaphorePermit, Instant)>,
-    /// What was told last, and when.
+    /// The last report that was sent, and its time.
     reported: Option<(Position, u64, Instant)>,
 }
 

@@ -7,7 +7,7 @@ use crate::raft::{Members, ReplicaNode, Step};
 use crate::types::group::Group;
 use crate::types::limits::CAUGHT_UP_ENTRIES;
 
-/// What to do next.
+/// The next action to take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Doing {
     /// All is as it should be.
@@ -22,7 +22,7 @@ pub enum Doing {
     Report(Configured),
 }
 
-/// Which replicas have everything, or nearly: not in one look by chance, but in two after each other.
+/// Tracks the replicas that have caught up, or nearly. A replica must pass two consecutive checks, because one may be chance.
 #[derive(Debug, Default)]
 pub struct CaughtUp {
     last: BTreeSet<u64>,
@@ -43,7 +43,7 @@ impl CaughtUp {
     }
 }
 
-/// What a group's leader, replica `own`, does next. `is_fit`: whether a node may lead. O(replicas).
+/// Returns the next step for a group's leader, replica `own`. `is_fit` says whether a node may lead. O(replicas).
 pub fn next_step(
     own: u64,
     group: Group,
@@ -130,7 +130,8 @@ impl Seen<'_> {
         if both == self.members.voters { Doing::Wait } else { Doing::Step(Step::SetVoters(both)) }
     }
 
-    /// Who of these leads best in place of this one: a voter that lacks nearly nothing, first one whose node is fit to, then the one that is wanted.
+    /// Picks the best successor to this leader among these replicas. It must be a voter that has nearly caught up. One whose node is fit to lead is
+    /// preferred, then the intended leader.
     fn heir(&self, among: &BTreeSet<u64>) -> Option<u64> {
         let is_voter = |replica: &u64| *replica != self.own && self.members.voters.contains(replica);
         let able = among.iter().copied().filter(is_voter).filter(|replica| self.has_caught_up(*replica));

@@ -1,4 +1,4 @@
-//! What the next entry is formed of, in which order, and what becomes of it.
+//! Builds the next entry from its commands, in a defined order, and handles its result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl MetaLeader {
         !self.urgent.is_empty() || !self.open.is_empty() || self.coordinator.has_requests()
     }
 
-    /// What became of the entry under way.
+    /// Handles the result of the entry in flight.
     pub(crate) fn proposed(&mut self, proposed: Proposed<MetaOutcome>) {
         let parts = std::mem::take(&mut self.in_flight);
         match proposed {
@@ -172,7 +172,7 @@ impl MetaLeader {
         }
     }
 
-    /// What is to be said of nodes, replicas and groups: what was asked, then what the planner wants.
+    /// Adds the commands about nodes, replicas and groups to the entry: first the requested ones, then the planner's.
     pub(super) fn enqueue_roster(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let roster = Arc::clone(self.state.roster());
         let is_quiet = Instant::now() < self.quiet_until;

@@ -1,4 +1,4 @@
-//! What callers asked for: each of their commands is tried, proposed, and answered when all that was asked is in force.
+//! Handles callers' jobs. Each of their commands is tried and proposed. The caller is answered when everything it requested is in force.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

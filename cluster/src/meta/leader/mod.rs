@@ -38,7 +38,7 @@ use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::LEDGER_ROUND_MS;
 
-/// What the leader needs of its node.
+/// The node resources that the leader needs.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) inbox: Arc<MetaInbox>,
@@ -48,9 +48,9 @@ pub(crate) struct Context {
     pub(crate) clock: Arc<dyn Clock>,
     /// The node's lease, and with it cluster time.
     pub(crate) lease_holder: Arc<LeaseHolder>,
-    /// What the cluster is created with, if it is not yet.
+    /// The parameters to create the cluster with, if it does not exist yet.
     pub(crate) founding: Founding,
-    /// Who this node is, and whom it hears.
+    /// This node's identity, and the nodes that it hears from.
     pub(crate) whereabouts: Whereabouts,
     /// The highest feature level that this node can.
     pub(crate) can: Level,
@@ -72,17 +72,17 @@ pub(crate) struct MetaLeader {
     urgent: VecDeque<u64>,
     /// The other jobs with commands still to be proposed. One that fills an entry goes to the end.
     open: VecDeque<u64>,
-    /// Those that change what another job changes in the entry that is being formed: the next one is theirs. Empty between entries.
+    /// Jobs that conflict with another job in the entry being built. They go into the next entry. Empty between entries.
     behind: Vec<u64>,
     next_job: u64,
     period_openings: PeriodOpenings,
     coordinator: MembershipCoordinator,
-    /// What has changed since the last compile was begun.
+    /// The changes since the last compile began.
     stale: BTreeMap<TenantId, Vec<Touched>>,
     /// The revision has risen, though no tenant's catalogue is another for it.
     is_behind: bool,
     compiling: bool,
-    /// What was committed before this start is applied, as far as is known.
+    /// Whether everything committed before this start is applied, as far as is known.
     caught_up: bool,
     lease_granter: LeaseGranter,
     /// Accounts of which a shard may not have heard what it was last granted: told again every round until it reports. Empty where another leads.
@@ -216,7 +216,7 @@ impl MetaLeader {
         }
     }
 
-    /// The inbox is closed: whoever came through it before is answered.
+    /// Fails the calls that were admitted before the inbox closed.
     pub(crate) fn turn_away(&self) {
         while let Some(Admitted { request, room: _room }) = self.context.inbox.next_call() {
             request.fail(Error::NotLed { reason: "the catalogue".to_owned() });
@@ -233,7 +233,7 @@ impl MetaLeader {
         self.in_flight.is_empty() && self.jobs.is_empty() && !self.has_work()
     }
 
-    /// What to compile next, if nothing is being compiled and something is stale.
+    /// Returns the next compile, if none is running and something is stale.
     pub(crate) fn next_compile(&mut self) -> Option<Compile> {
         // While old entries are fed, every one would make a catalogue that nobody asks.
         self.caught_up |= self.context.views.wants(self.state.revision());
@@ -252,7 +252,7 @@ impl MetaLeader {
         self.context.views.swap(compiled.into_in_force(&self.context.views.load()));
     }
 
-    /// The fence that shards have to hear of: the newest, once it is in force here, whoever has it put there.
+    /// Returns the fence to send to shards: the newest one, once it is in force here, regardless of who put it in force.
     pub(crate) fn fence_to_tell(&self) -> Option<Revision> {
         let fence = self.state.fence();
         (self.leader.is_some() && fence <= self.context.views.revision()).then_some(fence)
@@ -263,7 +263,7 @@ impl MetaLeader {
         self.state.roster().level()
     }
 
-    /// When time alone makes something to do.
+    /// Returns the time when the next timer is due.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let lapse = self.lease_granter.next_timer(&Sight { state: &self.state, clock: &*self.context.clock });
         lapse.into_iter().chain(self.next_due()).min()
@@ -293,7 +293,7 @@ impl MetaLeader {
         wall.max(self.state.log_time())
     }
 
-    /// What a committed command makes stale here.
+    /// Records what a committed command makes stale on this node.
     fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome) {
         let MetaCommand::V1(MetaCommandV1 { op, .. }) = command;
         match (op, outcome) {
@@ -334,7 +334,7 @@ impl MetaLeader {
     }
 }
 
-/// Closes the inboxes of shards that were begun anew to what is of a generation before. O(shards that were).
+/// Closes the inboxes of recovered shards to earlier generations. O(recovered shards).
 fn bar_lost_generations(roster: &Roster, inboxes: &[Arc<ShardInbox>]) {
     for (group, recovery) in roster.recoveries() {
         let Group::Shard(shard) = group else { continue };

@@ -1,4 +1,4 @@
-//! What a group of replicas does when its members come and go.
+//! Tests of a replica group whose members come and go.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a replica does not go on from.
+//! Tests of the states from which a replica refuses to continue.
 
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 

@@ -28,7 +28,7 @@ use crate::types::timing::Timing;
 #[derive(Clone, Default)]
 pub(super) struct Marks {
     pub(super) applied: Arc<Mutex<Vec<(u64, i64)>>>,
-    /// Why it was given up, each time.
+    /// The reason for each time it was given up.
     pub(super) abandoned: Arc<Mutex<Vec<String>>>,
 }
 
@@ -257,7 +257,7 @@ impl Group {
         self.hosts[&id].replica.as_ref().unwrap()
     }
 
-    /// Who leads now.
+    /// Returns the current leader.
     pub(super) fn leader(&self) -> Option<Leader> {
         let running = self.hosts.values().filter_map(|host| host.replica.as_ref());
         running.filter_map(|replica| *replica.leads().borrow()).max()

@@ -80,7 +80,7 @@ impl ShardLeader {
         self.start_over();
     }
 
-    /// What became of the entry under way.
+    /// Handles the result of proposing the in-flight entry.
     pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) {
         let writes = std::mem::take(&mut self.in_flight);
         match proposed {
@@ -211,7 +211,7 @@ impl ShardLeader {
         self.queued.push_back(PendingCommand { sequence, command, bytes, expected, origin, joined: false });
     }
 
-    /// What is formed next goes into the same entry as what was formed last.
+    /// Puts the next queued command into the same entry as the last queued one.
     pub(in crate::shard) fn join_last(&mut self) {
         if let Some(last) = self.queued.back_mut() {
             last.joined = true;
@@ -273,7 +273,7 @@ impl ShardLeader {
         self.redo = again;
     }
 
-    /// Answers whoever waits for an applied command.
+    /// Answers the caller that waits for an applied command.
     pub(super) fn settle(&mut self, origin: Origin, outcome: Outcome) {
         match (origin, outcome) {
             (Origin::Decide(request, raw), outcome) => self.answer_applied_decision(request, raw, outcome),
@@ -296,8 +296,8 @@ impl ShardLeader {
         }
     }
 
-    /// What the cluster itself wanted was not done; it is wanted again, but not at once: whatever stands in the way (a full
-    /// disk) would be met again, for ever.
+    /// Handles the failure of an internal command. The command is retried after a delay: an immediate retry would hit the same obstacle (a full disk)
+    /// again, forever.
     pub(super) fn own_failed(&mut self) {
         self.tick_pending = false;
         self.back_off();

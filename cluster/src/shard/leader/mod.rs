@@ -40,7 +40,7 @@ use crate::types::memory::Memory;
 use crate::types::shard_command::Command;
 use crate::types::timing::Timing;
 
-/// What a leader needs of its node.
+/// The dependencies that a leader gets from its node.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shard: ShardId,
@@ -54,9 +54,9 @@ pub(crate) struct Context {
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
-    /// What reads rest on.
+    /// The mechanism that keeps reads linearizable.
     pub(crate) reads: Reads,
-    /// How long replicas wait for a leader.
+    /// The timeouts for which replicas wait for a leader.
     pub(crate) timing: Timing,
     /// The highest feature level that this node can.
     pub(crate) can: Level,
@@ -67,11 +67,11 @@ pub(crate) struct ShardLeader {
     pub(super) context: Context,
     pub(super) state: ShardState,
     applied: Position,
-    /// When the state next has something to do for time alone.
+    /// Time when the state next has time-driven work.
     due: Option<Timestamp>,
     pub(super) pending: Pending,
     leader: Option<Leader>,
-    /// When it ceased to lead, if it did.
+    /// Time when it lost leadership, if it did.
     lost_at: Option<Instant>,
     /// Proposed and not answered, in order: at most one entry.
     in_flight: Vec<PendingCommand>,
@@ -132,7 +132,7 @@ impl ShardLeader {
         (self.state.clone(), self.applied)
     }
 
-    /// Applies a committed entry. The results go back to whoever feeds the log.
+    /// Applies a committed entry. Returns the results to the caller that feeds the log.
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<Outcome> {
         let ours = self.in_flight.len() == commands.len()
             && self
@@ -242,7 +242,7 @@ impl ShardLeader {
         }
     }
 
-    /// When time alone makes something to do.
+    /// Returns the time when time-driven work is next due.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         if self.leader.is_none() {
             return self.doubted_at().into_iter().chain(self.posting.due()).min();
@@ -303,7 +303,7 @@ impl ShardLeader {
             && self.context.inbox.waiting() == 0
     }
 
-    /// How many finished answers wait for the log.
+    /// Returns the number of finished answers that wait for the log.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()

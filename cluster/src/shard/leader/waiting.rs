@@ -1,4 +1,4 @@
-//! Whoever waits: for an entry to commit, for units, for another leader.
+//! Callers that wait for an entry to commit, for units, or for another leader.
 
 use proffer_engine::profile::pending::Sequence;
 use tokio::time::Instant;
@@ -104,7 +104,7 @@ impl ShardLeader {
         }
     }
 
-    /// Answers whoever waits for a command that was not done.
+    /// Answers the caller that waits for a command that was not executed.
     pub(in crate::shard) fn fail(&mut self, origin: Origin, error: &Error) {
         match origin {
             Origin::Decide(request, _) => request.reply.send(Err(error.clone())),
@@ -115,7 +115,7 @@ impl ShardLeader {
         }
     }
 
-    /// Answers whoever waits for what will not be done.
+    /// Answers the caller that waits for work that will not be done.
     pub(super) fn refuse(&mut self, work: Work, error: Error) {
         match work {
             Work::ShardRequest(request) => request.fail(error),

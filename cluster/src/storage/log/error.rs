@@ -1,4 +1,4 @@
-//! What can go wrong, told apart by what the caller must do.
+//! Errors of the log, classified by what the caller must do.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ use crate::ports::offload::Lost;
 pub struct Corruption {
     /// The segment `wal-N.log`.
     pub segment: u64,
-    /// Where in it.
+    /// Offset within the segment.
     pub offset: u64,
-    /// Whose entries are concerned; `None` if it cannot be told: all groups of the node.
+    /// The group whose entries are affected; `None` if that is unknown, which affects all groups of the node.
     pub group: Option<GroupId>,
-    /// What is wrong.
+    /// A description of the corruption.
     pub what: String,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Display for Corruption {
     }
 }
 
-/// Why a log does not open.
+/// The reason why a log cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The disk failed.
@@ -74,7 +74,7 @@ fn list(corruptions: &[Corruption]) -> String {
     corruptions.iter().map(Corruption::to_string).collect::<Vec<_>>().join("; ")
 }
 
-/// Why the log did not do what it was asked.
+/// The reason why a log operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// There is no space. Reads go on; writes do when there is space again.

@@ -33,7 +33,7 @@ pub(super) const HEADER_BYTES: usize = 48;
 pub(super) const MARK_BYTES: usize = 40;
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
 
-/// What a record says.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The group's entry at the index.
@@ -69,7 +69,7 @@ impl Kind {
     }
 }
 
-/// Which log and which of its segments: part of every frame's checksum.
+/// Identifies a log and one of its segments. Part of every frame's checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentId {
     pub(super) log_id: u64,
@@ -89,9 +89,9 @@ impl SegmentId {
 pub(super) struct Header {
     pub(super) version: u32,
     pub(super) segment_id: SegmentId,
-    /// How long the segment before it is: it never changes after that.
+    /// Length of the previous segment, which never changes afterwards.
     pub(super) previous_len: u64,
-    /// How long the head is.
+    /// Length of the head, in bytes.
     pub(super) head_bytes: u64,
 }
 
@@ -136,8 +136,8 @@ pub(super) fn write_mark(out: &mut Vec<u8>, segment_id: SegmentId, offset: u64, 
     out.extend_from_slice(&body);
 }
 
-/// How many bytes the mark that `bytes` begin with, lying at `offset`, says are synced. `log_id`: if known, only that log's
-/// marks count.
+/// Parses the mark at the start of `bytes`, located at `offset`, and returns the number of bytes that it declares synced. If `log_id` is known, only
+/// that log's marks count.
 fn parse_mark(bytes: &[u8], segment: u64, log_id: Option<u64>, offset: u64) -> Option<u64> {
     let mark = bytes.get(..MARK_BYTES)?;
     let segment_id = SegmentId { log_id: u64_at(mark, 8)?, segment };
@@ -193,7 +193,7 @@ pub(super) fn write_record(
     out.extend_from_slice(payload);
 }
 
-/// What lies at an offset.
+/// The content found at an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     /// A sound mark.

@@ -12,6 +12,6 @@ pub struct LogGauges {
     pub waiting_bytes: usize,
     /// Bytes written since the node started.
     pub written_bytes: u64,
-    /// How long it took to write and sync a batch.
+    /// Time taken to write and sync a batch.
     pub syncs: Spread,
 }

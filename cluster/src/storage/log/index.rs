@@ -1,4 +1,4 @@
-//! Where each group stands and where its entries lie: rebuilt from the segments at every start.
+//! The index of each group's bounds and entry locations. It is rebuilt from the segments at every start.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -46,7 +46,7 @@ impl Bounds {
     }
 }
 
-/// Where an entry's frame lies.
+/// The location of an entry's frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FramePosition {
     pub(super) segment: u64,

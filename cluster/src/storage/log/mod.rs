@@ -63,7 +63,7 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// What to do about corruption found at the start.
+/// The policy for corruption found at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnCorruption {
     /// Do not open. What a node without other replicas must do.
@@ -73,14 +73,14 @@ pub enum OnCorruption {
     Isolate,
 }
 
-/// How a log is opened.
+/// Options for opening a log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
-    /// What an acknowledgement promises.
+    /// The durability that an acknowledgement guarantees.
     pub durability: Durability,
-    /// What to do about corruption.
+    /// The policy for corruption.
     pub on_corruption: OnCorruption,
-    /// How much of it is kept, and in what pieces.
+    /// The amount of log to keep and the size of its pieces.
     pub sizes: LogSizes,
     /// The log that must be there, if one is known to have been; `None` takes whatever there is.
     pub expected: Option<u64>,
@@ -93,14 +93,14 @@ impl Default for LogOptions {
     }
 }
 
-/// What a log needs of the world.
+/// The external dependencies of a log.
 #[derive(Clone)]
 pub struct LogPorts {
-    /// Where the segments lie. Other files may lie there too, if their names do not begin with `wal-`.
+    /// The disk that holds the segments. It may hold other files too, if their names do not begin with `wal-`.
     pub disk: Arc<dyn Disk>,
-    /// Where disk calls run.
+    /// The executor for disk calls.
     pub offload: Arc<dyn Offload>,
-    /// How the node ends when the disk fails.
+    /// The handler that terminates the node when the disk fails.
     pub fatal: Arc<dyn Fatal>,
     /// Gives a new log its id.
     pub entropy: Arc<dyn Entropy>,
@@ -111,16 +111,16 @@ pub struct LogPorts {
 pub struct DroppedEnd {
     /// The segment.
     pub segment: u64,
-    /// Where it was cut.
+    /// Offset at which the segment was cut.
     pub offset: u64,
-    /// How much was cut.
+    /// Number of bytes cut off.
     pub bytes: u64,
 }
 
-/// What a start found.
+/// The findings of recovery at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Where each group stands.
+    /// The index range of each group.
     pub groups: BTreeMap<GroupId, Bounds>,
     /// The end that was cut off, if one was.
     pub dropped: Option<DroppedEnd>,
@@ -128,7 +128,7 @@ pub struct Recovery {
     pub corruptions: Vec<Corruption>,
 }
 
-/// How the log is doing.
+/// The status of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogStatus {
     /// Segments on the disk.
@@ -137,7 +137,7 @@ pub struct LogStatus {
     pub bytes: u64,
     /// Whether the last write found the disk full.
     pub disk_full: bool,
-    /// Why the log failed, if it did.
+    /// The reason why the log failed, if it did.
     pub failed: Option<String>,
 }
 
@@ -146,11 +146,11 @@ pub struct LogStatus {
 pub struct Entry {
     /// Its index.
     pub index: u64,
-    /// What was appended.
+    /// The appended bytes.
     pub payload: Vec<u8>,
 }
 
-/// What the handles and the writer share.
+/// The state shared by the handles and the writer.
 struct Shared {
     index: Index,
     segments: BTreeMap<u64, u64>,
@@ -159,7 +159,7 @@ struct Shared {
     failed: Option<String>,
     /// Bytes written since it was opened.
     written_bytes: u64,
-    /// How long it took to write and sync a batch.
+    /// Time taken to write and sync a batch.
     syncs: Histogram,
 }
 
@@ -327,12 +327,12 @@ impl Log {
         self.enqueue(Op::Roll).await?.await
     }
 
-    /// Which log this is: drawn when it was begun.
+    /// Returns the log's id, drawn at random when the log was created.
     pub fn id(&self) -> u64 {
         self.log_id
     }
 
-    /// What an acknowledgement promises.
+    /// Returns the durability that an acknowledgement guarantees.
     pub fn durability(&self) -> Durability {
         self.options.durability
     }
@@ -385,7 +385,7 @@ impl Log {
         offload::call(&*self.ports.offload, Pool::Bulk, read).await?
     }
 
-    /// Where a group stands; `None` if the log does not know it.
+    /// Returns a group's index range; `None` if the log does not know the group.
     pub fn bounds(&self, group: GroupId) -> Option<Bounds> {
         self.lock().index.groups.get(&group).map(|known| known.bounds)
     }
@@ -421,7 +421,7 @@ impl Log {
         self.disk_full.load(Ordering::Acquire)
     }
 
-    /// How the log is doing.
+    /// Returns the status of the log.
     pub fn status(&self) -> LogStatus {
         let shared = self.lock();
         LogStatus {
@@ -432,7 +432,7 @@ impl Log {
         }
     }
 
-    /// How the log is doing, and has done since it was opened.
+    /// Returns the log's current gauges and its statistics since it was opened.
     pub(crate) fn gauges(&self) -> LogGauges {
         let status = self.status();
         let shared = self.lock();

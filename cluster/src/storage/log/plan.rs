@@ -1,4 +1,4 @@
-//! What a batch may hold: every request is checked against what the groups will be once the requests before it are durable.
+//! Validates the contents of a batch. Each request is checked against the state that the groups will have once the earlier requests are durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use super::writer::Op;
 use super::{GroupId, LogError};
 use crate::types::limits::LOG_GROUPS_MAX;
 
-/// What the groups will be once the batch so far is durable.
+/// The state that the groups will have once the batch so far is durable.
 pub(super) struct Plan<'a> {
     index: &'a Index,
     locked: BTreeSet<GroupId>,

@@ -9,14 +9,14 @@ use super::{Corruption, DroppedEnd, LogError, OnCorruption, OpenError};
 use crate::ports::disk::{Disk, read_all};
 use crate::types::limits::LOG_SEGMENT_BYTES_MAX;
 
-/// What lies on the disk.
+/// The state recovered from disk.
 pub(super) struct Recovered {
     pub(super) index: Index,
     /// Length of each segment.
     pub(super) segments: BTreeMap<u64, u64>,
     /// `None` on an empty disk.
     pub(super) log_id: Option<u64>,
-    /// How long the last segment's head is.
+    /// Length of the last segment's head, in bytes.
     pub(super) head_bytes: u64,
     pub(super) corruptions: Vec<Corruption>,
     pub(super) dropped: Option<DroppedEnd>,

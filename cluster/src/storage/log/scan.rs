@@ -3,14 +3,14 @@
 
 use super::format::{self, Frame, HEADER_BYTES, Header, MARK_BYTES, RECORD_HEADER_BYTES, RecordHeader, VERSION};
 
-/// What a segment holds.
+/// The contents of a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Scan {
     /// `None` if the head was never written whole; the segment was then never in use and holds nothing.
     pub(super) header: Option<Header>,
     /// The records, in the order in which they were written.
     pub(super) records: Vec<Record>,
-    /// Where the sound part ends: what follows is a torn end (or corruption whose extent is not known).
+    /// End offset of the valid part. It is followed by a torn end (or by corruption of unknown extent).
     pub(super) end: u64,
     /// Bad bytes below the highest mark whose extent is not known; nothing after them was read.
     pub(super) unreadable: Option<Unreadable>,

@@ -21,13 +21,13 @@ use crate::types::limits::{
     LOG_BATCH_BYTES_MAX, LOG_BATCH_REQUESTS_MAX, LOG_FULL_PROBE_MS, LOG_IDLE_MARK_MS, LOG_PROBE_BYTES,
 };
 
-/// What a caller wants written.
+/// A caller's write request.
 pub(super) enum Op {
     Append {
         group: GroupId,
         first: u64,
         payloads: Vec<Vec<u8>>,
-        /// Whatever the durability.
+        /// Sync regardless of the durability setting.
         is_synced: bool,
     },
     State {
@@ -63,7 +63,7 @@ impl Op {
         }
     }
 
-    /// Whether it is synced also where nothing else is: who voted for whom and who the members are is never forgotten.
+    /// Returns whether the operation is synced even when nothing else is. Votes and membership must never be forgotten.
     fn is_synced(&self) -> bool {
         match self {
             Op::Append { is_synced, .. } => *is_synced,
@@ -87,7 +87,7 @@ struct Active {
     /// Its header and checkpoints.
     head: u64,
     len: u64,
-    /// How much of it is synced.
+    /// Number of bytes of the segment that are synced.
     synced: u64,
     /// Whether a mark says so already.
     marked: bool,
@@ -113,7 +113,7 @@ struct Failure {
 
 type DiskCall = Box<dyn FnOnce(&dyn Disk) -> Result<(), DiskError> + Send>;
 
-/// What a record changes once it is durable.
+/// The change that a record makes once it is durable.
 struct Change {
     group: GroupId,
     index: u64,

@@ -19,7 +19,7 @@ const HASH_BYTES: usize = 16;
 const HEADER_BYTES_MAX: usize = SNAPSHOT_META_BYTES_MAX + 64;
 const READ_BYTES: usize = 1024 * 1024;
 
-/// What a file is of.
+/// The header that identifies a snapshot file's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) group: u64,

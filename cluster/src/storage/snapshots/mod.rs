@@ -27,14 +27,14 @@ use crate::ports::fatal::Fatal;
 use crate::storage::log::GroupId;
 use crate::types::limits::{SNAPSHOT_META_BYTES_MAX, SNAPSHOTS_KEPT};
 
-/// What a snapshot file is of.
+/// The description of a snapshot file's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// Whose state.
+    /// The group whose state the snapshot holds.
     pub group: GroupId,
     /// The last entry that is in it.
     pub last_index: u64,
-    /// What the writer wanted to be kept beside the state.
+    /// Metadata that the writer stored alongside the state.
     pub meta: Vec<u8>,
     /// The file's length.
     pub bytes: u64,
@@ -43,7 +43,7 @@ pub struct SnapshotInfo {
 /// A snapshot whose file is what was written.
 #[derive(Debug)]
 pub struct Snapshot {
-    /// What it is of.
+    /// The description of the snapshot.
     pub info: SnapshotInfo,
     /// Its chunks, read one at a time.
     pub chunks: Chunks,
@@ -54,7 +54,7 @@ pub struct Snapshot {
 pub struct Rejected {
     /// Its name; it is called that with `.bad` at the end now.
     pub name: String,
-    /// What is wrong.
+    /// A description of the defect.
     pub what: String,
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for Rejected {
     }
 }
 
-/// What was found for a group.
+/// The result of loading a group's snapshots.
 #[derive(Debug)]
 pub struct Loaded {
     /// The newest sound snapshot; `None` if there is none.
@@ -74,7 +74,7 @@ pub struct Loaded {
     pub rejected: Vec<Rejected>,
 }
 
-/// Why a snapshot was not written or read.
+/// The reason why a snapshot could not be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The disk failed or is full. The snapshots there were are still there.
@@ -83,9 +83,9 @@ pub enum SnapshotError {
     /// More than may be kept.
     #[error("snapshot: {bytes} bytes of {what} are too many, at most {bytes_max} are allowed")]
     TooLarge {
-        /// Of what.
+        /// The part that is too large.
         what: &'static str,
-        /// How many.
+        /// Its size in bytes.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
@@ -95,7 +95,7 @@ pub enum SnapshotError {
     Corrupt {
         /// The file.
         name: String,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Whatever a peer sends, a node lives on and stays within its limits.
+//! Tests that a node survives and stays within its limits, regardless of what a peer sends.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::transport::wire::{Failure, Frame, MAGIC, Message, pack, unpack};
 use crate::transport::{Class, Common, Lane};
 use crate::types::limits::{PEER_CALLS_OPEN_MAX, PEER_RAFT_OPEN_MAX, PEER_STRANGERS_MAX};
 
-/// How far a hostile peer behaves.
+/// The stage up to which a hostile peer follows the protocol.
 #[derive(Clone, Copy, Debug)]
 enum Manners {
     None,

@@ -1,4 +1,4 @@
-//! What goes first, and what is too much.
+//! Tests of priorities and overload.
 
 use futures_of::all;
 use tokio::time::{Instant, sleep};

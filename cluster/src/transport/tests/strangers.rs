@@ -1,4 +1,4 @@
-//! Who is let in, and what others are told.
+//! Tests of which peers are admitted and which errors the others receive.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::transport::wire::{LENGTH_BYTES, MAGIC, refusal};
 use crate::transport::{Class, Common, Hello, Lane, PeerAdmission, Peers, PeersConfig, Unreached, ask_address};
 use crate::types::format::{FORMAT, MIGRATION};
 
-/// What node 1 is told when it dials a node 2 of another configuration, and the other way round.
+/// Returns the errors that node 1 and a differently configured node 2 receive when they dial each other.
 async fn told(change: impl Fn(&mut PeersConfig)) -> [String; 2] {
     let network = MemoryNetwork::new();
     let mut other = config(2);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Buckets with an upper bound: 1 µs, and each twice the one before, up to 8.4 s.
 const BOUNDED: usize = 24;
-/// Those, and one for what is longer.
+/// Number of buckets: the bounded ones, plus one for longer durations.
 const BUCKETS: usize = BOUNDED + 1;
 
 /// Counts up, from 0 at the start of the node.
@@ -13,20 +13,20 @@ const BUCKETS: usize = BOUNDED + 1;
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// So many more.
+    /// Adds `count` to the counter.
     pub fn add(&self, count: u64) {
         if count > 0 {
             self.0.fetch_add(count, Ordering::Relaxed);
         }
     }
 
-    /// How many it is now.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// How long something took, each time. To note it costs two additions, and nobody waits for anybody.
+/// A histogram of durations. Recording a duration costs two additions and never blocks.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [Counter; BUCKETS],
@@ -41,7 +41,7 @@ impl Histogram {
         self.sum_ns.add(nanos);
     }
 
-    /// What was noted so far.
+    /// Returns the counts recorded so far.
     pub fn spread(&self) -> Spread {
         Spread { buckets: self.buckets.each_ref().map(Counter::get), sum_ns: self.sum_ns.get() }
     }
@@ -53,7 +53,7 @@ fn bucket_of(nanos: u64) -> usize {
     ((micros - 1).checked_ilog2().map_or(0, |log| log + 1) as usize).min(BOUNDED)
 }
 
-/// What histograms have counted.
+/// The counts recorded by histograms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spread {
     buckets: [u64; BUCKETS],
@@ -71,12 +71,12 @@ impl Spread {
         self
     }
 
-    /// How often it was.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// How long it took in all, in seconds.
+    /// Returns the sum of the recorded durations, in seconds.
     pub fn seconds(&self) -> f64 {
         self.sum_ns as f64 / 1e9
     }

@@ -1,11 +1,11 @@
-//! Where the time of a decision goes.
+//! Timing of the stages of a decision.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{Level, Span, debug_span, span_enabled};
 
-/// What happens to a decision, or what it waits for. A decision that is made again goes through some of them twice.
+/// A stage of a decision: a processing step or a wait. A retried decision passes through some stages twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// It waits in its shard's inbox.
@@ -24,7 +24,7 @@ impl Stage {
     /// All of them, in the order of declaration.
     pub const ALL: [Stage; 5] = [Stage::Queue, Stage::Decide, Stage::Units, Stage::Commit, Stage::Explain];
 
-    /// What metrics and spans call it.
+    /// Returns the name of the stage in metrics and spans.
     pub fn name(self) -> &'static str {
         match self {
             Stage::Queue => "queue",
@@ -41,7 +41,7 @@ impl Stage {
     }
 }
 
-/// How long each stage took; `None`: the decision did not come through it.
+/// The duration of each stage; `None`: the decision did not pass through it.
 pub(crate) type Times = [Option<Duration>; Stage::ALL.len()];
 
 /// A decision under way.

@@ -31,7 +31,7 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
     prop::collection::vec(act, 1..40)
 }
 
-/// What the log should hold: the naive version.
+/// A naive model of what the log should hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Model {
     groups: BTreeMap<u64, ModelGroup>,
@@ -94,7 +94,7 @@ impl Model {
     }
 }
 
-/// What the log holds. An entry that cannot be read is an error.
+/// Returns the contents of the log. An entry that cannot be read is an error.
 pub(super) async fn contents(log: &Log, recovery: &Recovery) -> Result<BTreeMap<u64, ModelGroup>, LogError> {
     let mut groups = BTreeMap::new();
     for (&id, bounds) in &recovery.groups {

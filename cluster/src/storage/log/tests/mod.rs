@@ -104,7 +104,7 @@ impl Host {
         Log::open(self.options, ports).await
     }
 
-    /// Why the running process ended itself.
+    /// Returns the reasons why the running process terminated itself.
     fn fatal(&self) -> Vec<String> {
         self.process.lock().unwrap().fatal.reasons()
     }
@@ -130,7 +130,7 @@ impl Host {
         crate::ports::disk::read_all(&*self.disk, name, 1 << 30).unwrap()
     }
 
-    /// Where a payload lies in a file.
+    /// Returns the offset of a payload in a file.
     fn find(&self, name: &str, payload: &[u8]) -> usize {
         self.bytes(name).windows(payload.len()).position(|window| window == payload).unwrap()
     }
