@@ -1,4 +1,4 @@
-//! What channels may send: bodies, lines, ids, and what nodes forward of them; right, wrong, or with faults.
+//! Inputs that channels may send: bodies, lines and ids, and the forms in which nodes forward them. They are valid, invalid, or have faults.
 
 use axum::http::{HeaderMap, Method};
 use base64::Engine as _;

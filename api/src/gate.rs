@@ -42,19 +42,19 @@ use crate::wire::value::parsed_bytes;
 /// A handler of any route.
 type Handler = dyn Fn(Arc<RequestContext>) -> BoxFuture<'static, HandlerResult> + Send + Sync;
 
-/// Of two such headers, a proxy and this node might believe different ones.
+/// Headers that may appear only once. Given two, a proxy and this node might trust different ones.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
 /// Collects routes.
 #[derive(Debug)]
 pub struct Routes {
     router: Router<Arc<App>>,
-    /// Those served, in order.
+    /// The served routes, in order.
     pub declared: Vec<Route>,
 }
 
 impl Routes {
-    /// None yet.
+    /// Creates an empty set of routes.
     pub fn new() -> Self {
         Routes { router: Router::new(), declared: Vec::new() }
     }
@@ -372,7 +372,7 @@ pub async fn wait_everywhere(app: &App, revision: Revision, deadline: Instant) -
     })
 }
 
-/// Who calls, if that is allowed.
+/// Returns the caller's identity if the call is allowed.
 pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
     let identity = authenticate(app, route, headers)?;
     if let Access::Roles(roles) = route.access
@@ -409,7 +409,7 @@ fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Ide
     }
 }
 
-/// Who holds an API key.
+/// Returns the identity of an API key's holder.
 fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
     if is_damaged(key) {
         return Err(Problem::Unauthenticated("the key in X-API-Key is not whole: copy it again"));
@@ -422,7 +422,7 @@ fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem
     identity.ok_or(Problem::Unauthenticated("X-API-Key names no key, or one that was revoked or has expired"))
 }
 
-/// Whom a token names.
+/// Returns the identity that a token names.
 fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
     let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
     let identity = issuer.identity(token, now)?;

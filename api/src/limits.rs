@@ -18,22 +18,22 @@ pub const CATALOGUE_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
 pub const BULK_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// One client may have so many times as many connections as there are places left.
 pub const CONNECTIONS_OF_ONE: usize = 9;
-/// So many calls about customers a node takes on at a time, however busy its processors are.
+/// Number of concurrent customer calls that a node admits, however busy its processors are.
 pub const CALLS_AT_ONCE: usize = 64;
 /// While more are open, it is looked this often whether calls wait for a processor.
 pub const LOOK_AT_LOAD: Duration = Duration::from_millis(5);
-/// They do if whoever is due comes so late: then fewer are taken on.
+/// Scheduling delay above which calls count as waiting for a processor. The node then admits fewer calls.
 pub const LATE: Duration = Duration::from_millis(15);
-/// When a node that has too much to do is worth another try.
+/// Suggested retry delay when a node is overloaded.
 pub const BUSY_RETRY_AFTER_MS: u64 = 200;
-/// So long the next call waits on the connection of a client that such a node has just refused.
+/// Delay of the next call on the connection of a client that an overloaded node has just rejected.
 pub const BUSY_PAUSE: Duration = Duration::from_millis(BUSY_RETRY_AFTER_MS);
 /// Bulk requests that are read, tried or written at a time: each holds its body and what was made of it, and an import a copy of
 /// the catalogue's tables.
 pub const BULK_REQUESTS_MAX: usize = 4;
 /// Batches of decisions on one node at a time.
 pub const BATCHES_MAX: usize = 8;
-/// Those of one tenant.
+/// Maximum number of concurrent batches of one tenant on a node.
 pub const BATCHES_PER_TENANT: usize = BATCHES_MAX / 2;
 /// Bulk requests of one tenant on a node, those that still send their body included.
 pub const UPLOADS_PER_TENANT: usize = 4;
@@ -67,13 +67,13 @@ pub const BATCH_LINES_PROGRESS: u64 = 1_000;
 pub const BATCH_LINES_WAITING: usize = 64;
 /// A batch whose client takes no line for so long ends.
 pub const BATCH_STALLED: Duration = Duration::from_secs(30);
-/// How often one of its customers is tried while nobody answers, or no more is taken.
+/// Maximum number of attempts for one customer of a batch while no node answers or accepts more calls.
 pub const BATCH_TRIES: u32 = 6;
-/// How long it waits before the second try; twice as long before the third, and so on.
+/// Delay before the second attempt. It doubles for each further attempt.
 pub const BATCH_RETRY: Duration = Duration::from_millis(100);
 /// A batch in which so many customers in a row cannot be decided for, all tries included, ends.
 pub const BATCH_UNAVAILABLE_MAX: u32 = 16;
-/// When a node that has no room for a bulk request is worth another try.
+/// Suggested retry delay when a node has no capacity for a bulk request.
 pub const BULK_RETRY_AFTER_MS: u64 = 1_000;
 /// Wait of the next call on the connection of a refused bulk request.
 pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS);
@@ -81,12 +81,11 @@ pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS)
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Time an ordinary request may take, unless configured.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// How many times as long a change of the catalogue may take: an exclusion waits for the lease of a node that has stopped, and for an
-/// election if that node led the catalogue.
+/// Timeout multiplier for catalogue changes. An exclusion waits for the lease of a stopped node, and for an election if that node led the catalogue.
 pub const AUTHOR_PATIENCE: u32 = 3;
 /// Most times that a call is passed from node to node: to the one that leads, or to one that knows it.
 pub const FORWARDS_MAX: u8 = 2;
-/// Most times that a call is asked anew about the profile that its customer's was merged into.
+/// Maximum number of times a call is retried against the profile that its customer's profile was merged into.
 pub const MOVES_MAX: u8 = 3;
 /// Largest call or answer that travels between nodes.
 pub const FORWARDED_BYTES_MAX: usize = 15 * 1024 * 1024;
@@ -98,19 +97,19 @@ pub const FORWARDED_HEAD_BYTES_MAX: usize = 128 * 1024;
 pub const FORWARDED_HEADERS_MAX: usize = 32;
 /// Shortest time between two attempts to find who answers a call.
 pub const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// So long before its deadline a call is given up for which nobody was found: time to say that nothing was begun.
+/// Time before its deadline at which a call that found no leader is abandoned. This leaves time to report that nothing was started.
 pub const LAST_WORD: Duration = Duration::from_millis(20);
-/// When a call that was lost under way is worth another try.
+/// Suggested retry delay for a call that was lost in transit.
 pub const LOST_RETRY_AFTER_MS: u64 = 100;
 /// Time that a profile which has been written may take to be read back for the answer.
 pub const READ_BACK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time that other nodes may take to forget the traces of a customer who is deleted.
 pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
-/// When a node that is recovering is worth another try.
+/// Suggested retry delay when a node is recovering.
 pub const STARTING_RETRY_AFTER_MS: u64 = 1_000;
 /// Longest time from when a token was issued to when it expires: nothing else takes it back.
 pub const JWT_SECONDS_MAX: f64 = 86_400.0;
-/// So far the clock of whoever issues tokens may be off the cluster's.
+/// Maximum clock skew between the token issuer and the cluster.
 pub const JWT_LEEWAY_SECONDS: f64 = 30.0;
 /// Longest time that the secrets before a rotation may go on working.
 pub const OVERLAP_SECONDS_MAX: u32 = 30 * 86_400;
@@ -150,7 +149,7 @@ pub const PAGE_MAX: usize = 1_000;
 pub const BAD_LINES_MAX: usize = 100;
 /// Most lines in a bulk body.
 pub const BULK_LINES_MAX: usize = 500_000;
-/// How far ahead of the cluster's clock the time stamp of an outcome may lie.
+/// Maximum time by which the timestamp of an outcome may be ahead of the cluster's clock.
 pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
 
 /// Characters of a trace that an answer carries; a larger one is kept on the node that decided.
@@ -179,7 +178,7 @@ pub const WHAT_IF_PROFILES_PROGRESS: u64 = 200;
 pub const WHAT_IF_TRACES_AT_ONCE: usize = 32;
 /// Once in so many calls those clients are forgotten that have all of their rate back.
 pub const RATES_FORGET_EVERY: usize = 4_096;
-/// So many changes of each kind a dry run of an import lists.
+/// Maximum number of changes of each kind that a dry run of an import lists.
 pub const IMPORT_CHANGES_MAX: usize = 1_000;
 
 /// Time that an answer waits for the shards to say which attribute names exist. After it the answer has no such warning.

@@ -10,7 +10,7 @@ use proffer_engine::catalog::Refusal;
 use proffer_engine::fields::fault::Fault;
 use serde::Serialize;
 
-/// Why a request was not answered as asked.
+/// The reason why a request was not answered as asked.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Problem {
     /// The body is not JSON, or breaks a limit of its shape.
@@ -19,7 +19,7 @@ pub enum Problem {
         line: usize,
         /// Column of that line, from 1.
         column: usize,
-        /// What is wrong there.
+        /// Description of the error at that position.
         message: String,
     },
     /// Body, query or header say something that cannot be: every fault found.
@@ -28,7 +28,7 @@ pub enum Problem {
     InvalidLines {
         /// The first of them.
         lines: Vec<BadLine>,
-        /// How many there are.
+        /// Total number of invalid lines.
         count: usize,
     },
     /// No API key that lets anybody in: why.
@@ -63,19 +63,19 @@ pub enum Problem {
     },
     /// The body is of a type the route does not take.
     UnsupportedMediaType {
-        /// What it takes.
+        /// The accepted media types.
         accepted: &'static str,
     },
     /// Too much is waiting.
     Busy {
-        /// What is full.
+        /// Description of the resource that is full.
         message: String,
         /// Milliseconds after which a retry is worth it.
         retry_after_ms: u64,
     },
     /// The node cannot do it now.
     Unavailable {
-        /// Why.
+        /// The reason.
         message: String,
         /// Milliseconds after which a retry is worth it.
         retry_after_ms: u64,
@@ -84,11 +84,11 @@ pub enum Problem {
     },
     /// A bulk write was not applied wholly.
     Partial {
-        /// Why; gives status and retryability.
+        /// The cause, which determines status and retryability.
         cause: Box<Problem>,
-        /// How many items are known to be applied.
+        /// Number of items known to be applied.
         applied: usize,
-        /// How many were asked for.
+        /// Number of items requested.
         asked: usize,
         /// The first of the lines that were refused.
         lines: Vec<BadLine>,
@@ -109,7 +109,7 @@ pub struct BadLine {
     pub kind: Option<String>,
     /// From 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The errors in the line.
     pub errors: Vec<FaultDocument>,
 }
 
@@ -139,7 +139,7 @@ impl Problem {
         Problem::NotFound(format!("{what} does not exist"))
     }
 
-    /// What of it is to be said of the line it is about.
+    /// Converts the problem into faults of the line that it concerns.
     pub fn into_faults(self) -> Vec<Fault> {
         let detail = self.detail();
         if let Problem::Invalid(faults) | Problem::Conflict { faults, .. } = self
@@ -225,7 +225,7 @@ impl Problem {
         }
     }
 
-    /// What happened this time, as a sentence.
+    /// Returns a sentence that describes this occurrence of the problem.
     pub fn detail(&self) -> String {
         match self {
             Problem::Malformed { line, column, message } => format!("{message} (line {line}, column {column})"),
@@ -261,7 +261,7 @@ impl Problem {
         }
     }
 
-    /// What is known of the effect of the request.
+    /// Returns the request's effect, as far as it is known.
     pub fn outcome(&self) -> Outcome {
         match self {
             Problem::Unavailable { outcome, .. } => *outcome,

@@ -35,11 +35,11 @@ pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Respons
 /// The catalogue revision in force when the request was answered, or the one that a write made.
 pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
 
-/// What a response carries for whoever holds the client's connection: the next call on it is to wait so long.
+/// A response extension for the owner of the client's connection: the next call on that connection must wait this long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause(pub Duration);
 
-/// How a type that writes answers looks.
+/// Returns the schema of a response type.
 pub fn schema_of<T: JsonSchema + ?Sized>(generator: &mut SchemaGenerator) -> Schema {
     generator.subschema_for::<T>()
 }

@@ -1,4 +1,4 @@
-//! Spans: what a call goes through on its way, for whoever follows single calls through the cluster (docs/adr/0037).
+//! Spans: the steps of a call, for tracing single calls through the cluster (docs/adr/0037).
 //!
 //! Where they begin is written at the places themselves, with `tracing`. What becomes of them, and how one node continues what another has
 //! begun, is for the composition root to say.

@@ -1,5 +1,5 @@
-//! Who is connected, and whether one more may be. Whoever accepts connections asks here, so that no client takes so many of them that
-//! others find none.
+//! Tracks open connections and decides whether to accept another. The accept loop checks here, so that one client cannot use up the connections that
+//! others need.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -35,7 +35,7 @@ pub struct Connected {
 }
 
 impl Connections {
-    /// So many at a time.
+    /// Creates a tracker that allows `most` connections at a time.
     pub fn new(most: usize) -> Self {
         Connections { most, ..Connections::default() }
     }
@@ -60,7 +60,7 @@ impl Connections {
         self.most
     }
 
-    /// How many there are.
+    /// Returns the number of open connections.
     pub fn count(&self) -> usize {
         self.open().all
     }

@@ -1,5 +1,5 @@
-//! How many calls about customers a node takes on at a time. Where calls wait for a processor, more of them only make all late: whoever comes then is
-//! told so at once, which costs little, and those that were taken on are answered in time (docs/adr/0038).
+//! Limits the number of concurrent customer calls on a node. When calls wait for a processor, more calls only delay all of them. The node then
+//! rejects new calls at once, which is cheap, and answers the admitted calls in time (docs/adr/0038).
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -18,7 +18,7 @@ const ANY: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub struct Load {
     open: AtomicUsize,
-    /// So many more than [`CALLS_AT_ONCE`] may be open.
+    /// Number of calls that may be open in addition to [`CALLS_AT_ONCE`].
     more: AtomicUsize,
     is_watched: AtomicBool,
     /// Calls that were refused.
@@ -59,7 +59,7 @@ impl Load {
         self.is_watched.load(Ordering::Relaxed) && self.open.load(Ordering::Relaxed) >= self.most()
     }
 
-    /// What a call that is not taken on is told.
+    /// Counts a shed call and returns the problem to answer it with.
     pub fn refuse(&self) -> Problem {
         self.shed.add(1);
         let message = "this node has more to do than it can".to_owned();
@@ -70,7 +70,7 @@ impl Load {
         CALLS_AT_ONCE + self.more.load(Ordering::Relaxed)
     }
 
-    /// Whoever was due has come so late: takes on less, or a little more. `false` once there is nothing to watch.
+    /// Lowers the limit or raises it slightly, depending on the scheduling delay `late`. Returns `false` once monitoring can stop.
     fn adapt(&self, late: Duration) -> bool {
         let (open, more) = (self.open.load(Ordering::Relaxed), self.more.load(Ordering::Relaxed));
         let more = match late > LATE {
@@ -82,7 +82,7 @@ impl Load {
     }
 }
 
-/// Looks how long whoever is due waits for a processor, as long as many calls are open.
+/// Measures how long a due task waits for a processor, as long as many calls are open.
 async fn watch(load: Weak<Load>) {
     loop {
         let due = Instant::now() + LOOK_AT_LOAD;

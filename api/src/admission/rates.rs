@@ -1,5 +1,5 @@
-//! How often one client may call, looked at before anything else of a call is read: by the address that it comes from, and by the key that it
-//! shows (docs/adr/0033). Each node counts for itself.
+//! Rate limits per client, checked before anything else of a call is read. Clients are identified by source address and by the key they present
+//! (docs/adr/0033). Each node counts separately.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ use crate::limits::RATES_FORGET_EVERY;
 use crate::problem::Problem;
 use crate::wire::forwarded::ForwardedFrom;
 
-/// What is left to a client, and what it may at most, as draft-ietf-httpapi-ratelimit-headers-10 writes them.
+/// Headers for a client's remaining quota and its limit, as defined in draft-ietf-httpapi-ratelimit-headers-10.
 const LEFT: HeaderName = HeaderName::from_static("ratelimit");
 const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
@@ -35,7 +35,7 @@ pub struct Rates {
     pub by_key: Option<NonZeroU32>,
 }
 
-/// Where a request comes from: whoever accepts connections puts it among the request's extensions.
+/// The source address of a request. The accept loop puts it into the request's extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client(pub IpAddr);
 
@@ -44,20 +44,20 @@ pub struct Throttle {
     limits: Vec<Limit>,
     /// Drawn when the node starts: nobody can choose a key that counts for another's.
     hasher: RandomState,
-    /// Whose tokens are taken.
+    /// The issuer whose tokens are accepted.
     issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 
-/// What came of counting a call.
+/// The result of counting a call.
 #[derive(Debug, Default)]
 pub struct Counted {
-    /// What its answer says of the limits, if there are any.
+    /// Rate limit headers for the response, if there are any limits.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// [`Problem::Busy`] if there were too many: the call is to be answered with that and no more.
     pub refused: Option<Problem>,
 }
 
-/// What clients are told apart by.
+/// The property that identifies a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     Address,
@@ -113,7 +113,7 @@ impl Throttle {
         Throttle { limits, hasher: RandomState::new(), issuer }
     }
 
-    /// Whose call it is; `None`: nobody's who could be told apart.
+    /// Returns the hash that identifies the calling client; `None` if the client cannot be identified.
     fn client(&self, limit: &Limit, request: &Request) -> Option<u64> {
         let (hasher, headers) = (&self.hasher, request.headers());
         match (limit.by, headers.get("x-api-key")) {
@@ -158,14 +158,14 @@ impl Throttle {
         Counted { headers, refused }
     }
 
-    /// How many calls were refused, by what clients are told apart by.
+    /// Returns the number of rejected calls for each way of identifying clients.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.limits.iter().map(|limit| (limit.by.word(), limit.refused.get()))
     }
 }
 
 impl Limit {
-    /// How many more this client may make now. O(1), but for one call in [`RATES_FORGET_EVERY`].
+    /// Counts a call and returns how many more this client may make now. O(1), except for one call in [`RATES_FORGET_EVERY`].
     fn count(&self, client: u64) -> Result<u32, Problem> {
         if self.asked.fetch_add(1, Ordering::Relaxed) % RATES_FORGET_EVERY == RATES_FORGET_EVERY - 1 {
             // Whoever calls with another key each time leaves no more than a second's worth of them.

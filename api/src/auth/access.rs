@@ -1,4 +1,4 @@
-//! Who may call what. A route is served by handing [`Route`] and handler over together (`gate`): there is none without its access.
+//! Access rules for routes. A [`Route`] and its handler are registered together (`gate`), so every route has an access rule.
 
 use proffer_engine::catalog::{EntityKind, Role};
 use proffer_engine::fields::shape::Shape;
@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema};
 use crate::problem::Problem;
 use crate::response::schema_of;
 
-/// What a route asks of its caller.
+/// The authorization that a route requires of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Nothing: no key, no tenant.
@@ -17,7 +17,7 @@ pub enum Access {
     Roles(&'static [Role]),
 }
 
-/// How much a route may read and how long it may take.
+/// The body size limit and time limit of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weight {
     /// A body up to 1 MiB, the ordinary time limit.
@@ -26,12 +26,12 @@ pub enum Weight {
     Bulk,
 }
 
-/// Which node can answer.
+/// The nodes that can answer a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Affinity {
     /// Any: what it needs is known everywhere, or fetched.
     Anywhere,
-    /// The one that leads the shard of the customer whom the call is about.
+    /// The leader of the shard of the call's customer.
     Customer(RetryPolicy),
 }
 
@@ -46,26 +46,26 @@ pub enum RetryPolicy {
     Keyed,
 }
 
-/// What a caller reads of a route before calling it.
+/// The public description of a route, for its callers.
 #[derive(Clone, Copy, Debug)]
 pub struct Contract {
-    /// What it does, in a sentence.
+    /// One-sentence summary of the route.
     pub summary: &'static str,
-    /// What its query may have; anything else is refused.
+    /// Allowed query parameters; any other is rejected.
     pub query: &'static [&'static str],
-    /// What of that it must have.
+    /// The query parameters that are required.
     pub needs: &'static [&'static str],
     /// Whether it honours `Idempotency-Key`, as those do that take units.
     pub keyed: bool,
-    /// What it is sent.
+    /// The request body.
     pub takes: Takes,
-    /// What it answers, but for problems.
+    /// The response body, except for problems.
     pub answers: Content,
     /// With which status.
     pub statuses: &'static [u16],
 }
 
-/// What the body of a request holds.
+/// The content of a request body.
 #[derive(Clone, Copy, Debug)]
 pub enum Takes {
     /// There is none.
@@ -78,7 +78,7 @@ pub enum Takes {
     Members(fn() -> Shape),
     /// An entity without what the system adds.
     Entity(EntityKind),
-    /// Those of its members that change.
+    /// The members of an entity that change.
     Changes(EntityKind),
     /// An object a line.
     Lines,
@@ -86,18 +86,18 @@ pub enum Takes {
     Catalogue,
 }
 
-/// What the body of an answer holds.
+/// The content of a response body.
 #[derive(Clone, Copy, Debug)]
 pub enum Content {
     /// There is none.
     Nothing,
-    /// What a type writes.
+    /// The JSON that a type serializes to.
     Json(fn(&mut SchemaGenerator) -> Schema),
     /// The same, a line each.
     Lines(fn(&mut SchemaGenerator) -> Schema),
     /// One, or, for what takes long, many lines.
     JsonOrLines(fn(&mut SchemaGenerator) -> Schema, fn(&mut SchemaGenerator) -> Schema),
-    /// What could be read again.
+    /// A shape that could be read back as input.
     Read(fn() -> Shape),
     /// The same with the revision that it is of.
     Revised(fn() -> Shape),
@@ -120,38 +120,38 @@ pub struct Route {
     pub method: &'static str,
     /// Path pattern, as axum writes it.
     pub path: &'static str,
-    /// Who may.
+    /// The callers that may use the route.
     pub access: Access,
     /// Its answer depends on stored profiles, so the caller also needs a role that reads customers.
     pub reads_customers: bool,
-    /// How much.
+    /// Body size limit and time limit.
     pub weight: Weight,
     /// Whether it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
     pub conditional: bool,
-    /// Where it is answered.
+    /// The nodes that can answer the route.
     pub affinity: Affinity,
-    /// Whether it is answered without a catalogue lease too: then whoever was let in last is let in.
+    /// Whether the route is also answered without a catalogue lease. Callers are then authenticated against the last known state.
     pub works_without_lease: bool,
     /// Whether it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
     pub writes_catalogue: bool,
-    /// What its callers read of it.
+    /// The public description of the route.
     pub contract: Contract,
 }
 
 impl Route {
-    /// What it does.
+    /// Sets the summary.
     pub(crate) const fn says(mut self, summary: &'static str) -> Route {
         self.contract.summary = summary;
         self
     }
 
-    /// What its query may have.
+    /// Sets the allowed query parameters.
     pub(crate) const fn query(mut self, members: &'static [&'static str]) -> Route {
         self.contract.query = members;
         self
     }
 
-    /// What of that it must have.
+    /// Sets the required query parameters.
     pub(crate) const fn needs(mut self, members: &'static [&'static str]) -> Route {
         self.contract.needs = members;
         self
@@ -173,19 +173,19 @@ impl Route {
         self
     }
 
-    /// What it is sent.
+    /// Sets the request body.
     pub(crate) const fn takes(mut self, takes: Takes) -> Route {
         self.contract.takes = takes;
         self
     }
 
-    /// What it answers.
+    /// Sets the response statuses and body.
     pub(crate) const fn answers(mut self, statuses: &'static [u16], content: Content) -> Route {
         (self.contract.statuses, self.contract.answers) = (statuses, content);
         self
     }
 
-    /// What it answers: what this type writes.
+    /// Sets the response to status 200 with the JSON of `T`.
     pub(crate) const fn tells<T: JsonSchema>(self) -> Route {
         self.answers(&[200], Content::Json(schema_of::<T>))
     }

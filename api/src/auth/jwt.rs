@@ -1,4 +1,4 @@
-//! Tokens of an identity provider (docs/adr/0036): who shows one that it has signed is let in as whom it names.
+//! Tokens of an identity provider (docs/adr/0036). A caller that presents a token signed by the provider is authenticated as the token's subject.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,14 @@ use serde::Deserialize;
 use crate::limits::{JWT_LEEWAY_SECONDS, JWT_SECONDS_MAX, NAME_BYTES_MAX};
 use crate::problem::Problem;
 
-/// Who signs tokens, and for whom.
+/// The issuer that signs tokens, and the audience that it signs them for.
 #[derive(Debug)]
 pub struct Issuer {
     /// Its keys by their ids, each with what a token must be that it signed. The algorithm is the key's: what a token says of that is not asked.
     keys: BTreeMap<String, (DecodingKey, Validation)>,
 }
 
-/// What is read of a token.
+/// The claims that are read from a token.
 #[derive(Debug, Deserialize)]
 struct Claims {
     sub: String,
@@ -62,7 +62,7 @@ impl Issuer {
         Ok(Issuer { keys: known })
     }
 
-    /// Whom `token` names, if it lets in at `now`, by the cluster's time. Whether there is such a tenant is not known here.
+    /// Returns the identity that `token` names, if the token is valid at `now` in cluster time. Does not check that the tenant exists.
     ///
     /// # Errors
     /// Why it does not.
@@ -79,7 +79,7 @@ impl Issuer {
     }
 }
 
-/// What signatures of this key are made with; `None` if tokens are not checked with it.
+/// Returns the signature algorithm of this key; `None` if the key is not used to verify tokens.
 fn algorithm(key: &Jwk) -> Option<Algorithm> {
     let algorithm = if matches!(key.algorithm, AlgorithmParameters::RSA(_)) {
         Algorithm::RS256

@@ -13,19 +13,19 @@ use sha2::Sha256;
 use crate::auth::jwt;
 use crate::ids::{DIGITS, entity_id};
 
-/// Where callers show one.
+/// The header in which callers present an API key.
 const HEADER: HeaderName = HeaderName::from_static("x-api-key");
-/// What scanners for leaked secrets look for.
+/// The prefix that scanners for leaked secrets look for.
 const PREFIX: &str = "pfr_";
 /// Five random bits each.
 const SECRET_DIGITS: usize = 32;
-/// So many hold 32 bits.
+/// Number of digits needed to hold 32 bits.
 const CHECKSUM_DIGITS: usize = 7;
 /// Keeps what is derived from the cluster's secret apart from all else that is.
 const PEPPER_CONTEXT: &[u8] = b"proffer api keys v1";
 const DIGEST_CONTEXT: &[u8] = b"proffer idempotency keys v1";
 
-/// A whole key: whoever has it is let in.
+/// A complete API key. It authenticates any caller that has it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyText {
     id: String,
@@ -95,7 +95,7 @@ pub fn take_bearer(headers: &mut HeaderMap) {
     }
 }
 
-/// What MACs of secrets are made with: the same on every node of a cluster, another in each cluster.
+/// The key for MACs of secrets. It is the same on every node of a cluster and differs between clusters.
 #[derive(Clone)]
 pub struct Pepper {
     mac: Hmac<Sha256>,
@@ -103,7 +103,7 @@ pub struct Pepper {
 }
 
 impl Pepper {
-    /// Of the cluster that has this secret.
+    /// Derives the pepper from the cluster's secret.
     pub fn of_cluster(secret: &[u8; 16]) -> Self {
         let derive = |context| keyed(secret).chain_update(context).finalize().into_bytes();
         let key = derive(DIGEST_CONTEXT);
@@ -122,7 +122,7 @@ impl Pepper {
         hasher.finish128().as_u128()
     }
 
-    /// What is stored of a secret.
+    /// Returns the MAC that is stored in place of a secret.
     pub fn mac(&self, secret: &[u8]) -> [u8; 32] {
         self.mac.clone().chain_update(secret).finalize().into_bytes().into()
     }

@@ -18,7 +18,7 @@ use crate::context::request_meters::{Meters, Requests};
 use crate::ids::RequestIds;
 use crate::tokens::traces::Traces;
 
-/// What all handlers share.
+/// State shared by all handlers.
 pub struct App {
     pub(crate) handle: Handle,
     /// To the nodes that lead what this one does not.
@@ -28,11 +28,11 @@ pub struct App {
     pub(crate) pepper: Pepper,
     /// The tenants' shares of this node.
     pub(crate) fairness: Fairness,
-    /// How many calls are taken on at a time.
+    /// The limit on concurrent calls.
     pub(crate) load: Arc<Load>,
-    /// How often each client has called lately.
+    /// Recent call rates per client.
     pub(crate) throttle: Throttle,
-    /// What is counted for whoever watches the node.
+    /// Metrics for monitoring the node.
     pub(crate) meters: Meters,
     /// Traces of decisions made here.
     pub(crate) traces: Traces,

@@ -1,4 +1,4 @@
-//! What the composition root decides for the HTTP interface.
+//! Settings that the composition root supplies to the HTTP interface.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,13 +30,13 @@ pub struct Config {
     pub token_keys: TokenKeys,
     /// Time an ordinary request may take.
     pub request_timeout: Duration,
-    /// Who is connected.
+    /// The open connections.
     pub connections: Arc<Connections>,
-    /// How often one client may call.
+    /// Rate limits per client.
     pub rates: Rates,
     /// Has calls followed, if somebody wants that.
     pub spans: Option<Arc<dyn Spans>>,
-    /// Whose tokens let in too; the same on every node. Whoever follows its keys puts new ones in their place.
+    /// The issuer whose tokens are also accepted; the same on every node. The task that tracks its keys swaps in new ones.
     pub issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 

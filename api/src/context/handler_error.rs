@@ -6,7 +6,7 @@ use proffer_engine::keys::CustomerId;
 
 use crate::problem::Problem;
 
-/// Why a handler did not answer.
+/// The reason why a handler did not answer.
 #[derive(Debug, PartialEq)]
 pub enum HandlerError {
     /// The client is told this.
@@ -37,5 +37,5 @@ impl From<Error> for HandlerError {
     }
 }
 
-/// What a handler answers.
+/// The result of a handler.
 pub type HandlerResult = Result<Response, HandlerError>;

@@ -1,4 +1,4 @@
-//! What forwarding needs of the cluster.
+//! The cluster interface that forwarding needs.
 
 use proffer_cluster::ports::propose::Pending;
 use proffer_cluster::requests::LeaderLocation;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// The ways to the nodes that lead. The cluster's [`Handle`] knows them; tests put others in its place.
 pub trait LeaderDirectory: Send + Sync + 'static {
-    /// Where calls about a customer are answered, as far as is known.
+    /// Returns the last known location of the leader that answers calls about a customer.
     fn place(&self, tenant: &TenantId, customer: &CustomerId) -> LeaderLocation;
 
     /// Returns when they may be answered elsewhere than at `was`, at the latest at the deadline.

@@ -34,11 +34,11 @@ use crate::wire::value;
 pub struct RequestContext {
     /// The application.
     pub app: Arc<App>,
-    /// Who asks.
+    /// The caller's identity.
     pub identity: Arc<Identity>,
     /// The caller's catalogue, loaded once.
     pub view: Arc<TenantView>,
-    /// When the caller stops waiting.
+    /// Time when the caller stops waiting.
     pub deadline: Instant,
     /// Parameters of the path, decoded.
     pub path: Vec<(String, String)>,
@@ -147,7 +147,7 @@ impl RequestContext {
         &self.identity.tenant
     }
 
-    /// Says whom the call is about: another node may lead their shard. The id that they go by now, which is another than the one given
+    /// Records the call's customer and checks that this node leads their shard. Returns the customer's current id, which differs from the given one
     /// if the profile was merged.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use proffer_cluster::types::metrics::{Counter, Histogram, Spread};
 
 use crate::auth::access::Route;
 
-/// What this layer answers with. Others, if there will be any, are counted together.
+/// The statuses that this layer responds with. Any others are counted together.
 const STATUSES: [StatusCode; 19] = [
     StatusCode::OK,
     StatusCode::CREATED,
@@ -30,7 +30,7 @@ const STATUSES: [StatusCode; 19] = [
     StatusCode::GATEWAY_TIMEOUT,
 ];
 
-/// Where a route stands in the list of all routes.
+/// The index of a route in the list of all routes.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteIndex(pub usize);
 
@@ -59,13 +59,13 @@ impl Requests {
         known.map_or(&answers.others, |known| &answers.by_status[known]).add(1);
     }
 
-    /// How long those took that came, by route.
+    /// Returns the request durations of each route that has had requests.
     pub fn took(&self) -> impl Iterator<Item = (&'static Route, Spread)> {
         let spreads = self.0.iter().map(|(route, answers)| (*route, answers.took.spread()));
         spreads.filter(|(_, spread)| spread.count() > 0)
     }
 
-    /// How many there were, by route and status.
+    /// Returns the number of responses by route and status.
     pub fn answered(&self) -> impl Iterator<Item = (&'static Route, &'static str, u64)> {
         self.0.iter().flat_map(|(route, answers)| {
             let known = STATUSES.iter().zip(&answers.by_status).map(|(status, count)| (status.as_str(), count.get()));
@@ -75,7 +75,7 @@ impl Requests {
     }
 }
 
-/// What this layer counts itself.
+/// The metrics that this layer records itself.
 #[derive(Debug)]
 pub struct Meters {
     /// Requests of clients.

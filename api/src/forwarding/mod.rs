@@ -43,7 +43,7 @@ static HEADERS: [HeaderName; 8] = [
     HeaderName::from_static("tracestate"),
 ];
 
-/// What became of a call sent to another node.
+/// The result of sending a call to another node.
 enum Sent {
     /// This, and nothing is left to do.
     Answered(Response),
@@ -131,7 +131,7 @@ fn not_led(reason: String) -> Problem {
     Error::NotLed { reason }.into()
 }
 
-/// What a node in between answers to the one before it: that waits and repeats, not this one.
+/// Builds the response of an intermediate node to the previous node. The previous node waits and retries; this one does not.
 fn pass_back(sent: Sent) -> Response {
     let (problem, reroute) = match sent {
         Sent::Answered(response) => return response,
@@ -227,7 +227,7 @@ impl Doubt {
         Ok("the node that leads was lost".to_owned())
     }
 
-    /// What a failure means after what came before it.
+    /// Interprets a failure in the light of earlier attempts.
     fn judge(&self, problem: Problem) -> Problem {
         if self.in_doubt && problem.retryable() && problem.outcome() == Outcome::NotApplied { lost() } else { problem }
     }

@@ -15,7 +15,7 @@ use crate::limits::{FORWARDED_BYTES_MAX, FORWARDED_HEAD_BYTES_MAX, FORWARDED_HEA
 /// Bytes of a head's length.
 const LENGTH_BYTES: usize = 4;
 
-/// Why bytes are no call or answer, or why one cannot travel.
+/// The reason why bytes do not decode to a call or answer, or why one cannot be sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unreadable(String);
@@ -29,7 +29,7 @@ impl Unreadable {
 /// A call, whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedCall {
-    /// How often it has been forwarded, this time included.
+    /// Number of times the call has been forwarded, including this one.
     pub forwards: u8,
     /// The catalogue revision that it is to be answered by at least.
     pub least_revision: Revision,
@@ -45,7 +45,7 @@ pub struct ForwardedCall {
     pub moved: Option<CustomerId>,
 }
 
-/// What one node asks another.
+/// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Forwarding {
     /// To answer this call.
@@ -54,7 +54,7 @@ pub enum Forwarding {
     Fetch(u64),
 }
 
-/// What the other node makes of a call.
+/// The other node's reply to a forwarded call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForwardedAnswer {
     /// The answer for the client.

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::limits::{BATCH_LINES_WAITING, BATCH_STALLED};
 use crate::problem::Document;
 
-/// Where lines come from.
+/// A source of lines.
 pub(super) trait Lines: Send + 'static {
     /// The next one; `None` after the last. What is under way ends when this is dropped.
     fn next(&mut self) -> impl Future<Output = Option<Bytes>> + Send;
@@ -73,7 +73,7 @@ pub(super) fn line_with(kind: &str, customer: Option<&CustomerId>, member: &str,
     [head.as_bytes(), written, b"}\n"].concat().into()
 }
 
-/// How streamed lines look: like these, or with what was written elsewhere.
+/// Returns the schema of streamed lines: one of `own`, or a line that wraps a response written elsewhere.
 pub(super) fn look(own: &[Schema], generator: &mut SchemaGenerator) -> Schema {
     let with_written = json_schema!({
         "type": "object",
@@ -90,7 +90,7 @@ pub(super) fn look(own: &[Schema], generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"anyOf": all})
 }
 
-/// What a node wrote, which is whole in memory.
+/// Returns the body of a node's response, which is entirely in memory.
 pub(super) async fn body_of(written: Response) -> Bytes {
     written.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default()
 }

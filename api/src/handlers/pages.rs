@@ -9,7 +9,7 @@ use crate::context::request::RequestContext;
 use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
 use crate::problem::Problem;
 
-/// How many are wanted at most.
+/// Returns the maximum number of items requested.
 ///
 /// # Errors
 /// None, or too many.
@@ -21,7 +21,7 @@ pub fn limit(ctx: &RequestContext) -> Result<usize, Problem> {
     }
 }
 
-/// Which offers are asked about.
+/// The page of offers that a request asks for.
 pub struct Page {
     only: Option<OfferKey>,
     after: Option<OfferKey>,
@@ -41,7 +41,7 @@ impl Page {
         Ok(Page { only: offer("offerId")?, after: offer("cursor")?, limit: limit(ctx)? })
     }
 
-    /// What is on it of `all`, which come by offer; and whether more follow.
+    /// Returns the items of `all` that are on this page, and whether more follow. `all` is ordered by offer.
     pub fn of<T>(&self, all: impl Iterator<Item = (OfferKey, T)>) -> (Vec<T>, bool) {
         let is_wanted = |(offer, _): &(OfferKey, T)| {
             self.only.is_none_or(|only| only == *offer) && self.after.is_none_or(|after| after < *offer)

@@ -45,7 +45,7 @@ impl<'a> MetricsEncoder<'a> {
         self.family(name, help, MetricType::Counter, rows, count)
     }
 
-    /// How long something took.
+    /// Writes a histogram of durations.
     pub fn duration(&mut self, name: &str, help: &str, spread: Spread) -> Result<(), Error> {
         spread_out(&mut self.0.encode_descriptor(name, help, None, MetricType::Histogram)?, spread)
     }

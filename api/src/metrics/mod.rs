@@ -22,7 +22,7 @@ use crate::context::request::RequestContext;
 use crate::gate::Routes;
 use encoder::MetricsEncoder;
 
-/// What one scrape is written from.
+/// The data source of one scrape.
 #[derive(Debug)]
 struct Scrape {
     app: Arc<App>,

@@ -24,7 +24,7 @@ use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, PAGE_MAX};
 use crate::problem::{Document, Problem};
 use shapes::{Shapes, Use};
 
-/// What the members of queries mean, wherever they are taken.
+/// Descriptions of the query parameters, shared by all routes that accept them.
 const QUERY: &[(&str, &str)] = &[
     ("activity", "Key or id of the activity that is asked for."),
     ("at", "Decide at this instant: ISO 8601, or `tomorrow-09:00`. Without an offset it is in the tenant's time zone."),
@@ -141,7 +141,7 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     })
 }
 
-/// What a route answers, by content type.
+/// Describes a route's response by content type.
 fn answer(route: &Route, written: Vec<Value>, shapes: &mut Shapes) -> Option<Value> {
     let mut written = written.into_iter();
     let mut written = || written.next().unwrap_or_default();
@@ -252,7 +252,7 @@ fn parameters(route: &Route) -> Vec<Value> {
     parameters
 }
 
-/// What names something in a path.
+/// Returns the schema of a path parameter.
 fn named_by(parameter: &str) -> Value {
     match parameter {
         "node" => json!({"type": "string", "pattern": "^n[1-9][0-9]*$"}),
@@ -261,7 +261,7 @@ fn named_by(parameter: &str) -> Value {
     }
 }
 
-/// What a member of a query looks like.
+/// Returns the schema of a query parameter.
 fn asked_for(name: &str) -> Value {
     match name {
         "anonymous" | "debug" | "dryRun" | "explain" | "force" | "replace" | "trace" | "verbose" => {

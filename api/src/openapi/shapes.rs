@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::openapi::capitalised;
 use crate::wire::value::Json;
 
-/// What a schema is of: one declaration says what is sent, what of that may change, and what is answered.
+/// The purpose of a schema. One declaration describes the request body, the members that an update may change, and the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
     /// An answer: every member is there.

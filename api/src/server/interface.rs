@@ -1,6 +1,6 @@
-//! What answers a node's clients: the router, and before it a look at whether the node has too much to do. A call that the gate would refuse for
-//! that is refused here for less, and most calls are when ten times too many come. Even so, refusing whoever asks again at once would
-//! leave little time to answer others: a refusal carries a [`Pause`].
+//! The service that answers a node's clients: an overload check, then the router. A call that the gate would reject for overload is rejected here
+//! more cheaply. At tenfold overload, that is most calls. Even so, rejecting clients that retry at once would leave little time to answer others, so
+//! a rejection carries a [`Pause`].
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -47,7 +47,7 @@ impl Interface {
 
     /// The route of a call that is not worth more than a look at its head now.
     fn refuses(&self, request: &Request) -> Option<RouteIndex> {
-        /// Of customers. Those whose path names one are left to the gate.
+        /// The customer routes. Routes with a customer in the path are left to the gate.
         static ROUTES: LazyLock<Vec<(&Route, RouteIndex)>> = LazyLock::new(|| {
             let routes = routes().iter().zip((0..).map(RouteIndex));
             routes.filter(|(route, _)| route.affinity != Affinity::Anywhere && !route.path.contains('{')).collect()

@@ -25,12 +25,12 @@ const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 5;
 const MAC_BYTES: usize = 16;
 
-/// What an id says.
+/// The content of a recommendation id.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Token {
-    /// Whose catalogue.
+    /// The tenant that owns the catalogue.
     pub tenant: TenantId,
-    /// [`customer_hash`] of whom it was decided for.
+    /// [`customer_hash`] of the decision's customer.
     pub customer: u128,
     /// The decision, as the shard knows it.
     pub decision: DecisionId,
@@ -46,7 +46,7 @@ pub struct Token {
     pub arm: TokenArm,
     /// By rank from 1.
     pub propositions: Vec<TokenProposition>,
-    /// What was withheld.
+    /// The offers that were withheld.
     pub ghosts: Vec<Ghost>,
     /// The customer, as online learners saw them.
     pub feature_bins: Vec<FeatureBins>,
@@ -66,7 +66,7 @@ pub enum TokenArm {
 /// One proposition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TokenProposition {
-    /// What.
+    /// The offer.
     pub offer: OfferKey,
     /// Its content, or NONE.
     pub creative: CreativeKey,
@@ -74,7 +74,7 @@ pub struct TokenProposition {
     pub channel: ChannelKey,
     /// Placement, or NONE.
     pub placement: PlacementKey,
-    /// How it came in.
+    /// The way the offer entered the decision.
     pub kind: PropositionKind,
 }
 
@@ -84,7 +84,7 @@ enum Stored {
     V1(Token),
 }
 
-/// Why an id is not accepted.
+/// The reason why an id is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// Not made here, made for someone else, or altered.
@@ -179,7 +179,7 @@ impl TokenKeys {
         keys.any(|key| key.verify("", signed, signature)).then_some(bytes)
     }
 
-    /// What `id` says, if we made it for this customer and it has not expired at `now`.
+    /// Decodes `id`, if it was issued here for this customer and has not expired at `now`.
     ///
     /// # Errors
     /// Says nothing of what is wrong with a foreign id.

@@ -34,13 +34,13 @@ pub fn open(keys: &TokenKeys, text: &str) -> Option<Trace> {
 /// A trace that is kept.
 #[derive(Clone, Debug)]
 pub struct Kept {
-    /// What it is asked for by.
+    /// The id by which the trace is requested.
     pub id: String,
-    /// Whose.
+    /// The tenant that owns the trace.
     pub tenant: TenantId,
-    /// Whom it is about.
+    /// The customer of the decision.
     pub customer: CustomerId,
-    /// When it was decided.
+    /// Time of the decision.
     pub at: Timestamp,
     /// Under which catalogue.
     pub revision: Revision,
@@ -87,7 +87,7 @@ impl Traces {
         }
     }
 
-    /// Those of a tenant, newest first.
+    /// Returns a tenant's traces, newest first.
     pub fn of(&self, tenant: &TenantId) -> Vec<Kept> {
         self.lock().get(tenant).into_iter().flat_map(|ring| ring.kept.iter().rev().cloned()).collect()
     }

@@ -16,19 +16,19 @@ use crate::wire::field::{Customer, Facts, Name};
 use crate::wire::value::Number;
 
 record! {
-    /// What a client asks for.
+    /// A client's decision request.
     pub struct AdobeRequest {
         /// Slots in answer order: 1 to 30.
         pub proposition_requests: Vec<PropositionRequest> => "xdm:propositionRequests",
-        /// For whom: exactly one.
+        /// The profile to decide for: exactly one.
         pub profiles: Vec<AdobeProfile> => "xdm:profiles",
-        /// Where an offer may stand twice.
+        /// Controls where the same offer may appear twice.
         pub allow_duplicates: AllowDuplicates => "xdm:allowDuplicatePropositions" = AllowDuplicates::default(),
-        /// What is said of what is proposed.
+        /// Controls which details of the propositions are returned.
         pub response_format: ResponseFormat => "xdm:responseFormat" = ResponseFormat::default(),
         /// Take and record nothing.
         pub dry_run: bool => "xdm:dryRun" = false,
-        /// Which view of a profile to merge. There is one here: taken, and without effect.
+        /// Selects the view of a profile to merge. Proffer has only one view, so the value is accepted and ignored.
         pub merge_policy: Option<Value> => "xdm:mergePolicy" = None,
     }
 }
@@ -70,7 +70,7 @@ record! {
 record! {
     /// A part of the context.
     pub struct ContextData {
-        /// What it is, for the client's own use.
+        /// The type of the data, for the client's own use.
         pub kind: Option<Name> => "@type" = None,
         /// Named values; `xdm:` before a name is left out.
         pub data: Facts => "xdm:data",
@@ -78,7 +78,7 @@ record! {
 }
 
 record! {
-    /// Where an offer may stand twice.
+    /// Controls where the same offer may appear twice.
     #[derive(Default)]
     pub struct AllowDuplicates {
         /// In slots of different activities.
@@ -89,7 +89,7 @@ record! {
 }
 
 record! {
-    /// What is said of what is proposed.
+    /// Controls which details of the propositions are returned.
     pub struct ResponseFormat {
         /// With the content.
         pub include_content: bool => "xdm:includeContent" = true,
@@ -99,20 +99,20 @@ record! {
 }
 
 record! {
-    /// What more is said of which thing.
+    /// Additional metadata to return, by kind of object.
     #[derive(Default)]
     pub struct Metadata {
-        /// Of activities.
+        /// Metadata to return for activities.
         pub activity: Vec<ActivityDetail> => "xdm:activity" = Vec::new(),
-        /// Of offers.
+        /// Metadata to return for offers.
         pub option: Vec<OptionDetail> => "xdm:option" = Vec::new(),
-        /// Of placements.
+        /// Metadata to return for placements.
         pub placement: Vec<PlacementDetail> => "xdm:placement" = Vec::new(),
     }
 }
 
 choice! {
-    /// What may be said of an activity.
+    /// Metadata that can be returned for an activity.
     pub enum ActivityDetail {
         /// Its name.
         Name => "name",
@@ -120,7 +120,7 @@ choice! {
 }
 
 choice! {
-    /// What may be said of an offer.
+    /// Metadata that can be returned for an offer.
     pub enum OptionDetail {
         /// Its name.
         Name => "name",
@@ -130,7 +130,7 @@ choice! {
 }
 
 choice! {
-    /// What may be said of a placement.
+    /// Metadata that can be returned for a placement.
     pub enum PlacementDetail {
         /// Its name.
         Name => "name",
@@ -221,30 +221,30 @@ impl AdobeProfile {
 /// A whole answer.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct AdobeAnswer<'a> {
-    /// What we call `recommendationId`; null in a dry run.
+    /// The id that Proffer calls `recommendationId`; null in a dry run.
     #[serde(rename = "xdm:propositionId")]
     pub proposition_id: Option<&'a str>,
     /// One per request, in its order.
     #[serde(rename = "xdm:propositions")]
     pub propositions: Vec<AdobeProposition<'a>>,
-    /// When it was decided, in milliseconds since 1970.
+    /// Time of the decision, in milliseconds since 1970.
     #[serde(rename = "ode:createDate")]
     pub created: i64,
-    /// Of a repeated answer: offers that may not be shown now are left out.
+    /// True if a repeated response omits offers that may not be shown now.
     #[serde(rename = "proffer:excluded", skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
-    /// Those offers, with the reasons.
+    /// The omitted offers, with the reasons.
     #[serde(rename = "proffer:withdrawn", skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
 }
 
-/// What fills one slot: options, or the fallback.
+/// The content of one slot: options, or the fallback.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct AdobeProposition<'a> {
-    /// Which activity.
+    /// The activity.
     #[serde(rename = "xdm:activity")]
     pub activity: Thing<'a>,
-    /// Where.
+    /// The placement.
     #[serde(rename = "xdm:placement")]
     pub placement: Thing<'a>,
     /// Best first; empty if even the fallback may not be shown.
@@ -275,7 +275,7 @@ pub struct Thing<'a> {
 /// An offer that was chosen.
 #[derive(Debug, schemars::JsonSchema, Serialize)]
 pub struct Chosen<'a> {
-    /// Which.
+    /// The offer.
     #[serde(flatten)]
     pub offer: Thing<'a>,
     /// Content type of its creative.
@@ -284,10 +284,10 @@ pub struct Chosen<'a> {
     /// Its content.
     #[serde(rename = "xdm:content", skip_serializing_if = "Option::is_none")]
     pub content: Option<Content<'a>>,
-    /// What `respond` calls it by.
+    /// The rank that identifies this offer in `respond`.
     #[serde(rename = "proffer:rank")]
     pub rank: u16,
-    /// What it scored; not said of a fallback.
+    /// The offer's score. Omitted for a fallback.
     #[serde(rename = "xdm:score", skip_serializing_if = "Option::is_none")]
     pub score: Option<Number>,
     /// Its custom fields.

@@ -46,9 +46,9 @@ pub struct Answer<'a> {
     /// One per slot, when slots were named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<Vec<SlotEntry<'a>>>,
-    /// How it came about.
+    /// Details of how the decision was made.
     pub meta: Meta<'a>,
-    /// What was removed, with `explain`.
+    /// The removed offers. Returned with `explain`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explanation: Option<RemovedList<'a>>,
 }
@@ -167,7 +167,7 @@ struct RankingScores<'a> {
     emphasis: Number,
     /// 1 + t.
     uplift: Number,
-    /// What the offer changes.
+    /// The offer's effect.
     tau: Number,
     #[serde(rename = "match")]
     matching: Number,
@@ -178,7 +178,7 @@ struct RankingScores<'a> {
     optimized: Option<Number>,
 }
 
-/// What the model that scores other customers would give this one.
+/// The score that this customer would get from the model that scores other customers.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Shadow<'a> {
@@ -196,7 +196,7 @@ struct Weights {
     uplift: Number,
 }
 
-/// What became of a slot.
+/// The result for one slot.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SlotEntry<'a> {
@@ -211,7 +211,7 @@ pub struct SlotEntry<'a> {
     funnel: Option<FunnelEntry>,
 }
 
-/// How many offers each step left.
+/// Number of offers left after each step.
 #[derive(Clone, Copy, Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FunnelEntry {
@@ -232,16 +232,16 @@ impl From<Funnel> for FunnelEntry {
     }
 }
 
-/// How the answer came about.
+/// Details of how the decision was made.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Meta<'a> {
-    /// How many offers each step left.
+    /// Number of offers left after each step.
     #[serde(flatten)]
     pub funnel: FunnelEntry,
     /// A model could not score.
     pub degraded_scoring: bool,
-    /// Where no slots were named: why nothing is proposed.
+    /// The reason why nothing is proposed, for requests that named no slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub empty: Option<&'static str>,
     /// Held out.
@@ -253,13 +253,13 @@ pub struct Meta<'a> {
     /// An offer was passed over for want of units.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub budget_limited: bool,
-    /// Why the answer is less than it could have been.
+    /// The reason why the response is degraded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<&'static str>,
     /// A repeated answer left out offers that may not be shown now.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub excluded: bool,
-    /// Those offers, with the reasons.
+    /// The omitted offers, with the reasons.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<RemovedEntry<'a>>,
     /// With `trace`.
@@ -280,17 +280,17 @@ impl<'a> From<&'a Arm> for Experiment<'a> {
     }
 }
 
-/// What makes a decision repeatable: the same catalogue, profile, request, instant and seed give the same bytes.
+/// The data that makes a decision repeatable: the same catalogue, profile, request, instant and seed give the same bytes.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Trace {
-    /// Of the random draws, as 16 hex digits.
+    /// Seed of the random draws, as 16 hex digits.
     pub seed: String,
-    /// When it was decided.
+    /// Time of the decision.
     pub decided_at: String,
     /// Catalogue revision.
     pub revision: u64,
-    /// What a node that keeps it is asked for it by.
+    /// The id for requesting the trace from a node that keeps it.
     pub id: String,
     /// All that was read, to decide it again: `POST /replay`. Null of a repeated answer, and where it is too large to carry.
     pub record: Option<String>,
@@ -306,7 +306,7 @@ pub struct RemovedList<'a> {
     pub warnings: Vec<String>,
 }
 
-/// Why an offer is not in the answer.
+/// The reason why an offer is not in the response.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedEntry<'a> {
@@ -445,7 +445,7 @@ impl<'a> Words<'a> {
             .collect()
     }
 
-    /// Why an offer is not in the answer, in other words than a stage's; `None` if it was deleted since.
+    /// Returns an entry for an absent offer with a custom reason instead of a stage's; `None` if the offer has since been deleted.
     pub fn told(self, offer: OfferKey, stage: &'static str, detail: Cow<'a, str>) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(offer)?;
         Some(RemovedEntry { offer_id: &offer.id, stage, rule_id: None, detail, compared: Vec::new() })
@@ -521,7 +521,7 @@ impl<'a> RankingScores<'a> {
     }
 }
 
-/// What P rests on, in a word.
+/// Returns the name of a propensity's source.
 pub fn word_of(source: PropensitySource) -> &'static str {
     match source {
         PropensitySource::Offer => "offer",
@@ -532,7 +532,7 @@ pub fn word_of(source: PropensitySource) -> &'static str {
     }
 }
 
-/// What the flow set beside a proposition.
+/// Returns the properties that the flow set on a proposition.
 fn properties(chosen: &Proposition) -> Option<Computed<'_>> {
     let set = chosen.computed.iter().find(|(index, _)| *index == PROPERTIES);
     set.map(|(_, properties)| Computed(properties))

@@ -27,19 +27,19 @@ record! {
         pub number: u64 => "number",
         /// The catalogue revision that it made.
         pub revision: u64 => "revision",
-        /// When.
+        /// Time of the change.
         pub at: WrittenTime => "at",
-        /// Name of the API key, `jwt:` and whom a token names, or a part of the system.
+        /// Name of the API key, `jwt:` followed by a token's subject, or a part of the system.
         pub actor: String => "actor",
         /// Id of the key.
         pub key_id: Option<String> => "keyId" = None,
-        /// What was done.
+        /// The action performed.
         pub action: Action => "action",
         /// To what: the kind as paths call it.
         pub kind: String => "kind",
         /// Its id.
         pub id: String => "id",
-        /// What else changed with it, as `kind/id`.
+        /// Other entities that changed with it, as `kind/id`.
         pub also: Vec<String> => "also" = Vec::new(),
         /// The members that are other ones now, as they were.
         pub before: Value => "before" = Value::Null,
@@ -53,15 +53,15 @@ record! {
 }
 
 record! {
-    /// The last entry, signed: whoever keeps it can tell later whether anything before it was changed.
+    /// The last entry, signed. Keep it to verify later that nothing before it was changed.
     pub struct SignedHead {
-        /// Whose trail.
+        /// The tenant that owns the audit trail.
         pub tenant: String => "tenant",
         /// Number of the last entry; 0 if there is none.
         pub number: u64 => "number",
         /// Its hash.
         pub hash: Hex<32> => "hash",
-        /// When it was signed.
+        /// Time of signing.
         pub at: WrittenTime => "at",
         /// The cluster's ed25519 key.
         pub public_key: Hex<32> => "publicKey",
@@ -75,7 +75,7 @@ record! {
     pub struct AuditPage {
         /// The entries.
         pub items: Vec<AuditEntry> => "items",
-        /// Where to go on; null at the end.
+        /// Cursor of the next page; null on the last page.
         pub next_cursor: Option<String> => "nextCursor" = None,
     }
 }
@@ -154,7 +154,7 @@ impl From<&TrailEntry> for AuditEntry {
 }
 
 impl AuditEntry {
-    /// What was sealed; `None` if that never was an entry.
+    /// Converts back to the entry that was sealed; `None` if this cannot have been an entry.
     fn sealed(self) -> Option<TrailEntry> {
         let also = self.also.iter().map(|changed| {
             let (kind, id) = changed.split_once('/')?;
@@ -220,7 +220,7 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
 pub struct HeadSigner(SigningKey);
 
 impl HeadSigner {
-    /// Of the cluster that has this secret.
+    /// Derives the signer from the cluster's secret.
     pub fn of_cluster(secret: &[u8; 16]) -> Self {
         let mac = <Hmac<Sha256> as KeyInit>::new_from_slice(secret).expect("HMAC takes keys of any length");
         HeadSigner(SigningKey::from_bytes(&mac.chain_update(SIGNING_CONTEXT).finalize().into_bytes().into()))

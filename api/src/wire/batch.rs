@@ -9,9 +9,9 @@ use crate::wire::field::Name;
 record! {
     /// Decisions for many customers.
     pub struct BatchDecisions {
-        /// Those in this segment; without it, everybody.
+        /// Selects the customers in this segment. If omitted, all customers.
         pub segment: Option<Name> => "segment" = None,
-        /// What is asked for each: the body of `recommend` or `decisions` without `customerId`.
+        /// The request to make for each customer: the body of `recommend` or `decisions` without `customerId`.
         pub request: Value => "request",
         /// Take and record nothing.
         pub dry_run: bool => "dryRun" = false,
@@ -29,13 +29,13 @@ pub enum Word<'a> {
     },
     /// One now and then.
     Progress {
-        /// How many customers were answered for.
+        /// Number of customers processed.
         profiles: u64,
         /// For how many of them it was decided.
         decided: u64,
         /// For how many not.
         failed: u64,
-        /// How much of all shards has been gone through, from 0 to 1.
+        /// Fraction of all shards processed, from 0 to 1.
         share: f64,
     },
     /// The last one, when everybody was answered for.
@@ -46,7 +46,7 @@ pub enum Word<'a> {
         decided: u64,
         /// See above.
         failed: u64,
-        /// What it took.
+        /// Elapsed time in seconds.
         seconds: f64,
         /// Customers a second.
         profiles_per_second: f64,

@@ -7,9 +7,9 @@ use crate::wire::field::{Customer, Facts, Name};
 record! {
     /// Something that happened to a customer, for metrics to count.
     pub struct Event {
-        /// Whom it happened to.
+        /// The customer of the event.
         pub customer_id: Customer => "customerId",
-        /// What happened: a word that metrics listen to.
+        /// The event type: a name that metrics match on.
         pub event_type: Name => "type",
         /// Its number: money, minutes, items.
         pub value: Option<f64> => "value" = None,
@@ -25,7 +25,7 @@ record! {
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
         /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
         pub order_id: Option<Name> => "orderId" = None,
-        /// When it happened; checked, and then dropped.
+        /// Time of the event. It is validated and then discarded.
         pub timestamp: Option<String> => "timestamp" = None,
     }
 }

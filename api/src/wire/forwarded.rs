@@ -3,21 +3,21 @@
 use proffer_engine::keys::{CustomerId, Revision};
 use tokio::time::Instant;
 
-/// What a request that another node forwarded carries beside what its client sent. Clients cannot set it: it travels as a type,
-/// not as a header.
+/// The data that a forwarded request carries in addition to what its client sent. Clients cannot set it, because it is passed as a type, not as a
+/// header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedFrom {
-    /// How often it was forwarded.
+    /// Number of times the request was forwarded.
     pub forwards: u8,
     /// The revision that the node before had.
     pub least_revision: Revision,
-    /// When the client stops waiting.
+    /// Time when the client stops waiting.
     pub deadline: Instant,
     /// The profile that the customer's was merged into.
     pub moved: Option<CustomerId>,
 }
 
-/// What a response to another node carries in place of an answer for the client.
+/// The signal that a response to another node carries in place of an answer for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reroute {
     /// Nothing was begun.

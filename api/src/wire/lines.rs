@@ -12,7 +12,7 @@ use crate::wire::value;
 pub struct Line {
     /// From 1.
     pub number: usize,
-    /// What it says.
+    /// The content of the line.
     pub value: Value,
 }
 
@@ -32,7 +32,7 @@ pub struct BadLines {
 }
 
 impl BadLines {
-    /// What is added from now on is of this kind.
+    /// Sets the kind of all lines added from now on.
     pub fn of_kind(&mut self, kind: &str) {
         self.kind = Some(kind.to_owned());
     }
@@ -57,7 +57,7 @@ impl BadLines {
         None
     }
 
-    /// Those to be listed.
+    /// Returns the lines to be listed.
     pub fn into_listed(mut self) -> Vec<BadLine> {
         self.listed.sort_by(|a, b| (&a.kind, a.line).cmp(&(&b.kind, b.line)));
         self.listed

@@ -1,4 +1,4 @@
-//! What goes over the wire: readers of requests, writers of answers.
+//! Wire formats: request parsers and response writers.
 
 pub mod adobe;
 pub mod answer;

@@ -11,13 +11,13 @@ use proffer_engine::value::Value;
 use crate::wire::field::{Customer, Facts, Limit, Name, Names};
 
 record! {
-    /// What a channel asks for. One shape for all three routes; which slots a route takes is checked by the route.
+    /// A channel's decision request. All three routes share this shape; each route checks which slots it accepts.
     pub struct Recommend {
-        /// For whom.
+        /// The customer to decide for.
         pub customer_id: Customer => "customerId",
-        /// Where, by name.
+        /// The channel, by name.
         pub channel: Option<Name> => "channel" = None,
-        /// Where, by id.
+        /// The channel, by id.
         pub channel_id: Option<Name> => "channelId" = None,
         /// One slot.
         pub placement: Option<PlacementSlot> => "placement" = None,
@@ -47,7 +47,7 @@ record! {
         pub currency: Option<Name> => "currency" = None,
         /// One offer may fill several slots.
         pub allow_duplicates: bool => "allowDuplicates" = false,
-        /// How slots share offers; null: as the flow says.
+        /// Controls how slots share offers. If null, the flow's setting applies.
         pub arbitration: Option<Arbitration> => "arbitration" = None,
         /// An earlier `recommendationId` whose unshown units are given back.
         pub supersedes: Option<String> => "supersedes" = None,

@@ -17,7 +17,7 @@ use crate::problem::Problem;
 use crate::wire::field::{Limit, Name, Names};
 use crate::wire::recommend::Recommend;
 
-/// Which slots a route takes.
+/// The kinds of slots that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slots {
     /// `placement` and `placements`.

@@ -6,17 +6,17 @@ use proffer_engine::value::Value;
 use crate::wire::field::{Customer, Name};
 
 record! {
-    /// What happened to a proposition.
+    /// An outcome of a proposition.
     pub struct Respond {
-        /// Who responded.
+        /// The customer who responded.
         pub customer_id: Customer => "customerId",
         /// The decision that proposed it.
         pub recommendation_id: Option<String> => "recommendationId" = None,
-        /// Which of its propositions, from 1.
+        /// Rank of the proposition in that decision, from 1.
         pub rank: Option<u16> => "rank" = None,
-        /// Which offer, by id or exact name.
+        /// The offer, by id or exact name.
         pub offer_id: Option<Name> => "offerId" = None,
-        /// Which creative, by id or exact name.
+        /// The creative, by id or exact name.
         pub creative_id: Option<Name> => "creativeId" = None,
         /// Outcome key.
         pub outcome: Name => "outcome",
@@ -26,7 +26,7 @@ record! {
         pub conversion_value: Option<f64> => "conversionValue" = None,
         /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
         pub order_id: Option<Name> => "orderId" = None,
-        /// When it happened; stored only.
+        /// Time of the outcome. It is only stored.
         pub timestamp: Option<String> => "timestamp" = None,
         /// Free details; `scope` of an opt-out.
         pub outcome_details: Option<Value> => "outcomeDetails" = None,
@@ -36,11 +36,11 @@ record! {
 record! {
     /// Units to give back.
     pub struct Release {
-        /// Whose.
+        /// The customer of the decision.
         pub customer_id: Customer => "customerId",
-        /// Of which decision.
+        /// The id of the decision.
         pub recommendation_id: String => "recommendationId",
-        /// Of which propositions, from 1; empty = all.
+        /// Ranks of the propositions to release, from 1. Empty means all.
         pub ranks: Vec<u16> => "ranks" = Vec::new(),
     }
 }

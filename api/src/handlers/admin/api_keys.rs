@@ -23,9 +23,9 @@ use crate::response::{at_revision, json, no_content};
 record! {
     /// Body of a new key.
     pub struct Create {
-        /// What lists call it.
+        /// Name of the key, as shown in lists.
         pub name: String => "name",
-        /// What it may do.
+        /// Roles granted to the key.
         pub roles: Vec<Role> => "roles",
         /// The first instant at which it lets nobody in.
         pub expires_at: Option<Moment> => "expiresAt" = None,
@@ -35,9 +35,9 @@ record! {
 record! {
     /// Body of `rotate`.
     pub struct Rotate {
-        /// How long the secrets before may still be used.
+        /// Number of seconds for which the previous secrets remain valid.
         pub overlap_seconds: u32 => "overlapSeconds" = 86_400,
-        /// When the new one expires, if not when the last one would have.
+        /// Expiry time of the new secret. Defaults to that of the previous secret.
         pub expires_at: Option<Moment> => "expiresAt" = None,
     }
 }
@@ -51,7 +51,7 @@ pub(super) struct Listed<'a> {
     name: &'a str,
     roles: Vec<&'static str>,
     created_at: String,
-    /// When its newest secret was made.
+    /// Time when the key's newest secret was created.
     rotated_at: String,
     expires_at: Option<String>,
     /// Until when any of the secrets before works.
@@ -154,7 +154,8 @@ pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(at_revision(no_content(), changed.revision))
 }
 
-/// Where a tenant's keys are: they are in force at once, whatever decides.
+/// Returns the tenant's latest authored catalogue, which holds its keys. Keys take effect at once, regardless of which catalogue is used for
+/// decisions.
 pub(super) fn authored(ctx: &RequestContext, tenant: &TenantId) -> Result<Arc<TenantCatalog>, Problem> {
     ctx.handle().authored(tenant).ok_or_else(|| Problem::not_found(format!("tenant {tenant}")))
 }

@@ -131,9 +131,9 @@ struct Shard {
     learners: Vec<NodeName>,
     /// Voters that get a new replica in place of one that was given up.
     renewing: Vec<NodeName>,
-    /// What they are to become, while they are not.
+    /// The target membership, until it is reached.
     target: Option<Target>,
-    /// How often it was begun anew, and the last time, if it was.
+    /// Number of recoveries of the shard and the most recent one, if it was ever recovered.
     #[serde(skip_serializing_if = "Option::is_none")]
     recovered: Option<Recovered>,
 }
@@ -211,7 +211,7 @@ record! {
 record! {
     /// Body of `recover`.
     pub struct Recover {
-        /// What only the lost replicas knew may be lost.
+        /// Accepts that data held only by the lost replicas may be lost.
         pub accept_loss: bool => "acceptLoss" = false,
     }
 }
@@ -219,7 +219,7 @@ record! {
 record! {
     /// Body of `transfer`.
     pub struct Transfer {
-        /// Which node is to lead.
+        /// The node that should become leader.
         pub node: NodeName => "node",
     }
 }
@@ -290,7 +290,7 @@ pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
     operate(&ctx, Operation::Transfer { group, node: body.node.0 }).await
 }
 
-/// `POST /cluster/shards/{shard}/recover {"acceptLoss": true}`: begins a shard anew whose majority is lost for good.
+/// `POST /cluster/shards/{shard}/recover {"acceptLoss": true}`: recovers a shard that has permanently lost its majority.
 pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
     let shard = ctx.param("shard").parse().map(ShardId);
     let shard = shard.map_err(|_| Problem::invalid("/path/shard", "must be a shard's number"))?;
@@ -307,7 +307,7 @@ fn node(ctx: &RequestContext) -> Result<u64, Problem> {
     NodeName::parse(ctx.param("node")).map(|name| name.0).ok_or_else(|| Problem::invalid("/path/node", NO_NODE))
 }
 
-/// Who asks, as logs name them.
+/// Returns the caller's name as it appears in logs.
 pub fn caller(ctx: &RequestContext) -> String {
     let Identity { tenant, key, name, .. } = &*ctx.identity;
     format!("{} of {tenant}", key.as_ref().unwrap_or(name))
@@ -318,7 +318,7 @@ async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
     told(ctx.handle().operate(operation, ctx.deadline).await?)
 }
 
-/// What was done, or why it was not.
+/// Builds a response that says what was done, or why it was not.
 fn told(done: Result<String, String>) -> HandlerResult {
     match done {
         Ok(message) => Ok(json(StatusCode::OK, &Done { message })),
@@ -326,7 +326,7 @@ fn told(done: Result<String, String>) -> HandlerResult {
     }
 }
 
-/// How many nodes, whichever they are, the cluster can lose now and have a majority of each group left.
+/// Returns the number of arbitrary nodes that the cluster can lose now while every group keeps a majority.
 pub fn spare_nodes(report: &ClusterReport) -> usize {
     let is_up = |node: &&u64| report.nodes.iter().any(|known| known.node == **node && known.is_up);
     let spare = |group: &GroupReport| {

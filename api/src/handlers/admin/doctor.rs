@@ -15,7 +15,7 @@ use crate::response::json;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Diagnosis {
-    /// What is wrong, a sentence each.
+    /// The problems found, one sentence each.
     findings: Vec<String>,
     nodes: Vec<Node>,
     /// Each with its replicas after one entry of its log.
@@ -45,7 +45,7 @@ struct Shard {
 #[serde(rename_all = "camelCase")]
 struct Replica {
     node: NodeName,
-    /// Of all that it holds. Nothing if it did not get there in time.
+    /// Hash of the replica's entire state. Null if the replica did not reach the log entry in time.
     state_hash: Option<String>,
     /// Whether most hold something else.
     deviates: bool,

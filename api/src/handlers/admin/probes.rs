@@ -31,7 +31,7 @@ pub struct Details {
 }
 
 impl Details {
-    /// Of a node that answers nothing else yet: for this reason, and those of its cluster if it knows one.
+    /// Returns the details of a node that serves nothing else yet. They list `reason` and, if the node knows its cluster, the cluster's reasons.
     pub fn unready(reason: &str, status: Option<Status>) -> Self {
         let (revision, shards) = status.as_ref().map_or((0, 0), |status| (status.revision.0, status.shards));
         let (own, remarks) = status.map_or_else(Default::default, |status| (status.reasons, status.remarks));
@@ -40,7 +40,7 @@ impl Details {
     }
 }
 
-/// What a probe says.
+/// Builds the response of a probe.
 pub fn health(code: StatusCode, status: &'static str, details: Option<Details>) -> Response {
     json(code, &Health { status, details })
 }

@@ -15,7 +15,7 @@ use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::Json;
 
-/// What differs, place by place.
+/// The differences, listed by location.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Diff<'a> {
     from: &'a str,
@@ -84,7 +84,7 @@ fn compare<'a>(at: &mut String, before: Option<&'a Value>, after: Option<&'a Val
     }
 }
 
-/// What is compared by name: members of an object, and items of a list that all have different ids.
+/// Returns the parts that are compared by name: the members of an object, or the items of a list whose ids are all different.
 fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
         Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect()),

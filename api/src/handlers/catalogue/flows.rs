@@ -1,4 +1,4 @@
-//! What decision flows can beside being read and written: publish, versions, roll back.
+//! Operations on decision flows beyond reading and writing: publish, list versions, roll back.
 
 use std::sync::Arc;
 

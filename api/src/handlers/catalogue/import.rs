@@ -32,7 +32,7 @@ use crate::wire::value::{self, Json};
 
 const AUTHORS: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 
-/// What lines say.
+/// The kind of data that lines contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Kind {
     Entity(EntityKind),
@@ -80,9 +80,9 @@ pub(super) struct Imported {
     created: usize,
     /// Lines of what was there.
     updated: usize,
-    /// Those of them that say nothing new: they are not written.
+    /// Number of the updated lines that change nothing. They are not written.
     unchanged: usize,
-    /// Of a dry run: what the others would change, of very many the first.
+    /// Dry runs only: the changes that the other lines would make. If there are very many, only the first are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     changes: Vec<Change>,
     /// Things that are valid, and likely not what was meant.
@@ -96,7 +96,7 @@ pub(super) struct Imported {
     ids: Vec<String>,
 }
 
-/// What a line would change.
+/// The change that a line would make.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ImportedChange")]
 struct Change {
@@ -108,7 +108,7 @@ struct Change {
     after: serde_json::Value,
 }
 
-/// What was found in trying a batch.
+/// The result of a trial run of a batch.
 #[derive(Default)]
 struct Tried {
     created: usize,
@@ -208,24 +208,24 @@ fn read_items(items: &[Value], bad: &mut BadLines) -> Vec<Line> {
     lines
 }
 
-/// What a batch will write.
+/// The writes that a batch will make.
 enum Writes {
     Entities(Vec<Command>),
     Profiles(Vec<(CustomerId, ProfilePatch)>),
     /// Resolved again when they are written, because what they name may just have been made.
     OptOuts,
-    /// Of this schema; checked again when it is written, because the schema may just have been made.
+    /// Rows of this schema. They are checked again on write, because the schema may just have been created.
     Rows(String),
 }
 
-/// How places in the body are named.
+/// The way locations in the body are named.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Naming {
     Lines,
     KindsAndLines,
 }
 
-/// What was tried and found good.
+/// The batches that passed the trial run.
 struct Plan {
     batches: Vec<(Batch, Writes)>,
     imported: Vec<Imported>,
@@ -386,7 +386,7 @@ async fn write_rows(ctx: &RequestContext, schema: &str, kind: Option<&str>, line
     rows::write(ctx, rows, kind, lines).await
 }
 
-/// What is said of a bulk write that failed, with the lines that were refused.
+/// Builds the problem for a failed bulk write, including the rejected lines.
 pub fn part_written(error: proffer_cluster::Error, kind: Option<&str>, lines: &[Line]) -> Problem {
     let proffer_cluster::Error::Partial { applied, asked, refused, cause } = error else { return error.into() };
     let mut bad = BadLines::default();
@@ -409,7 +409,7 @@ struct Trial<'a> {
     ctx: &'a RequestContext,
     catalog: Catalog,
     revision: Revision,
-    /// So many changes of a kind are told.
+    /// Maximum number of changes reported per kind.
     told: usize,
     /// Parts that a line gives are replaced, not merged.
     replace: bool,
@@ -438,7 +438,7 @@ impl<'a> Trial<'a> {
         known.is_some_and(|row| row.body.model_type == ModelType::ChampionChallenger)
     }
 
-    /// What a batch writes; lines that change nothing are taken out of it.
+    /// Plans the writes of a batch. Removes lines that change nothing from the batch.
     fn plan(&mut self, batch: &mut Batch, bad: &mut BadLines) -> Result<(Writes, Tried), Problem> {
         Ok(match &batch.kind {
             Kind::Entity(kind) => {

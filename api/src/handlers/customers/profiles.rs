@@ -220,7 +220,7 @@ pub fn read_patch(
     Some((body.customer_id.map(|id| CustomerId(id.0)), patch))
 }
 
-/// What is said of attributes, segments or a row that a shard would refuse.
+/// The error message for attributes, segments or a row that a shard would reject as too large.
 pub const TOO_LARGE: &str = "is larger than 64 KiB as stored";
 const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so");
 
@@ -292,7 +292,7 @@ pub(super) struct Profile<'a> {
     metrics: Metrics<'a>,
 }
 
-/// What behavioural metrics are worth now, by name: a value, or a list of groups with theirs.
+/// Current values of the behavioural metrics, by name. Each is a single value or a list of groups with their values.
 pub(super) struct Metrics<'a> {
     pub(super) catalog: &'a TenantCatalog,
     pub(super) counted: Option<&'a metrics::Metrics>,

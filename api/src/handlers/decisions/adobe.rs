@@ -135,7 +135,7 @@ fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> V
     slots
 }
 
-/// What fills the slots, in their order.
+/// Returns the propositions that fill the slots, in slot order.
 fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequest]) -> Vec<AdobeProposition<'a>> {
     let catalog = &*decided.view.catalog;
     let wanted = &body.response_format.include_metadata;

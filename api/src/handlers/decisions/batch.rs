@@ -1,5 +1,5 @@
-//! `POST /batch-decisions`: decides for a segment or everybody and streams the answers, a line each. Caps are as exact as ever. Whoever
-//! closes the connection stops it.
+//! `POST /batch-decisions`: decides for a segment or for all customers and streams the answers, one per line. Caps are as exact as in single
+//! decisions. Closing the connection stops the batch.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub async fn decide(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(stream(Batch { id, batch_run: BatchRun::new(spec, BATCH_LINES_PROGRESS), begun: None }, place))
 }
 
-/// How its lines look.
+/// Returns the schema of the response lines.
 pub(super) fn look(generator: &mut SchemaGenerator) -> Schema {
     let own = [generator.subschema_for::<Word<'_>>()];
     lines::look(&own, generator)

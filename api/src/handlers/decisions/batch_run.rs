@@ -1,5 +1,5 @@
-//! Decisions for many customers. Each is made as if it had been asked for alone, where its customer's shard is led; what becomes of the
-//! answers is for whoever goes through them.
+//! Decisions for many customers. Each is made like a single request, on the leader of its customer's shard. The consumer of the run decides what to
+//! do with the answers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -27,7 +27,7 @@ use crate::problem::Problem;
 use crate::wire::resolve::{Slots, resolve};
 use crate::wire::value::Json;
 
-/// Whom it is decided for, and what is asked for each.
+/// The customers of a batch and the request to make for each.
 pub(super) struct BatchSpec {
     ctx: Arc<RequestContext>,
     /// Tells the calls of one batch run from those of another.
@@ -37,17 +37,17 @@ pub(super) struct BatchSpec {
     /// The route of one decision.
     route: &'static Route,
     slots: Slots,
-    /// How many are made at a time.
+    /// Number of concurrent decisions.
     in_flight: usize,
     /// For how many customers it is decided at most; `None`: all.
     most: Option<u64>,
 }
 
-/// What is asked for each customer: a member of the request's body.
+/// The request to make for each customer: a member of the batch request's body.
 pub(super) struct Wanted<'a> {
     /// The body of `recommend` or `decisions`, without `customerId`.
     pub(super) request: &'a Value,
-    /// Where it stands.
+    /// The location of that member in the body.
     pub(super) pointer: &'a str,
     /// Take and record nothing.
     pub(super) dry_run: bool,
@@ -200,24 +200,24 @@ fn within(pointer: &str, problem: Problem) -> Problem {
     }
 }
 
-/// What became of one customer, with the body of the answer.
+/// The result for one customer, with the response body.
 enum Fate {
     Decided(Bytes),
     Failed(Bytes),
-    /// Nobody answered, or took no more.
+    /// No node answered, or the node accepted no more calls.
     Unavailable(Bytes),
     /// Nor will it be otherwise with any other.
     Barred(Problem),
 }
 
-/// How far it is.
+/// The progress of a batch run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Progress {
     /// For how many customers it was decided.
     pub(super) decided: u64,
     /// For how many not.
     pub(super) failed: u64,
-    /// How much of all that is to be done was begun, from 0 to 1.
+    /// Fraction of the total work that has been started, from 0 to 1.
     pub(super) share: f64,
 }
 
@@ -238,7 +238,7 @@ pub(super) enum Step {
 /// A batch run in progress. What is under way ends when it is dropped.
 pub(super) struct BatchRun {
     spec: Arc<BatchSpec>,
-    /// Where the listings go on, a shard after the other in turn: none has more to do than the others.
+    /// Cursors of the customer listings. Shards are listed in turn, so that none has more load than the others.
     listings: VecDeque<Listing>,
     shards: usize,
     waiting: VecDeque<CustomerId>,
@@ -250,13 +250,13 @@ pub(super) struct BatchRun {
     unavailable: u32,
     /// After how many customers it is told how far it is.
     stride: u64,
-    /// How many were answered for when that was last told.
+    /// Number of customers answered at the last progress report.
     told: u64,
     is_over: bool,
 }
 
 impl BatchRun {
-    /// Not begun yet.
+    /// Creates a run that has not started yet.
     pub(super) fn new(spec: BatchSpec, stride: u64) -> Self {
         let listings = VecDeque::from(spec.ctx.handle().listings());
         BatchRun {

@@ -61,7 +61,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer))
 }
 
-/// What was shown.
+/// The item that was shown.
 #[derive(Clone, Copy)]
 struct Shown {
     proposition: Option<(DecisionId, u16)>,
@@ -123,8 +123,8 @@ fn outcome(
     })
 }
 
-/// What the id of a decision says that was made for this customer: by the id that the call names, the one that they go by now, or one that was
-/// merged into that.
+/// Decodes the id of a decision that was made for this customer. The decision may have been made under the customer id in the call, the current id,
+/// or an id that was merged into the current one.
 ///
 /// # Errors
 /// It is another's, or has expired.
@@ -274,7 +274,7 @@ fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mu
     })
 }
 
-/// When it happened by the client's clock, which may not be far ahead, nor before the decision.
+/// Parses the event time given by the client. It must not be far in the future, nor before the decision.
 pub(super) fn timestamp(
     text: Option<&str>,
     decided_at: Option<Timestamp>,

@@ -24,7 +24,7 @@ use crate::wire::answer::{Entry, FunnelEntry, RemovedEntry, Words};
 use crate::wire::recommend::Recommend;
 use crate::wire::resolve::{Slots, instant, resolve};
 
-/// What the query may have.
+/// The allowed query parameters.
 pub(super) const ASKED: [&str; 10] = [
     "at",
     "channel",
@@ -37,7 +37,7 @@ pub(super) const ASKED: [&str; 10] = [
     "offerId",
     "activity",
 ];
-/// Those that say where and when, as a body's members do.
+/// The query parameters that give place and time, like the members of a request body.
 const WHERE: [&str; 7] = ["at", "channel", "channelId", "placement", "decisionFlowKey", "locale", "currency"];
 
 /// The answer.
@@ -159,7 +159,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     json(StatusCode::OK, &answer)
 }
 
-/// What keeps an offer away that no stage removed.
+/// Returns the reason why an offer is absent although no stage removed it.
 fn otherwise(decision: &Decision, kind: Option<OfferKind>, offer: OfferKey) -> (&'static str, &'static str) {
     let inactive = Some(EmptyReason::Inactive);
     match kind {

@@ -15,14 +15,14 @@ use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::Number;
 
-/// What `consistency` may ask for.
+/// The value that `consistency` accepts.
 pub const LINEARIZABLE: &str = "linearizable";
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Budget<'a> {
     offer_id: &'a str,
-    /// Of the first global cap, what is in force now; nothing if there is none.
+    /// The current account of the first global cap. Absent if there is none.
     #[serde(flatten)]
     first: Option<Account<'a>>,
     /// Every global cap in every period that is open.

@@ -26,20 +26,20 @@ use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::{Number, round_significant};
 
-/// What a reader of p has to know.
+/// Note on how to interpret p.
 const FIXED_SAMPLE: &str = "p holds for one look at a sample whose size was fixed before; who looks again and again, and stops when it is small, \
                             is misled more often than p says. Then read sequential";
 /// And of the one beside it.
 const ANY_TIME: &str =
     "holds for looks at any time: for rates of 0.5 % and more with 5 % held out and more, by simulation";
-/// Where control is shown nothing and everything good counts.
+/// Note for when control is shown nothing and every positive outcome counts.
 const SHOWN: &str = "no_offers shows nothing to control, and whoever is shown nothing cannot click, share or save, which all counts: ask for an \
                      outcome that both arms can have, such as ?outcome=conversion";
-/// Where windows count that the first decision did not open.
+/// Note for when windows count that the first decision did not open.
 const LATER: &str = "outcomes of offers that were first proposed later count too, and what is proposed later follows from the treatment: the \
                      difference may be biased. offerId compares only customers who began with that offer, by what came of it";
 
-/// Where two models are compared.
+/// Note for when two models are compared.
 const BY_MODEL: &str = "only treated customers are compared, each with the model that scores them at the percent of now: of those whom a change of percent moved, some \
                         of what counts came of the other model. After a change, begin anew with another experiment.key";
 /// And one offer is asked about.
@@ -55,7 +55,7 @@ pub(super) struct Results<'a> {
     offer_id: Option<&'a str>,
     /// The outcome that counts; null: any positive one.
     outcome: Option<&'a str>,
-    /// Whose challenger and champion are compared; null: treatment and control are.
+    /// The model whose challenger and champion are compared. If null, treatment and control are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<Split<'a>>,
     /// Whether every shard is in it.
@@ -66,7 +66,7 @@ pub(super) struct Results<'a> {
     test: Option<Test>,
     sequential: Option<Sequential>,
     incremental_revenue_per_customer: Option<Difference>,
-    /// What stands in the way of reading it plainly.
+    /// Caveats for interpreting the result.
     notes: Vec<String>,
 }
 
@@ -140,7 +140,7 @@ struct Test {
 struct Sequential {
     method: &'static str,
     p: Number,
-    /// Of the absolute lift, 95 %.
+    /// The 95 % interval of the absolute lift.
     lift_interval: Ends,
     /// Standard deviation of the effects it looks out for.
     effect: Number,
@@ -157,7 +157,7 @@ struct Difference {
     degrees_of_freedom: Option<Number>,
 }
 
-/// What of an experiment is asked about, in the words of the call.
+/// The part of an experiment that the call asks about, as the call names it.
 #[derive(Default)]
 struct Wanted<'a> {
     offer: Option<&'a str>,
@@ -191,7 +191,7 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer(key, wanted, flows, &report)))
 }
 
-/// Why there is no result of an experiment that no flow was published with, and in which nobody is found.
+/// Returns the problem for an experiment that no flow was published with and in which no customer is found.
 fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Problem> {
     if is_known || !report.tally.is_empty() {
         return None;
@@ -312,7 +312,7 @@ fn answer<'a>(
     }
 }
 
-/// What is missing, whoever is compared.
+/// Returns notes on missing data, for any kind of comparison.
 fn gaps(found: &ExperimentResult, report: &ExperimentReport, arms: [&str; 2]) -> Vec<String> {
     let mut notes = Vec::new();
     if !report.unreachable.is_empty() {

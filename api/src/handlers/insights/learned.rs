@@ -24,9 +24,9 @@ use crate::wire::value::{Number, round_significant};
 #[serde(rename_all = "camelCase")]
 pub(super) struct Answer<'a> {
     model_id: &'a str,
-    /// So many groups of offers, over all of the tenant's learners, can still be counted for the first time.
+    /// Number of new offer groups that can still be counted, across all of the tenant's learners.
     room_left: usize,
-    /// Of all offers together.
+    /// Number of times shown, summed over all offers.
     shown: u64,
     positive: u64,
     offers: Vec<OfOffer<'a>>,
@@ -47,12 +47,12 @@ struct OfOffer<'a> {
     groups: Vec<OfGroup>,
 }
 
-/// What is added to the log-odds of that P.
+/// The weights that are added to the log-odds of the offer's `propensity`.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "LearnedWeights")]
 struct Weights {
     everybody: Number,
-    /// By feature: of each bin, and last of whoever is in none.
+    /// Weights by feature: one for each bin, and a last one for customers in no bin.
     features: Vec<Vec<Number>>,
 }
 

@@ -1,4 +1,4 @@
-//! `GET /algorithm-models/{id}/uplift`: what offers change, for whom, as decisions on this node read it now.
+//! `GET /algorithm-models/{id}/uplift`: the effect of offers by customer group, as decisions on this node currently see it.
 
 use std::sync::Arc;
 
@@ -24,9 +24,9 @@ pub(super) struct Answer<'a> {
     outcome: &'a str,
     /// Each arm of an offer, and of a stratum, needs so many before there is an estimate.
     least_customers: u64,
-    /// So many strata of offers, over all of the tenant's models, can still be counted for the first time.
+    /// Number of new offer strata that can still be counted, across all of the tenant's models.
     room_left: usize,
-    /// Of all offers together: who was proposed several counts with each.
+    /// The estimate over all offers. A customer who was proposed several offers counts once for each.
     overall: Estimate,
     offers: Vec<OfOffer<'a>>,
     next_cursor: Option<&'a str>,
@@ -94,7 +94,7 @@ impl From<Cohort> for Arm {
 }
 
 impl Estimate {
-    /// `mean`: what those do on the whole from whom offers are withheld.
+    /// Creates an estimate. `mean` is the overall rate among customers from whom offers are withheld.
     fn new(effect: Option<Effect>, cohorts: Cohorts, mean: Option<f64>) -> Self {
         let control = rate(cohorts.control).or(mean).unwrap_or(0.0);
         Estimate {
@@ -124,7 +124,7 @@ fn sum<'s>(counted: impl IntoIterator<Item = &'s (StratumKey, Cohorts)>) -> Coho
     sum
 }
 
-/// Which bin of each feature makes the stratum of this number.
+/// Returns the bin of each feature for the stratum with this number.
 fn bins_of(model: &UpliftModel, stratum: u8) -> Vec<Option<usize>> {
     let mut left = usize::from(stratum);
     let bins = model.features.iter().map(|feature| {

@@ -18,7 +18,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     /// All that were ever counted, as contact policies count them.
     pub(super) contact_counts: Vec<Count<'a>>,
     pub(super) exposures: Vec<Shown<'a>>,
-    /// Those that are only counted any more.
+    /// Older exposures, of which only counts are kept.
     pub(super) earlier_exposures: Option<Earlier<'a>>,
     pub(super) outcomes: Vec<Outcome<'a>>,
     pub(super) last_positive_outcomes: Vec<At<'a>>,
@@ -29,9 +29,9 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) withheld: Vec<At<'a>>,
     pub(super) decisions: Vec<Decision<'a>>,
     pub(super) idempotency_keys: Vec<Key<'a>>,
-    /// What behavioural metrics are worth now.
+    /// Current values of the behavioural metrics.
     pub(super) metrics: Metrics<'a>,
-    /// What they are made of.
+    /// The series from which the metrics are computed.
     pub(super) metric_series: Vec<SeriesEntry<'a>>,
     pub(super) experiments: Vec<Experiment<'a>>,
     /// Offers given under page keys.
@@ -42,11 +42,11 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) bucketing_ids: Vec<&'a str>,
     /// Other ids of the same person.
     pub(super) merged: Vec<Merged<'a>>,
-    /// Those that this node keeps, newest first.
+    /// The traces that this node keeps, newest first.
     pub(super) traces: Vec<TraceEntry<'a>>,
 }
 
-/// What was shown, or is counted: members that name nothing are left out.
+/// The item that was shown or is counted. Members that name nothing are omitted.
 #[derive(Default, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedThing")]
 #[serde(rename_all = "camelCase")]
@@ -84,7 +84,7 @@ pub(super) struct Count<'a> {
     pub(super) times: u64,
 }
 
-/// What is counted.
+/// The subject of a count.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Of<'a> {
     pub(super) scope: &'static str,
@@ -96,7 +96,7 @@ pub(super) struct Of<'a> {
 pub(super) struct Earlier<'a> {
     pub(super) until: String,
     pub(super) counts: Vec<Count<'a>>,
-    /// How often anything else counts as shown.
+    /// Number of times that anything not listed counts as shown.
     pub(super) others_at_most: u32,
 }
 

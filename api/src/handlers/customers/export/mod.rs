@@ -58,7 +58,7 @@ pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, &traces, ctx.now())))
 }
 
-/// What the keys in a profile stand for.
+/// Resolves the keys in a profile to what they stand for.
 struct Names<'a> {
     catalog: &'a TenantCatalog,
     caps: BTreeMap<CapKey, (&'a str, &'a CapDefinition)>,
@@ -283,7 +283,7 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
     }
 }
 
-/// How often each channel, category and everything together counts as shown.
+/// Returns the exposure counts per channel, per category and overall.
 fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) -> Vec<Count<'a>> {
     let history = Profile {
         exposures: profile.exposures.iter().copied().collect(),

@@ -29,13 +29,13 @@ use crate::tokens::traces;
 use crate::wire::field::Name;
 
 record! {
-    /// What is asked.
+    /// A what-if request.
     pub struct WhatIf {
         /// Traces as answers carry them; without any, those that this node keeps.
         pub traces: Vec<String> => "traces" = Vec::new(),
         /// In their place: customers as they are today.
         pub profiles: Option<Sample> => "profiles" = None,
-        /// What would be written, in this order.
+        /// The changes to simulate, in this order.
         pub changes: Vec<Change> => "changes" = Vec::new(),
         /// The flow that would decide, whichever does.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
@@ -47,13 +47,13 @@ record! {
     pub struct Change {
         /// Kind of entity, as in its route.
         pub kind: String => "kind",
-        /// Which; a new one without.
+        /// Id of the entity. Omit it for a new entity.
         pub id: Option<String> => "id" = None,
         /// The members to set, or the whole body of a new one.
         pub set: Value => "set" = Value::Null,
         /// It would be gone, with what hangs on it.
         pub delete: bool => "delete" = false,
-        /// Of a flow: its draft would be published.
+        /// Flows only: simulates publishing the flow's draft.
         pub publish: bool => "publish" = false,
     }
 }

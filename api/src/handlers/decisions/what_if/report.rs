@@ -1,4 +1,4 @@
-//! What is told of how decisions would move.
+//! The report on how decisions would change.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ impl From<&Totals> for Sums {
     }
 }
 
-/// How often an offer is proposed.
+/// Number of times an offer is proposed.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Moved {
@@ -63,7 +63,7 @@ struct Moved {
     after: u64,
 }
 
-/// What is taken of a global cap, as `GET /offers/{id}/budget` names it.
+/// The consumption of a global cap, named as in `GET /offers/{id}/budget`.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct CapMoved {
@@ -75,7 +75,7 @@ struct CapMoved {
 }
 
 impl Report {
-    /// What `found` says, in the names of both catalogues. O(offers that are proposed).
+    /// Builds the report for `found`, with names from both catalogues. O(offers that are proposed).
     pub(super) fn new(found: &Comparison, before: &TenantCatalog, after: &TenantCatalog) -> Self {
         let mut keys: Vec<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
         keys.sort_unstable();

@@ -1,4 +1,4 @@
-//! The same over customers as they are today, for whom dry runs decide: how far it is in lines, then the report.
+//! What-if analysis over current customer profiles, using dry-run decisions. Streams progress lines, then the report.
 
 use std::sync::Arc;
 
@@ -27,11 +27,11 @@ use crate::wire::field::Name;
 record! {
     /// Customers to decide for.
     pub struct Sample {
-        /// Those in this segment; without it, everybody.
+        /// Selects the customers in this segment. If omitted, all customers.
         pub segment: Option<Name> => "segment" = None,
         /// At most so many of them.
         pub limit: u32 => "limit" = WHAT_IF_PROFILES,
-        /// What is asked for each, as in `batch-decisions`.
+        /// The request to make for each customer, as in `batch-decisions`.
         pub request: Value => "request",
     }
 }
@@ -77,7 +77,7 @@ struct Sampling {
     is_over: bool,
 }
 
-/// How its lines look.
+/// Returns the schema of the response lines.
 pub(in crate::handlers::decisions) fn look(generator: &mut SchemaGenerator) -> Schema {
     let own = [generator.subschema_for::<Word<'_>>(), generator.subschema_for::<Last<'_>>()];
     lines::look(&own, generator)
@@ -87,7 +87,7 @@ pub(in crate::handlers::decisions) fn look(generator: &mut SchemaGenerator) -> S
 #[derive(schemars::JsonSchema, Serialize)]
 struct Last<'a> {
     r#type: &'static str,
-    /// Customers for whom it was not decided, or on so much that no answer carries it.
+    /// Number of customers for whom no decision was made, or whose decision read too much data for a response to carry.
     failed: u64,
     #[serde(flatten)]
     report: &'a Report,

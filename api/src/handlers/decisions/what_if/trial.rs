@@ -14,9 +14,9 @@ use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
 pub(super) struct Trial {
-    /// What is in force.
+    /// The catalogue in force.
     view: Arc<TenantView>,
-    /// What would be.
+    /// The catalogue with the changes applied.
     changed: TenantCatalog,
     snapshot: Snapshot,
     /// The flow that would decide, whatever a request names.
@@ -50,7 +50,7 @@ impl Trial {
         traces.iter().for_each(|trace| found.add(trace, before, after));
     }
 
-    /// What was found, in words.
+    /// Builds the readable report of a comparison.
     pub(super) fn report(&self, found: &Comparison) -> Report {
         Report::new(found, &self.view.catalog, &self.changed)
     }
