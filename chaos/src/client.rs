@@ -42,7 +42,7 @@ impl Recorder {
         u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// How many calls were answered so far.
+    /// Returns the number of calls answered so far.
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)
     }
@@ -67,7 +67,7 @@ impl Recorder {
     }
 }
 
-/// Where nodes are called.
+/// The endpoints at which nodes are called.
 #[derive(Debug)]
 pub struct Doors {
     /// Base URLs of all places.
@@ -116,12 +116,12 @@ impl Request {
     }
 }
 
-/// How a call ended.
+/// The result of a call.
 #[derive(Clone, Debug)]
 pub enum Reached {
     /// It was answered with a success.
     Ok {
-        /// When the request was sent that was answered.
+        /// Time when the answered request was sent.
         sent_us: u64,
         /// `X-Catalog-Revision` of the answer.
         revision: u64,
@@ -130,12 +130,12 @@ pub enum Reached {
     },
     /// It was refused, and had no effect.
     Fail {
-        /// Of the last answer, if there was one.
+        /// Status of the last response, if there was one.
         status: Option<StatusCode>,
         /// In words.
         why: String,
     },
-    /// Nobody knows what became of it.
+    /// The outcome is unknown.
     Unknown {
         /// In words.
         why: String,

@@ -1,4 +1,4 @@
-//! What clients saw: calls, each with its outcome, one JSON object a line.
+//! The history that clients observed: calls with their outcomes, one JSON object per line.
 //!
 //! A call is written down when it is made (*invoke*) and when it is over: *ok* with the answer, *fail* if it certainly had no effect,
 //! *unknown* if it may have had one. A call that is never over is unknown. Times are microseconds since the run began, of one clock.
@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
-/// What a client asked for. Offers and customers go by their ids.
+/// A client's request. Offers and customers are identified by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Call {
@@ -21,16 +21,16 @@ pub enum Call {
     },
     /// A decision that reserves what it proposes. Answered with [`Answer::Decided`].
     Recommend {
-        /// For whom.
+        /// The customer to decide for.
         customer: String,
         /// Idempotency key.
         key: Option<String>,
     },
     /// An impression of a proposed offer. Answered with [`Answer::Responded`].
     Respond {
-        /// Who saw it.
+        /// The customer who saw the offer.
         customer: String,
-        /// What was seen.
+        /// The offer that was seen.
         offer: String,
         /// Idempotency key: no other operation has it.
         key: String,
@@ -42,24 +42,24 @@ pub enum Call {
     },
     /// Sets the one number in a customer's profile. Answered with [`Answer::Done`].
     WriteProfile {
-        /// Whose.
+        /// The customer whose profile is written.
         customer: String,
         /// The number: no other write of this profile has it.
         value: u64,
     },
     /// Reads that number. Answered with [`Answer::Profile`].
     ReadProfile {
-        /// Whose.
+        /// The customer whose profile is read.
         customer: String,
     },
     /// An emergency exclusion, for ever. Answered with [`Answer::Done`].
     Exclude {
-        /// Of which offer.
+        /// The offer to exclude.
         offer: String,
     },
     /// The accounts of an offer's global cap. Answered with [`Answer::Budget`].
     ReadBudget {
-        /// Which offer.
+        /// The offer whose accounts are read.
         offer: String,
         /// `spent` is asked for as of one instant.
         linearizable: bool,
@@ -68,21 +68,21 @@ pub enum Call {
     },
     /// Sets the one number in an offer's description. Answered with [`Answer::Revised`].
     Edit {
-        /// Which offer.
+        /// The offer to edit.
         offer: String,
         /// The number: no other edit of this offer has it.
         value: u64,
     },
     /// Reads that number, of a catalogue that is not older than a revision. Answered with [`Answer::Offer`].
     ReadOffer {
-        /// Which offer.
+        /// The offer to read.
         offer: String,
         /// The least revision.
         least: u64,
     },
 }
 
-/// What was answered.
+/// The answer to a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Answer {
@@ -90,7 +90,7 @@ pub enum Answer {
     Done,
     /// The id of what was created.
     Created {
-        /// Of the offer.
+        /// Id of the offer.
         offer: String,
     },
     /// Offers in rank order.
@@ -98,9 +98,9 @@ pub enum Answer {
         /// Their ids.
         offers: Vec<String>,
     },
-    /// What became of an outcome.
+    /// The result of reporting an outcome.
     Responded(Responded),
-    /// What a profile says.
+    /// The content of a profile.
     Profile {
         /// Its number; none was ever written.
         value: Option<u64>,
@@ -109,7 +109,7 @@ pub enum Answer {
     Budget(Budget),
     /// An edit is in force as of this revision.
     Revised {
-        /// Of the catalogue.
+        /// The catalogue revision.
         revision: u64,
     },
     /// An offer.
@@ -123,7 +123,7 @@ pub enum Answer {
     },
 }
 
-/// What became of an outcome.
+/// The result of reporting an outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Responded {
@@ -169,31 +169,31 @@ pub struct Budget {
 pub struct Operation {
     /// From 0, in the order of the calls.
     pub id: u64,
-    /// Who made it: one call at a time.
+    /// The client that made the call. A client makes one call at a time.
     pub client: u64,
-    /// When it was made, first.
+    /// Time of the first attempt.
     pub invoked_us: u64,
-    /// What was asked for.
+    /// The request.
     pub call: Call,
-    /// How it ended.
+    /// The result of the call.
     pub outcome: Outcome,
 }
 
-/// How a call ended.
+/// The result of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Answered.
     Ok {
-        /// When the request that was answered was sent: a call is made again until it is answered.
+        /// Time when the answered request was sent. A call is retried until it is answered.
         sent_us: u64,
-        /// When the answer came.
+        /// Time when the answer arrived.
         returned_us: u64,
-        /// What it was.
+        /// The answer.
         answer: Answer,
     },
     /// Refused, and certainly without effect.
     Fail,
-    /// Nobody knows: it may have happened, may happen yet, or never will.
+    /// The outcome is unknown: the call may have taken effect, may still do so, or never will.
     Unknown,
 }
 
@@ -218,49 +218,49 @@ impl Operation {
 pub enum Line {
     /// A call was made.
     Invoke {
-        /// Of the operation.
+        /// Id of the operation.
         id: u64,
-        /// Who made it.
+        /// The client that made the call.
         client: u64,
-        /// When.
+        /// Time of the call.
         at_us: u64,
-        /// What was asked for.
+        /// The request.
         #[serde(flatten)]
         call: Call,
     },
     /// It was answered.
     Ok {
-        /// Of the operation.
+        /// Id of the operation.
         id: u64,
-        /// When.
+        /// Time of the answer.
         at_us: u64,
-        /// When the request that was answered was sent.
+        /// Time when the answered request was sent.
         sent_us: u64,
-        /// What was answered.
+        /// The answer.
         #[serde(flatten)]
         answer: Answer,
     },
     /// It was refused without effect.
     Fail {
-        /// Of the operation.
+        /// Id of the operation.
         id: u64,
-        /// When.
+        /// Time of the rejection.
         at_us: u64,
         /// In words.
         why: String,
     },
     /// It is not known what became of it.
     Unknown {
-        /// Of the operation.
+        /// Id of the operation.
         id: u64,
-        /// When the client gave up.
+        /// Time when the client gave up.
         at_us: u64,
         /// In words.
         why: String,
     },
     /// Something was done to the cluster.
     Note {
-        /// When.
+        /// Time of the action.
         at_us: u64,
         /// In words.
         what: String,

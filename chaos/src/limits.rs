@@ -1,4 +1,4 @@
-//! What is bounded, and by how much.
+//! Limits and their values.
 
 use std::time::Duration;
 

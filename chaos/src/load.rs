@@ -1,4 +1,4 @@
-//! What is called: decisions that reserve, impressions, profiles, budgets, edits and exclusions, through all nodes at once.
+//! The workload: decisions that reserve, impressions, profiles, budgets, edits and exclusions, sent through all nodes at once.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -22,11 +22,11 @@ const PLENTY: u64 = 10_000_000;
 const PROFILES: u64 = 12;
 /// Between two calls of a client.
 const PAUSE: Duration = Duration::from_millis(8);
-/// How often each offer is tried to be made before there are faults.
+/// Maximum number of attempts to create each offer before faults begin.
 const SETUP_TRIES: usize = 5;
 /// Between two reads of an account, and two edits.
 const SLOW_PAUSE: Duration = Duration::from_millis(60);
-/// So long an account is read again while something is on its way: a little longer than it may be.
+/// Maximum time for re-reading an account while units are in flight. Slightly longer than units may stay in flight.
 const STOCK_MAX: Duration = Duration::from_millis(5_500);
 /// An offer is excluded so long after it was made, and the next is made so long after that.
 const BRIEF: Duration = Duration::from_millis(700);
@@ -34,13 +34,13 @@ const BRIEF: Duration = Duration::from_millis(700);
 /// An acknowledged outcome, to be sent once more.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
-    /// Of the operation.
+    /// The id of the operation.
     pub id: u64,
     body: Value,
     key: String,
 }
 
-/// What the clients share.
+/// The state that all clients share.
 #[derive(Debug)]
 pub struct Shop {
     doors: Arc<Doors>,

@@ -1,4 +1,4 @@
-//! What stands between two nodes: every connection of theirs goes through here, and what goes one way can be held back.
+//! A proxy between two nodes. All their connections pass through it, and it can hold back the traffic in one direction.
 //!
 //! A proxy listens where its node says that it can be reached. Who dials is read from the first message of a connection, in which every node names its
 //! own address as text. What is held back is not lost: as with packets that are sent again, it arrives when the link is healed, unless a side has
@@ -150,7 +150,7 @@ async fn first_message(from: &mut TcpStream) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Whose address is in the message: the longest that is.
+/// Returns the index of the longest address that occurs in the message.
 fn dialler(message: &[u8], addresses: &[String]) -> Option<usize> {
     let is_in = |address: &str| message.windows(address.len()).any(|window| window == address.as_bytes());
     let known = addresses.iter().enumerate().filter(|(_, address)| is_in(address));

@@ -1,4 +1,4 @@
-//! What is told of a run: for people (Markdown and a plot) and for programs (JSON).
+//! The report of a run, for people (Markdown and a plot) and for programs (JSON).
 
 use std::fmt::Write;
 use std::path::Path;
@@ -11,21 +11,21 @@ use crate::history::{Call, Operation};
 use crate::nemesis::{Fault, Kind};
 use crate::plot::throughput;
 
-/// What was run.
+/// The parameters of a run.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Run {
     /// All draws come from it.
     pub seed: u64,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// How many shards.
+    /// Number of shards.
     pub shards: u16,
-    /// How many clients.
+    /// Number of clients.
     pub clients: u64,
     /// For so many seconds there were faults.
     pub faults_for_s: u64,
-    /// Which kinds.
+    /// The kinds of fault.
     pub kinds: Vec<Kind>,
 }
 
@@ -46,11 +46,11 @@ pub struct Felt {
     pub longest_wait_ms: u64,
 }
 
-/// See the module.
+/// The report of a run.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// What was run.
+    /// The parameters of the run.
     pub run: Run,
     /// Whether everything held.
     pub passed: bool,
@@ -64,14 +64,14 @@ pub struct Report {
     pub worst_failover_ms: u64,
     /// In the order in which they were injected.
     pub faults: Vec<Felt>,
-    /// What held.
+    /// The verdicts of the checks.
     pub verdicts: Vec<Verdict>,
     /// Answers in each second.
     pub per_second: Vec<usize>,
 }
 
 impl Report {
-    /// Of a run that is over. O(operations · log + faults · operations).
+    /// Creates the report of a finished run. O(operations · log + faults · operations).
     pub fn new(run: Run, history: &[Operation], faults: Vec<Fault>, verdicts: Vec<Verdict>) -> Report {
         let mut answers: Vec<(u64, u64)> = Vec::new();
         let mut about_customers: Vec<(u64, u64)> = Vec::new();

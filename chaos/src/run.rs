@@ -21,24 +21,24 @@ use crate::nemesis::{Fault, Kind, Nemesis};
 use crate::report::{Report, Run};
 use crate::supervisor::{Cluster, Started, panics};
 
-/// What is run.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The `proffer` binary.
     pub binary: PathBuf,
-    /// Where history, report and the nodes' data and logs go.
+    /// The directory for the history, the report, and the nodes' data and logs.
     pub out: PathBuf,
     /// All draws come from it.
     pub seed: u64,
     /// For how long there are faults.
     pub faults: Duration,
-    /// Which.
+    /// The kinds of fault to inject.
     pub kinds: Vec<Kind>,
-    /// How many nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// How many shards.
+    /// Number of shards.
     pub shards: u16,
-    /// How many clients, beside those that read accounts, edit and exclude.
+    /// Number of clients, not counting those that read accounts, edit and exclude.
     pub clients: u64,
 }
 
@@ -144,7 +144,8 @@ async fn leave(mut inside: JoinSet<()>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the accounts say, and whether what was acknowledged is known; and that asking changed nothing.
+/// Reads the accounts and repeats acknowledged requests to see whether they are known. Then reads the accounts again, to show that the repeats
+/// changed nothing.
 async fn examine(shop: &Arc<Shop>) -> anyhow::Result<()> {
     shop.take_stock().await?;
     shop.repeat(REPEATS_MAX, REPEATS_AT_ONCE).await?;

@@ -74,7 +74,7 @@ enum Standing {
     Paused(Child),
 }
 
-/// What a node came to that was started.
+/// The result of starting a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Started {
     /// It answers.
@@ -131,7 +131,7 @@ impl Cluster {
         self.nodes.iter().map(|node| format!("http://{}", node.http)).collect()
     }
 
-    /// Which place listens at an address for clients.
+    /// Returns the number of the node that listens for clients at an address.
     pub fn at(&self, http_address: &str) -> Option<usize> {
         self.nodes.iter().position(|node| node.http.to_string() == http_address)
     }
@@ -141,12 +141,12 @@ impl Cluster {
         self.which(|standing| !matches!(standing, Standing::Absent))
     }
 
-    /// Those that run, and are not stopped.
+    /// Returns the nodes that are running and not stopped.
     pub fn running(&self) -> Vec<usize> {
         self.which(|standing| matches!(standing, Standing::Running(_)))
     }
 
-    /// Those that were killed.
+    /// Returns the nodes that were killed.
     pub fn down(&self) -> Vec<usize> {
         self.which(|standing| matches!(standing, Standing::Down))
     }
@@ -160,12 +160,12 @@ impl Cluster {
         (0..self.nodes.len()).filter(|number| is_so(&self.nodes[*number].standing)).collect()
     }
 
-    /// Where a node keeps its data.
+    /// Returns a node's data directory.
     pub fn data(&self, number: usize) -> PathBuf {
         self.directory.join(format!("node-{number}"))
     }
 
-    /// What a node says on standard error.
+    /// Returns the path of the file with a node's standard error.
     pub fn log(&self, number: usize) -> PathBuf {
         self.directory.join(format!("node-{number}.log"))
     }

@@ -21,7 +21,7 @@ use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
 use crate::tls::trusting;
 
-/// Where a node listens and how to be let in.
+/// The address of a node and the credentials for it.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Target {
     /// Base URL of any node.
@@ -58,7 +58,7 @@ impl Target {
 /// Speaks HTTP, with TLS or without.
 pub(crate) type Http = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
-/// A pool of connections to whoever shows a certificate of this authority, by default of one that the system trusts.
+/// Creates a connection pool for servers with a certificate from this authority. By default it accepts the authorities that the system trusts.
 ///
 /// # Errors
 /// The authority's file has no certificate.
@@ -131,10 +131,10 @@ impl Problem {
     }
 }
 
-/// What is wrong with a line of a bulk body.
+/// An error in one line of a bulk body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineFault {
-    /// Of a body of several kinds: which.
+    /// The kind of the line, if the body contains several kinds.
     pub kind: Option<String>,
     /// From 1.
     pub line: usize,
@@ -241,7 +241,7 @@ impl Client {
         Ok(())
     }
 
-    /// Where a path from the root is, and a request of it with what lets the caller in.
+    /// Returns the URL for a path from the root, and a request for it that carries the caller's credentials.
     fn request(&self, method: Method, path: &str) -> (String, request::Builder) {
         let url = format!("{}{path}", self.target.url.trim_end_matches('/'));
         let request = Request::builder().method(method).uri(&url).header("X-API-Key", &self.target.key);

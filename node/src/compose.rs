@@ -53,40 +53,40 @@ use crate::{bind, memory};
 /// Shards of a new cluster, unless asked for otherwise.
 pub const DEFAULT_SHARDS: u16 = 16;
 
-/// What a node is made of.
+/// The configuration from which a node is assembled.
 #[derive(Debug)]
 pub struct Composition {
     /// Address of the HTTP interface.
     pub listen: SocketAddr,
     /// Address of an interface of its own for operators, who are not served at the other then.
     pub admin: Option<SocketAddr>,
-    /// What clients and operators are shown; without it they are spoken to without TLS.
+    /// The certificate presented to clients and operators. Without it, they are served without TLS.
     pub certificate: Option<Pair>,
     /// Address for other nodes.
     pub peer: SocketAddr,
-    /// What nodes show each other; without it the network between them is trusted.
+    /// The certificates that nodes present to each other. Without them, the network between nodes is trusted.
     pub peer_files: Option<PeerFiles>,
     /// Name or IP address under which others reach this machine; without one, the addresses above.
     pub advertise: Option<String>,
-    /// Where others reach this node, if that is not where it listens for them.
+    /// The address at which other nodes reach this node, if it differs from the address on which it listens for them.
     pub advertise_peer: Option<String>,
-    /// How an empty store begins.
+    /// The way an empty store is initialized.
     pub begin: Begin,
     /// Nodes of one zone fail together.
     pub zone: String,
-    /// Where state is kept.
+    /// The storage for the node's state.
     pub storage: Storage,
-    /// What an acknowledgement promises.
+    /// The durability that an acknowledgement guarantees.
     pub durability: Durability,
-    /// What a read at a shard's leader rests on.
+    /// The method by which a shard leader confirms reads.
     pub reads: Reads,
-    /// How fast the cluster notices that a node is gone.
+    /// The speed at which the cluster detects a failed node.
     pub timing: Timing,
-    /// Who is let in at first.
+    /// The initial API key.
     pub first_key: FirstKey,
-    /// Whose tokens let in too.
+    /// The identity provider whose tokens are also accepted.
     pub jwks: Option<Jwks>,
-    /// How often one client may call.
+    /// The rate limits for each client.
     pub rates: Rates,
     /// The time after which erased data has left the disk.
     pub erase_within: Duration,
@@ -99,7 +99,7 @@ pub struct Composition {
 }
 
 impl Composition {
-    /// A node of its own on `listen`, for whoever tries it out: it founds a cluster in memory that nobody is told of.
+    /// Returns a standalone node on `listen`, for trying Proffer out. It founds an in-memory cluster that is not advertised.
     pub fn alone(listen: SocketAddr) -> Self {
         Composition {
             listen,
@@ -142,7 +142,7 @@ impl Composition {
     }
 }
 
-/// Where state is kept.
+/// The storage for a node's state.
 #[derive(Debug)]
 pub enum Storage {
     /// In this directory.
@@ -182,14 +182,14 @@ fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
     })
 }
 
-/// What an address answers.
+/// The set of endpoints that an address serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ListenerRole {
     /// Everything.
     Whole,
-    /// What channels and authors call.
+    /// The endpoints for channels and authors.
     Clients,
-    /// What operators call.
+    /// The endpoints for operators.
     Operators,
 }
 
@@ -205,7 +205,7 @@ impl ListenerRole {
     }
 }
 
-/// What answers at a node's address: first that it is recovering, then the node.
+/// The service at a node's address. It first reports that the node is recovering, and later passes requests to the node.
 #[derive(Clone)]
 struct StartupSwitch<N> {
     starting: Arc<Starting>,
@@ -223,7 +223,7 @@ impl<N: Answer> StartupSwitch<N> {
         let _ = self.node.set(node);
     }
 
-    /// What `role` shows of it.
+    /// Returns the service that exposes the endpoints of `role`.
     fn behind(&self, role: ListenerRole) -> ListenerService<N> {
         ListenerService { switch: self.clone(), role }
     }
@@ -249,7 +249,7 @@ impl<N: Answer + Sync> Answer for ListenerService<N> {
 
 /// A running node.
 pub struct Node {
-    /// Where clients are served, then where operators are, if that is another place.
+    /// The address for clients, followed by the address for operators if that is different.
     addresses: Vec<SocketAddr>,
     scheme: &'static str,
     handle: Handle,
@@ -313,12 +313,12 @@ impl Node {
         }
     }
 
-    /// Where clients call it.
+    /// Returns the URL for clients.
     pub fn url(&self) -> String {
         format!("{}://{}", self.scheme, self.addresses[0])
     }
 
-    /// Where operators call it, if that is another place.
+    /// Returns the URL for operators, if they have a separate one.
     pub fn admin_url(&self) -> Option<String> {
         self.addresses.get(1).map(|address| format!("{}://{address}", self.scheme))
     }
@@ -445,12 +445,12 @@ async fn recover(
     Ok((handle, interface, settling))
 }
 
-/// Where other nodes reach the one that listens for them at `bound`.
+/// Returns the address at which other nodes reach the node that listens for them at `bound`.
 fn peer_address(bound: SocketAddr, advertise: Option<&str>, advertise_peer: Option<&str>) -> String {
     advertise_peer.map_or_else(|| advertised(bound, advertise), str::to_owned)
 }
 
-/// Where others reach what listens at `bound`.
+/// Returns the advertised address of a listener at `bound`.
 fn advertised(bound: SocketAddr, advertise: Option<&str>) -> String {
     match advertise {
         Some(host) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{}", bound.port()),

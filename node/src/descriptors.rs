@@ -1,4 +1,4 @@
-//! How many files and connections the system lets this process have open. One that runs out of them cannot go on with its log, and ends.
+//! The system's limit on the open files and connections of this process. A process that runs out of them cannot continue its log, and exits.
 
 use anyhow::bail;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

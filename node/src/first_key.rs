@@ -1,4 +1,4 @@
-//! Who is let in when a node starts: the first key of a cluster, the well-known one of development, or whomever the cluster knows.
+//! The credentials that a node accepts at startup: the first key of a cluster, the well-known development key, or those that the cluster already has.
 
 use anyhow::{anyhow, bail};
 use proffer_api::auth::key::{KeyText, Pepper};
@@ -45,7 +45,8 @@ impl FirstKey {
 }
 
 impl Settling {
-    /// Sees to it that `first` lets somebody in, and [`DEV_KEY`] nobody if it is another. While the catalogue cannot be written, the node goes on, and so does this.
+    /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the catalogue cannot be written, the
+    /// node keeps running and this step keeps retrying.
     ///
     /// # Errors
     /// The cluster lets others in than the node was told.

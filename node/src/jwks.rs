@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use anyhow::{Context, anyhow};
 use proffer_api::auth::jwt::Issuer;
 
-/// Whose tokens let in.
+/// An identity provider whose tokens are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Jwks {
     /// Its keys, as a JSON Web Key Set.
     pub file: PathBuf,
-    /// What it calls itself.
+    /// The provider's issuer name.
     pub issuer: String,
-    /// Whom its tokens must be for.
+    /// The audience that its tokens must name.
     pub audience: String,
 }
 

@@ -35,7 +35,7 @@ pub const SETTLE_MAX: Duration = Duration::from_secs(15);
 pub const ADMIT_MAX: Duration = Duration::from_secs(10);
 /// Pause before that is tried again.
 pub const ADMIT_PAUSE: Duration = Duration::from_millis(100);
-/// How often a backup is taken whose parts do not fit together, and the pause before the next.
+/// Maximum number of attempts to take a backup whose parts turn out inconsistent, and the pause between attempts.
 pub const BACKUP_TRIES: usize = 5;
 /// See [`BACKUP_TRIES`].
 pub const BACKUP_PAUSE: Duration = Duration::from_secs(2);

@@ -1,4 +1,5 @@
-//! The HTTP server, with TLS or without: accepts connections, bounds how many there are and how long each may take to say what it wants and to hear the answer, and drains.
+//! The HTTP server, with or without TLS. It accepts connections, limits their number, limits the time each may take to send a request and to read the
+//! response, and drains.
 
 use std::convert::Infallible;
 use std::io;
@@ -34,17 +35,16 @@ use tower::Service;
 
 use crate::limits::{ACCEPT_PAUSE, CLIENT_TIMEOUT, HEAD_BYTES_MAX, REFUSED_REMIND};
 
-/// A server under way. It stops taking connections, and ends when those it has are done, once told to (or once whoever
-/// could tell it is gone).
+/// A running server. On the drain signal, or when its sender is dropped, it stops accepting connections and ends once the open ones have finished.
 pub(crate) struct Server {
     pub(crate) drain: oneshot::Sender<()>,
     pub(crate) ended: JoinHandle<()>,
 }
 
-/// What a server shows its clients, as it is when they connect; `None`: it speaks without TLS.
+/// The certificate that a server presents, read when a client connects; `None` for a server without TLS.
 pub(crate) type Certificate = Option<Arc<ArcSwap<ServerConfig>>>;
 
-/// What answers requests, each of which has its [`Client`] among its extensions.
+/// A request handler. Each request has its [`Client`] among its extensions.
 pub(crate) trait Answer: Clone + Send + 'static {
     /// Answers one.
     fn answer(self, request: Request) -> impl Future<Output = Response> + Send + 'static;
@@ -60,7 +60,7 @@ where
     }
 }
 
-/// Serves `answers` to whoever connects and finds a place among `connections`.
+/// Serves `answers` to every client that connects and gets a slot in `connections`.
 pub(crate) fn serve(
     listener: TcpListener,
     certificate: Certificate,
@@ -183,11 +183,11 @@ impl<A: Answer> Answer for Secure<A> {
     }
 }
 
-/// Where clients come in.
+/// The listener for client connections.
 struct ClientListener {
     listener: TcpListener,
     connections: Arc<Connections>,
-    /// When it was last said that there was no place for one.
+    /// Time of the last log message that there was no slot for a client.
     said: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! A cluster of real processes of this binary on loopback, for whoever tries it out.
+//! A cluster of real processes of this binary on loopback, for trying Proffer out.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ use crate::cli::config::without_variables;
 use crate::client::{Client, Target};
 use crate::limits::{CLUSTER_LOOK_PAUSE, CLUSTER_READY_MAX, CLUSTER_STOP_MAX, LOG_TAIL_LINES};
 
-/// How a node comes to its cluster.
+/// The way a node enters its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entrance {
     /// It founds one.
@@ -82,7 +82,7 @@ impl NodeProcess {
         Client::new(Target::dev(self.url.clone()))
     }
 
-    /// Where it listens.
+    /// Returns the URL at which the node listens.
     pub fn url(&self) -> &str {
         &self.url
     }

@@ -57,7 +57,7 @@ impl Pair {
         self.for_clients().map(drop)
     }
 
-    /// What clients are shown.
+    /// Builds the TLS configuration for serving clients.
     ///
     /// # Errors
     /// The files cannot be read, or the key is of another certificate.
@@ -71,7 +71,7 @@ impl Pair {
     }
 }
 
-/// What a node shows the others, and who has to have signed what they show.
+/// The certificate that a node presents to other nodes, and the authority that must have signed theirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerFiles {
     /// Shown on both sides of a connection.
@@ -90,7 +90,7 @@ pub struct PeerTls {
 }
 
 impl PeerFiles {
-    /// What the node at `host` talks with to others.
+    /// Reads the TLS configuration that the node at `host` uses with other nodes.
     ///
     /// # Errors
     /// As [`Pair::for_clients`], or others would not accept it: it has expired, or is of another authority or host.
@@ -119,7 +119,7 @@ impl PeerFiles {
     }
 }
 
-/// Whether whoever trusts `roots` takes this for the certificate of `host`.
+/// Checks that a client that trusts `roots` accepts this chain as the certificate of `host`.
 ///
 /// # Errors
 /// Why not.
@@ -133,7 +133,7 @@ pub fn check_signed(
     Ok(())
 }
 
-/// What a client trusts: the authority in this file, or those that the system trusts.
+/// Builds a client configuration that trusts the authority in this file, or else the authorities that the system trusts.
 ///
 /// # Errors
 /// The file has no certificate.
@@ -151,7 +151,7 @@ pub fn trusting(authority: Option<&Path>) -> anyhow::Result<ClientConfig> {
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// What `read` makes of `files`, and makes again when one of them has another content. While they cannot be used, what was read before stays.
+/// Loads `files` with `read`, and reloads them whenever the content of one changes. While the files are unusable, the previous value is kept.
 ///
 /// # Errors
 /// Those of `read`, the first time.

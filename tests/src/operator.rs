@@ -14,7 +14,7 @@ use crate::tell;
 /// A removal is looked after so often.
 const REMOVAL_MS: u64 = 400;
 
-/// See the module.
+/// The operator of a simulated cluster. It carries out randomly drawn tasks and completes node removals.
 pub struct Operator {
     draws: Draws,
     calls: Vec<(Slot, usize)>,

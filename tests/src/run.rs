@@ -25,18 +25,18 @@ use crate::sim::world::World;
 use crate::tell;
 use crate::workload::{Tally, Workload};
 
-/// How long a cluster may take to be founded.
+/// Maximum time for founding a cluster.
 const FOUNDED_MS_MAX: u64 = 60_000;
 /// States are looked at so often, …
 const LOOK_MS: u64 = 400;
 /// … and so often while an exclusion is under way.
 const LOOK_CLOSELY_MS: u64 = 20;
-/// What nodes claim is heard so often.
+/// Interval between checks of the nodes' claims.
 const CLAIMS_MS: u64 = 5;
 /// Violations that are told.
 const TOLD_MAX: usize = 8;
 
-/// What a run is made of.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// Everything is drawn from it.
@@ -49,14 +49,14 @@ pub struct Plan {
     pub ends_at_first: bool,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Of which seed.
+    /// The seed of the run.
     pub seed: u64,
     /// All that could be seen, in one number.
     pub hash: u64,
-    /// How much that was.
+    /// Number of events that the hash covers.
     pub events: u64,
     /// Nodes at the beginning.
     pub nodes: usize,
@@ -64,19 +64,19 @@ pub struct Report {
     pub shards: u16,
     /// Simulated milliseconds.
     pub simulated_ms: u64,
-    /// How often each kind of fault struck.
+    /// Number of injected faults of each kind.
     pub struck: BTreeMap<Kind, u64>,
-    /// What clients did.
+    /// The counts of client calls.
     pub tally: Tally,
-    /// What was reached of that which a batch of runs must reach.
+    /// The coverage goals that this run reached, among those that a batch of runs must reach.
     pub sometimes: BTreeSet<&'static str>,
     /// States that were looked at.
     pub looks: u64,
-    /// What did not hold.
+    /// The violations found.
     pub violations: Vec<String>,
 }
 
-/// What a batch of runs has to reach somewhere, or it has not looked where it hurts.
+/// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
 pub const SOMETIMES: [&str; 11] = [
     "the catalogue's leader changed while units were in flight",
     "a shard's leader changed under load",
@@ -107,7 +107,7 @@ struct Look {
 #[derive(Clone, Copy, Debug)]
 struct Excluding {
     operation: usize,
-    /// Who led the catalogue when it was asked for.
+    /// The host that led the catalogue when the exclusion was requested.
     leader: usize,
     /// A node was stopped at some time since.
     with_a_pause: bool,
@@ -125,12 +125,12 @@ struct Run {
     next_look_ms: u64,
     metas_turn: bool,
     operator: Operator,
-    /// Of the end of the run.
+    /// The states observed at the end of the run.
     at_rest: Option<AtRest>,
     claims: Claims,
     next_claims_ms: u64,
     draws: Draws,
-    /// Who led each group at the last look, and in which term.
+    /// The leader and term of each group at the last observation.
     led: BTreeMap<Group, (usize, u64)>,
     were_in_flight: bool,
     excluding: Option<Excluding>,
@@ -315,7 +315,7 @@ impl Run {
         self.report.violations.len() >= self.told_max
     }
 
-    /// What nodes say of themselves at this instant.
+    /// Checks the claims that nodes make about themselves at this instant.
     fn hear_claims(&mut self) {
         if self.world.now_ms < self.next_claims_ms {
             return;
@@ -386,7 +386,7 @@ impl Run {
         self.cover(&seen);
     }
 
-    /// What of a state is worth having been reached.
+    /// Records the coverage goals that a state reaches.
     fn cover(&mut self, seen: &Seen) {
         self.reach("another's snapshot took the place of a replica's state", seen.installs > 0);
         if let Some(term) = seen.leads_in_term {
@@ -419,7 +419,7 @@ impl Run {
         }
     }
 
-    /// What of the clients' doings is worth having been reached.
+    /// Records the coverage goals that client activity reaches.
     fn watch(&mut self) {
         let tally = self.workload.tally;
         self.reach("a call was answered elsewhere after an attempt was lost", tally.answered_after_doubt > 0);

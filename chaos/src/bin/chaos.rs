@@ -34,7 +34,7 @@ struct Args {
     /// All draws come from it [default: a fresh one].
     #[arg(long)]
     seed: Option<u64>,
-    /// Which faults.
+    /// Faults to inject.
     #[arg(
         long,
         value_enum,
@@ -42,19 +42,19 @@ struct Args {
         default_value = "kill,pause,partition,restart,wipe,corrupt,membership"
     )]
     nemesis: Vec<Kind>,
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: u8,
-    /// How many shards.
+    /// Number of shards.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     shards: u16,
-    /// How many clients at a time.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
     /// The `proffer` binary [default: the one beside this].
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Where history, report, and the nodes' data and logs go.
+    /// Output directory for the history, the report, and the nodes' data and logs.
     #[arg(long, default_value = "target/chaos")]
     out: PathBuf,
 }

@@ -1,4 +1,4 @@
-//! What was acknowledged is not lost.
+//! Checks that no acknowledged write is lost.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Verdict, limits};
 use crate::history::{Answer, Call, Operation};
 
-/// What is known of an offer's impressions.
+/// The known facts about an offer's impressions.
 #[derive(Default)]
 struct Seen<'a> {
     counted: u64,

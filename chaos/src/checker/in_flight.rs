@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Verdict;
 use crate::history::{Answer, Call, Operation};
 
-/// So long a unit may be on its way, if nothing is in the way.
+/// Maximum time that a unit may be in flight when there are no faults.
 const LONGEST_US: u64 = 5_000_000;
 
 /// Once everything was healed long enough ago, nothing is in flight between ledger and shards for longer than five seconds: of the answers of such a

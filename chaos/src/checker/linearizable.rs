@@ -8,9 +8,9 @@
 use std::collections::{BTreeSet, HashSet};
 use std::hash::Hash;
 
-/// What calls do, one after the other.
+/// A sequential model of the calls.
 pub trait Model {
-    /// What there is between two calls.
+    /// The state between two calls.
     type State: Clone + Eq + Hash;
     /// A call with its answer.
     type Op;
@@ -31,17 +31,17 @@ pub trait Model {
 /// A call and when it was under way.
 #[derive(Clone, Debug)]
 pub struct Timed<Op> {
-    /// How it is told.
+    /// The id by which the call is reported.
     pub id: u64,
-    /// When it was made.
+    /// Time when the call was made.
     pub invoked_us: u64,
-    /// When it was answered. `None`: it happens at any time after it was made, or never.
+    /// Time when the call was answered. `None`: it takes effect at any time after it was made, or never.
     pub returned_us: Option<u64>,
-    /// What it does.
+    /// The operation.
     pub op: Op,
 }
 
-/// What the search found.
+/// The result of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// An order in which all answers are right.
@@ -53,7 +53,7 @@ pub enum Found {
     },
     /// The search was given up after so many steps.
     GivenUp {
-        /// How many.
+        /// Number of steps taken.
         steps: u64,
     },
 }
@@ -61,7 +61,7 @@ pub enum Found {
 /// A call that was put in order, and what else could have been.
 struct Choice<State> {
     candidates: Vec<(usize, State)>,
-    /// Which of them stands there now: the last one taken out.
+    /// The candidate currently at this position: the last one taken out.
     taken: Option<usize>,
     before: State,
 }
@@ -110,7 +110,7 @@ pub fn search<M: Model>(model: &M, calls: &[Timed<M::Op>], steps_max: u64) -> Fo
     }
 }
 
-/// What may come next, the best last.
+/// Returns the calls that may come next, the best last.
 fn next<M: Model>(
     model: &M,
     calls: &[Timed<M::Op>],
@@ -145,7 +145,7 @@ struct Open {
     /// By invocation: a list through the calls, from and to the position after the last.
     after: Vec<usize>,
     ahead: Vec<usize>,
-    /// Those that were answered, by when.
+    /// The open calls that were answered, ordered by return time.
     returns: BTreeSet<(u64, usize)>,
     marks: Vec<u128>,
     /// Tells which calls are open, but for one chance in 2^128.
@@ -170,7 +170,7 @@ impl Open {
         Open { after, ahead, returns, marks, mark: 0 }
     }
 
-    /// When the first of them was answered: what was made after that comes after it.
+    /// Returns the earliest return time of an open call. Calls made after that time are ordered after that call.
     fn first_return(&self) -> Option<u64> {
         self.returns.first().map(|(end, _)| *end)
     }
@@ -179,7 +179,7 @@ impl Open {
         self.returns.len()
     }
 
-    /// Those that were made until then, by when.
+    /// Returns the open calls made up to `end`, ordered by invocation time.
     fn before<Op>(&self, calls: &[Timed<Op>], end: u64) -> impl Iterator<Item = usize> {
         let head = calls.len();
         let follow = move |at: &usize| Some(self.after[*at]);

@@ -1,5 +1,5 @@
-//! What must hold of what clients saw. Each checker is a pure function of the history, O(n) or nearly; calls of which nobody knows what became are
-//! taken both ways: as having happened, and as not.
+//! Invariants over what clients observed. Each checker is a pure function of the history, O(n) or nearly. Calls with an unknown outcome are
+//! considered both ways: as applied and as not applied.
 
 pub mod acknowledged;
 pub mod caps;
@@ -19,22 +19,22 @@ use serde::Serialize;
 use crate::history::{Answer, Call, Operation};
 use crate::limits::VIOLATIONS_TOLD_MAX;
 
-/// What one invariant came to.
+/// The result of checking one invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// What must hold, as a sentence.
+    /// The invariant, as a sentence.
     pub invariant: &'static str,
-    /// How many answers it was held against: with none it says nothing.
+    /// Number of answers checked against the invariant. With none, the verdict says nothing.
     pub examined: usize,
-    /// How often it did not hold.
+    /// Number of violations.
     pub violations: usize,
     /// The first of them.
     pub told: Vec<Violation>,
-    /// Why it was not decided, if it was not.
+    /// The reason why the check was inconclusive, if it was.
     pub undecided: Option<String>,
 }
 
-/// Where an invariant did not hold.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
     /// In words.

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use crate::history::{Answer, Call, Operation};
 
-/// What is known of one offer's edits.
+/// The known facts about one offer's edits.
 #[derive(Default)]
 struct Edits {
     /// Value by revision.
     at: BTreeMap<u64, u64>,
-    /// Those in doubt.
+    /// Values of the edits whose outcome is unknown.
     unknown: BTreeSet<u64>,
 }
 

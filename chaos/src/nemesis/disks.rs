@@ -1,4 +1,4 @@
-//! What becomes of a node's data.
+//! Faults that affect a node's data.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -12,7 +12,8 @@ use tokio::time::sleep;
 use super::Nemesis;
 use crate::supervisor::Started;
 
-/// Of a log, this part is far below what was known to be synced: what lies at its very end may be a torn write, and no node can tell.
+/// The leading fraction of a log that may be corrupted. It ends far below the position known to be synced: no node can distinguish damage at the very
+/// end from a torn write.
 const ROTTEN_PART: f64 = 0.6;
 /// The head of a segment is another matter than its records.
 const HEAD_BYTES: u64 = 4_096;

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::Nemesis;
 use crate::supervisor::Started;
 
-/// How many leaderships are handed over in one go.
+/// Number of leadership transfers in one fault.
 const TRANSFERS: usize = 6;
 
 impl Nemesis {

@@ -1,4 +1,4 @@
-//! What is done to a cluster: faults drawn from a seed, one after the other, each healed before the next, and each written down.
+//! Fault injection for a cluster. Faults are drawn from a seed and run one at a time. Each is recorded, and healed before the next.
 //!
 //! Map: [`operator`] is what is asked of the cluster, `partition` who is cut off from whom, `membership` nodes that come and go, `disks` what becomes of data.
 
@@ -68,13 +68,13 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Fault {
-    /// Which sort.
+    /// The kind of fault.
     pub kind: Kind,
     /// In words.
     pub what: String,
-    /// When it began.
+    /// Time when the fault began.
     pub from_us: u64,
-    /// When it was healed, and every node served again.
+    /// Time when the fault was healed and every node served again.
     pub until_us: u64,
     /// It ended somebody's leadership, by what the cluster said just before.
     pub hit_a_leader: bool,

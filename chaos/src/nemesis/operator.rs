@@ -1,4 +1,4 @@
-//! What an operator asks of a cluster, through whichever node answers.
+//! Operator requests to a cluster, sent through any node that answers.
 
 use anyhow::{Context, bail};
 use reqwest::Method;
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use crate::limits::{CONNECT_MAX, DRAIN_MAX, LOOK_PAUSE, TRY_MAX, WHOLE_MAX};
 use crate::supervisor::{Cluster, DEV_KEY};
 
-/// See the module.
+/// A client that sends operator requests through any node that answers.
 #[derive(Clone, Debug)]
 pub struct Operator {
     http: reqwest::Client,
@@ -16,7 +16,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Of the nodes at these base URLs.
+    /// Creates an operator for the nodes at these base URLs.
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
@@ -44,7 +44,7 @@ impl Operator {
         Ok(body)
     }
 
-    /// What any node that runs says of the cluster.
+    /// Returns the cluster status as reported by any running node.
     pub async fn status(&self, cluster: &Cluster) -> Option<Value> {
         self.status_of(&cluster.running()).await
     }

@@ -1,4 +1,4 @@
-//! Who is cut off from whom.
+//! Network partitions between nodes.
 
 use std::collections::BTreeSet;
 

@@ -25,7 +25,7 @@ pub struct FileDisk {
     _lock: File,
 }
 
-/// Why a directory cannot be used.
+/// The reason why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenDiskError {
     /// Another process has it.
@@ -36,7 +36,7 @@ pub enum OpenDiskError {
     Io {
         /// The directory.
         path: PathBuf,
-        /// What it said.
+        /// The underlying I/O error.
         error: io::Error,
     },
 }

@@ -24,7 +24,7 @@ impl TcpNetwork {
         Ok(TcpNetwork { listener: TcpListener::bind(address).await? })
     }
 
-    /// Where it listens: the port that was given, if any was asked for.
+    /// Returns the listening address, with the assigned port if an arbitrary port was requested.
     ///
     /// # Errors
     /// The system does not say.

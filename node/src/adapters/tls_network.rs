@@ -43,7 +43,7 @@ impl TlsNetwork {
         Ok(TlsNetwork { address, certificates, callers: Mutex::new(callers), accepting })
     }
 
-    /// Where it listens: the port that was given, if any was asked for.
+    /// Returns the listening address, with the assigned port if an arbitrary port was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -33,10 +33,10 @@ enum AuditCommand {
     Head,
     /// Say whether an export is what was sealed, without gaps; no node is asked.
     Verify {
-        /// What `export` printed.
+        /// File with the output of `export`.
         #[arg(value_name = "FILE")]
         export: PathBuf,
-        /// What `head` printed at that time or later: then the export has to reach or pass it.
+        /// File with the output of `head`, taken at the time of the export or later. The export must then reach or pass that head.
         #[arg(long, value_name = "FILE")]
         head: Option<PathBuf>,
         /// The cluster's key, as `publicKey` of a head that you have from the cluster itself: the head has to be signed with it.

@@ -37,12 +37,12 @@ enum BackupCommand {
     },
     /// Say what a backup holds, and whether it is whole; no node is asked.
     Verify {
-        /// What `create` wrote.
+        /// Backup file written by `create`.
         file: PathBuf,
     },
     /// Make a backup the data directory of the first node of another cluster.
     Restore {
-        /// What `create` wrote.
+        /// Backup file written by `create`.
         file: PathBuf,
         /// Empty, or not there yet. Start a node on it as ever; others join with empty directories.
         #[arg(long, value_name = "DIR")]

@@ -244,7 +244,7 @@ impl OwnNode {
         Ok(OwnNode { process, target })
     }
 
-    /// Leaves the first processor to the node, and the others to whoever asks it.
+    /// Pins the node to the first processor, and the client to the other processors.
     pub(super) fn keep_apart(&self) -> anyhow::Result<()> {
         let threads = |process: u32| std::fs::read_dir(format!("/proc/{process}/task"));
         let node = self.process.id().context("the node has ended")?;

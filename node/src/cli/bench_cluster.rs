@@ -29,20 +29,20 @@ use crate::processes::{Entrance, NodeProcess, addresses, wait_whole};
 const NODES: u16 = 3;
 const CLIENTS: usize = 64;
 const CUSTOMERS: u64 = 20_000;
-/// Of them, those that are read: written before, whatever the machine.
+/// Number of those customers that are read. They have been written beforehand, however slow the machine is.
 const READ: u64 = 500;
 const CATALOGUE_WRITES: usize = 100;
 /// Units of the pool whose last ones are raced for.
 const POOL: u64 = 100;
 /// Leaders killed, one after the other.
 const FAILOVERS: usize = 9;
-/// How soon it is asked again whether a dead leader's customer is served.
+/// Interval between checks of whether a customer of a dead leader is served again.
 const ASK_AGAIN: Duration = Duration::from_millis(5);
-/// How long that race goes on at most: shorter than units are reserved for.
+/// Maximum duration of the race for the last units. It is shorter than the reservation time of the units.
 const RACE_MAX: Duration = Duration::from_secs(60);
 const SYNCS: usize = 200;
 
-/// What a client does with its connection again and again; whether it was done.
+/// The operation that a client repeats on its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Deed {
     /// A profile of one attribute.
@@ -129,7 +129,7 @@ pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Res
     Ok(())
 }
 
-/// How long the disk under `directory` takes to make 4 KiB durable.
+/// Measures how long the disk under `directory` takes to make 4 KiB durable.
 fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
     let mut file = OpenOptions::new().create(true).append(true).open(directory.join("sync"))?;
     let mut latency = histogram();

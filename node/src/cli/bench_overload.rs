@@ -30,17 +30,17 @@ const CLIENTS: usize = 32;
 const PATIENCE: Duration = Duration::from_millis(500);
 /// A call for which no connection was free for so long is not made: its client has given up.
 const SLIP: Duration = Duration::from_millis(20);
-/// How many times the peak is asked for, and on how many connections. A connection that was refused a call pauses: the more there are, the more
-/// calls are made and refused.
+/// The overloads, each as a multiple of the peak rate and a number of connections. A connection pauses after a rejected call, so more connections
+/// mean that more calls are made and rejected.
 const OVERLOADS: [(u64, usize); 3] = [(2, 256), (10, 256), (10, 800)];
-/// How often each of them.
+/// Number of rounds for each overload.
 const ROUNDS: usize = 5;
-/// What is asked for afterwards, in percent of the peak: as much as is served on a good day.
+/// The load after an overload, in percent of the peak: as much as is served under good conditions.
 const AFTERWARDS: u64 = 70;
-/// How soon after an overload all of that has to be answered again.
+/// Maximum time after an overload until that load must be fully answered again.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
-/// What became of the calls of one run.
+/// The results of the calls of one run.
 struct Outcome {
     seconds: f64,
     good: u64,
@@ -49,7 +49,7 @@ struct Outcome {
     late: u64,
     /// Never made.
     unsent: u64,
-    /// Of the good ones.
+    /// Latency of the good calls, in microseconds.
     latency_us: Histogram<u64>,
 }
 
@@ -139,7 +139,7 @@ async fn page(client: &Client) -> anyhow::Result<String> {
     Ok(body)
 }
 
-/// So many calls a second, each at its time.
+/// Returns a schedule that spaces calls evenly, at the given number per second.
 fn on_schedule(rate: u64) -> impl Fn(u64, Instant) -> Instant + Clone + Send + 'static {
     move |number, begun| begun + Duration::from_nanos(number * 1_000_000_000 / rate)
 }
@@ -202,7 +202,8 @@ async fn drive(
     Ok(all)
 }
 
-/// How long after an overload, which has just ended, a load that the node can bear is answered whole again; `None`: too long.
+/// Measures the time from the end of an overload, which has just ended, until a sustainable load is fully answered again; `None` if it takes too
+/// long.
 async fn recovery(target: &Target, body: &str, rate: u64) -> anyhow::Result<Option<Duration>> {
     let ended = Instant::now();
     while ended.elapsed() < RECOVERY_MAX {

@@ -28,7 +28,7 @@ enum CatalogCommand {
     Export,
     /// Say what `apply` would change; nothing is written.
     Diff {
-        /// What `export` printed, or some of it.
+        /// File with the output of `export`, or a part of it.
         file: PathBuf,
         /// Also name what the file does not have.
         #[arg(long)]
@@ -36,7 +36,7 @@ enum CatalogCommand {
     },
     /// Write what a file says, all of it or nothing, and wait until it is in force on every node.
     Apply {
-        /// What `export` printed, or some of it.
+        /// File with the output of `export`, or a part of it.
         file: PathBuf,
         /// Publish the flows that it changes.
         #[arg(long)]
@@ -108,7 +108,7 @@ fn read(file: &Path) -> anyhow::Result<Catalogue> {
     }
 }
 
-/// What is authored now, without what the system adds.
+/// Fetches the current authored catalogue, without the fields that the system adds.
 async fn authored(client: &Client) -> anyhow::Result<Catalogue> {
     let mut all = Catalogue::new();
     let mut keep = |kind: EntityKind, entity: &Value| {
@@ -137,7 +137,7 @@ async fn authored(client: &Client) -> anyhow::Result<Catalogue> {
     Ok(all)
 }
 
-/// What a line of the file changes.
+/// The change that one line of the file makes.
 struct Change {
     kind: EntityKind,
     id: String,
@@ -182,7 +182,7 @@ struct Missing {
     name: String,
 }
 
-/// What is authored and not in the file, each before what it refers to.
+/// Returns the authored entities that are not in the file. Each comes before the entities it refers to.
 async fn missing(client: &Client, catalogue: &Catalogue) -> anyhow::Result<Vec<Missing>> {
     let here = authored(client).await?;
     let mut missing = Vec::new();

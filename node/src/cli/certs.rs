@@ -18,11 +18,11 @@ use rustls::pki_types::ServerName;
 
 use crate::tls::{authorities, check_signed};
 
-/// Where the authority's certificate and key lie.
+/// File names of the certificate authority's certificate and key.
 const AUTHORITY: [&str; 2] = ["ca.pem", "ca-key.pem"];
 /// Days that it signs for.
 const AUTHORITY_DAYS: u16 = 3_650;
-/// Every node is also these, for whoever calls it from its own machine.
+/// Additional names of every node, for clients on the node's own machine.
 const ITSELF: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Arguments of `proffer certs`.
@@ -36,7 +36,7 @@ pub struct CertsArgs {
 enum CertsCommand {
     /// Make certificates for nodes, signed by the cluster's own authority, which is made if there is none yet. Nothing is overwritten.
     Init {
-        /// Where they go, and where the authority is: `ca.pem`, `ca-key.pem`.
+        /// Output directory for the certificates. It also holds the certificate authority: `ca.pem`, `ca-key.pem`.
         #[arg(long, value_name = "DIR", default_value = "certs")]
         out: PathBuf,
         /// Days that the nodes' certificates last.

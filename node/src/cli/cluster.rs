@@ -17,14 +17,14 @@ use crate::client::{Client, Target};
 pub struct ClusterArgs {
     #[command(subcommand)]
     command: ClusterCommand,
-    /// How answers are written.
+    /// Output format.
     #[arg(long, value_enum, default_value = "table", global = true)]
     output: Output,
     #[command(flatten)]
     target: Target,
 }
 
-/// How answers are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
     /// For people.
@@ -41,7 +41,7 @@ enum ClusterCommand {
     Shards,
     /// Compare what replicas hold, look at clocks, disks and stranded units. Fails if something is wrong.
     Doctor,
-    /// Where a customer's profile lives.
+    /// Show where a customer's profile is stored.
     Locate {
         /// Its id.
         customer: String,
@@ -76,12 +76,12 @@ enum ClusterCommand {
         #[arg(value_parser = node_id)]
         node: String,
     },
-    /// Begin a shard anew whose majority is lost for good, with the freshest replica that is left.
+    /// Recover a shard that has permanently lost its majority, from the most recent remaining replica.
     Recover {
         /// Its number.
         #[arg(long)]
         shard: u16,
-        /// What only the lost replicas knew may be lost. Without it nothing is done but telling what that may be.
+        /// Accept that data held only by the lost replicas may be lost. Without this flag, the command only reports what may be lost.
         #[arg(long)]
         accept_loss: bool,
     },

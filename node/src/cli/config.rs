@@ -1,4 +1,4 @@
-//! Where a node's options come from: the command line, then the environment, then a file, then what they are unless said otherwise.
+//! The sources of a node's options, in order of precedence: the command line, the environment, a file, and the defaults.
 //!
 //! There is one definition of them, [`ServeArgs`]. The environment has each as `PROFFER_` and its name, a file as a member with its name
 //! (docs/adr/0030).
@@ -16,7 +16,7 @@ use crate::cli::Cli;
 use crate::cli::serve::ServeArgs;
 use crate::cli::table::new_table;
 
-/// What names of environment variables begin with.
+/// Prefix of environment variable names.
 const PREFIX: &str = "PROFFER_";
 /// The option that names the file.
 const FILE: &str = "config";

@@ -11,7 +11,7 @@ use crate::client::{Client, Problem, Target};
 /// Arguments of `proffer decide`.
 #[derive(Debug, clap::Args)]
 pub struct DecideArgs {
-    /// For whom.
+    /// Id of the customer to decide for.
     #[arg(long)]
     customer: String,
     /// Channel name.

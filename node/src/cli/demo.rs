@@ -21,7 +21,7 @@ pub struct DemoArgs {
     /// Address of the HTTP interface; port 0 picks a free one.
     #[arg(long, default_value = "127.0.0.1:7070")]
     listen: SocketAddr,
-    /// What to load.
+    /// Data set to load.
     #[arg(long, value_enum, default_value = "rewards")]
     data: Data,
     /// Members to load instead of generated ones (rewards): one JSON object a line with age, gender, income, became_member_on, id.

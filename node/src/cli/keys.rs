@@ -33,12 +33,12 @@ enum KeysCommand {
     List,
     /// Make a key and print it. Nobody can see it again.
     Create {
-        /// What lists call it.
+        /// Name of the key, shown in lists.
         name: String,
-        /// What it may do; may be given several times.
+        /// Role to grant to the key. May be given several times.
         #[arg(long = "role", value_name = "ROLE", required = true, value_parser = roles())]
         roles: Vec<String>,
-        /// When it expires, like 2027-01-01 or 2027-01-01T12:00:00Z; never, unless given.
+        /// Expiry time, such as 2027-01-01 or 2027-01-01T12:00:00Z. By default the key never expires.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
         /// Make it for this tenant; for operators.
@@ -52,7 +52,7 @@ enum KeysCommand {
         /// For how long; 0 ends them at once.
         #[arg(long, value_name = "SECONDS", default_value_t = 86_400)]
         overlap_seconds: u32,
-        /// When the new one expires, if not when the last one would have.
+        /// Expiry time of the new key. Defaults to the expiry time of the previous one.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
     },

@@ -47,7 +47,7 @@ pub fn welcome() -> String {
 #[derive(Debug, Parser)]
 #[command(name = "proffer", version, about = ABOUT, disable_help_subcommand = true)]
 pub struct Cli {
-    /// How the log is written on stderr.
+    /// Format of the log on stderr.
     #[arg(
         long,
         global = true,
@@ -57,7 +57,7 @@ pub struct Cli {
         value_name = "FORMAT"
     )]
     pub log_format: LogFormat,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -95,7 +95,7 @@ pub enum Command {
     RecoverMeta(recover_meta::RecoverMetaArgs),
     /// Print what a shell needs to complete commands and options.
     Completions {
-        /// Which shell.
+        /// Shell to generate completions for.
         shell: clap_complete::Shell,
     },
     /// Write the manual's pages, one a command, into a directory.

@@ -13,7 +13,8 @@ pub struct RecoverMetaArgs {
     /// The data directory of the node that is to go on. Nothing may run on it.
     #[arg(long)]
     data: PathBuf,
-    /// What only other nodes knew is lost, and none of their disks will ever run again. Without it nothing is done but telling that.
+    /// Accept that data held only by other nodes is lost, and that none of their disks will ever be used again. Without this flag, the command only
+    /// reports these consequences.
     #[arg(long)]
     accept_loss: bool,
 }

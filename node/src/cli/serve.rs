@@ -61,7 +61,8 @@ pub struct ServeArgs {
     /// Name or IP address under which other nodes reach this machine, if it listens on all of its addresses.
     #[arg(long, value_name = "HOST")]
     pub advertise: Option<String>,
-    /// Where other nodes reach this one, if it is not where it listens for them: behind a proxy, a NAT, or in a container.
+    /// Address at which other nodes reach this node, if it differs from the address on which it listens for them: behind a proxy or NAT, or in a
+    /// container.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub advertise_peer: Option<String>,
     /// Found a new cluster if there is no data yet; --dev implies it.
@@ -79,24 +80,25 @@ pub struct ServeArgs {
     /// Directory of this node's log and snapshots; made if missing, used by one node at a time.
     #[arg(long, default_value = "proffer-data", conflicts_with = "ephemeral")]
     pub data: PathBuf,
-    /// What an acknowledgement promises: that most of a shard's nodes have synced it, or only that they have it in memory; then each start
-    /// of a node of a cluster begins with what the others have.
+    /// Guarantee of an acknowledgement: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
+    /// a cluster node begins with the other nodes' data at every start.
     #[arg(long, value_enum, default_value = "fsync")]
     pub durability: DurabilityArg,
-    /// What a read at a shard's leader rests on: a lease that it got from a quorum lately, or a quorum asked for each turn of reads.
+    /// Method by which shard leaders confirm reads: a lease recently granted by a quorum, or a quorum check for each batch of reads.
     #[arg(long, value_enum, default_value = "lease")]
     pub reads: ReadsArg,
-    /// How fast the cluster notices that a node is gone: `fast` for one network, `slow` for nodes tens of milliseconds apart or on machines
-    /// that stall. All nodes of a cluster have the same.
+    /// Speed at which the cluster detects a failed node: `fast` for a single network, `slow` for nodes that are tens of milliseconds apart or on
+    /// machines that stall. Use the same value on all nodes of a cluster.
     #[arg(long, value_enum, default_value = "fast")]
     pub timing: TimingArg,
-    /// Keys of an identity provider, as a JSON Web Key Set: whoever shows a token that they signed is let in as whom it names. A changed file is in use within ten seconds. All nodes of a cluster have the same.
+    /// Keys of an identity provider, as a JSON Web Key Set. A caller with a token signed by these keys is authenticated as the identity that the
+    /// token names. Changes to the file take effect within ten seconds. Use the same keys on all nodes of a cluster.
     #[arg(long, value_name = "FILE")]
     pub jwks: Option<PathBuf>,
-    /// What such tokens say of their issuer (`iss`).
+    /// Required issuer (`iss`) of the identity provider's tokens.
     #[arg(long, value_name = "URL")]
     pub jwt_issuer: Option<String>,
-    /// Whom they say they are for (`aud`).
+    /// Required audience (`aud`) of the identity provider's tokens.
     #[arg(long, value_name = "NAME")]
     pub jwt_audience: Option<String>,
     /// Calls a second, on average and at once, that this node takes from one address; more are answered 429. Not behind a proxy.
@@ -124,7 +126,7 @@ pub struct ServeArgs {
     /// File with an administrator's key of tenant `default`, as `proffer keys draw` makes it: the way into a new cluster, or into one whose keys are lost.
     #[arg(long, value_name = "FILE")]
     pub admin_key_file: Option<PathBuf>,
-    /// Who is told of single calls.
+    /// Options for exporting traces of individual calls.
     #[cfg(feature = "otel")]
     #[command(flatten)]
     pub spans: SpansArgs,

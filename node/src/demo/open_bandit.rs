@@ -35,7 +35,7 @@ struct Visit {
     clicked: bool,
 }
 
-/// What a replay counted.
+/// The counts from a replay.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
     /// Rows replayed.

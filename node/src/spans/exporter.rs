@@ -86,7 +86,7 @@ async fn tell(
     }
 }
 
-/// Where spans wait.
+/// The queue of spans waiting for export.
 #[derive(Debug)]
 struct Queue {
     sender: mpsc::Sender<SpanData>,

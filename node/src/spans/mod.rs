@@ -53,7 +53,7 @@ impl SpansArgs {
     }
 }
 
-/// Where a collector takes spans.
+/// Returns the URL at which a collector accepts spans.
 fn traces_at(collector: &str) -> Result<Uri, String> {
     let is_url = collector.starts_with("http://") || collector.starts_with("https://");
     let place = format!("{}/v1/traces", collector.trim_end_matches('/')).parse();
@@ -108,7 +108,7 @@ const REQUEST: &str = "request";
 /// Follows calls that somebody follows already, and a share of the others.
 #[derive(Clone, Copy, Debug)]
 struct Following {
-    /// Of calls that nobody follows yet.
+    /// The share to sample among calls that are not traced yet.
     share: f64,
 }
 

@@ -47,7 +47,7 @@ impl AtRest {
         }
     }
 
-    /// What was under way all the time, in words.
+    /// Describes the transfers that were in flight the whole time.
     pub fn under_way(&self) -> Vec<String> {
         let Some((then, now)) = self.meta() else { return Vec::new() };
         let mut under_way = Vec::new();

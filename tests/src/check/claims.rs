@@ -1,5 +1,5 @@
-//! What nodes say of themselves at one instant, held against each other (promises 5 and 6). Leases are of instants: what a client would
-//! have to be lucky to see is seen here.
+//! Compares the claims that nodes make about themselves at one instant (promises 5 and 6). Leases apply to instants, so this check sees violations
+//! that a client would see only by luck.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use proffer_cluster::types::group::Group;
 
 use crate::sim::world::World;
 
-/// See the module.
+/// The checker that compares the nodes' claims at one instant.
 #[derive(Default)]
 pub struct Claims {
     told: bool,
 }
 
-/// What one node says.
+/// The claims of one node.
 struct Claim {
     host: usize,
     /// Groups of which it answers reads without asking, with its term.
@@ -23,8 +23,8 @@ struct Claim {
 }
 
 impl Claims {
-    /// Asks all hosts whose process runs just now, those that do not serve yet, too: other nodes send them calls. `excluded`: the newest revision with an exclusion that was acknowledged. What does not
-    /// hold, in words, once.
+    /// Queries all hosts whose process is currently running. This includes hosts that do not serve yet, because other nodes send them calls.
+    /// `excluded` is the newest revision with an acknowledged exclusion. Returns descriptions of the violations, only once.
     pub fn hear(&mut self, world: &World, excluded: u64) -> Vec<String> {
         let awake = world.hosts.iter().filter(|host| !host.is_paused(world.now_ms));
         let claims = awake.filter_map(|host| {

@@ -1,4 +1,4 @@
-//! What must hold of the states that replicas hold, at every look at them. What clients saw is checked by `proffer_chaos::checker`.
+//! Invariants that replica states must satisfy at every observation. `proffer_chaos::checker` checks what clients saw.
 
 pub mod at_rest;
 pub mod claims;
@@ -22,23 +22,23 @@ pub struct Seen {
     pub host: usize,
     /// In which of its starts.
     pub start: u64,
-    /// Of which group.
+    /// The replica's group.
     pub group: Group,
-    /// Which replica.
+    /// The id of the replica.
     pub replica: u64,
-    /// What time it truly was.
+    /// True time of the observation.
     pub at: Timestamp,
-    /// When it was started on what the host's disk held.
+    /// Time when the replica was started from the contents of the host's disk.
     pub began: Instant,
-    /// Where it stands.
+    /// The replica's position in the log.
     pub position: Position,
-    /// Where its log ends.
+    /// The end of the replica's log.
     pub log_end: u64,
-    /// How often another's snapshot has taken the place of its state since then.
+    /// Number of times since that start that another replica's snapshot has replaced its state.
     pub installs: u64,
     /// The term in which it leads, if it does.
     pub leads_in_term: Option<u64>,
-    /// Of its stored form.
+    /// Hash of the state's stored form.
     pub hash: u64,
     /// It.
     pub state: Rc<State>,
@@ -53,9 +53,9 @@ const KNOWN_MAX: usize = 8;
 
 /// A state.
 pub enum State {
-    /// Of a shard.
+    /// The state of a shard.
     Shard(Box<ShardState>),
-    /// Of the meta group.
+    /// The state of the meta group.
     Meta(Box<MetaState>),
 }
 
@@ -104,7 +104,7 @@ impl Known {
     }
 }
 
-/// What must hold of all states that are seen. It draws nothing, and knows of no fault.
+/// A property that all observed states must satisfy. It draws no random numbers and knows nothing about faults.
 pub trait Invariant {
     /// As a sentence.
     fn sentence(&self) -> &'static str;

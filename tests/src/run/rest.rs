@@ -1,4 +1,5 @@
-//! What must hold once everything is mended and clients have gone: all nodes serve, the last unit is sold, accounts close, replicas agree.
+//! The conditions that must hold once all faults are repaired and clients have stopped: all nodes serve, the last unit is sold, accounts close, and
+//! replicas agree.
 
 use proffer_chaos::history::{Answer, Call};
 use serde_json::{Value, json};

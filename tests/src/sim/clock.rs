@@ -8,10 +8,10 @@ use proffer_cluster::ports::clock::Clock;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-/// Where every run begins: 2026-11-21, 23:59:40 UTC, so that a day ends in it.
+/// Start time of every run: 2026-11-21, 23:59:40 UTC, so that a day ends during the run.
 pub const BEGIN_MS: i64 = 1_795_305_580_000;
 
-/// What is wrong with a host's wall clock. It hangs there whichever process runs.
+/// The faults of a host's wall clock. They persist across process restarts.
 #[derive(Debug, Default)]
 pub struct Wall {
     /// It shows so much too much.
@@ -20,7 +20,7 @@ pub struct Wall {
     pub is_frozen: AtomicBool,
     /// … showing this.
     pub frozen_at_ms: AtomicI64,
-    /// What it showed last.
+    /// The clock's last reading.
     shown_ms: AtomicI64,
 }
 
@@ -44,7 +44,7 @@ impl Wall {
 pub struct SimClock {
     wall: Arc<Wall>,
     started: Instant,
-    /// What the world's time was then.
+    /// The simulation time when the clock was started.
     started_at: Duration,
 }
 

@@ -8,7 +8,7 @@ use proffer_cluster::ports::memory_disk::MemoryDisk;
 
 use super::seed::Draws;
 
-/// How much of a file was synced before the last sync, and by it.
+/// The synced length of a file before and after the last sync.
 #[derive(Clone, Copy, Debug, Default)]
 struct Synced {
     before: usize,
@@ -25,7 +25,7 @@ struct Lies {
     lost: BTreeMap<String, (usize, usize)>,
 }
 
-/// See the module.
+/// A host's simulated disk. It outlives processes, loses unsynced data on power loss, and can fail in worse ways.
 #[derive(Debug, Default)]
 pub struct SimDisk {
     inner: MemoryDisk,
@@ -39,7 +39,7 @@ impl SimDisk {
         SimDisk { inner: self.inner.copy(), ..SimDisk::default() }
     }
 
-    /// What was not synced is lost, or a drawn part of it.
+    /// Simulates a power loss, which discards unsynced data or a random part of it.
     pub fn cut_power(&self, draws: &Draws) {
         self.inner.cut_power(|_, unsynced| match draws.below(3) {
             0 => 0,

@@ -34,7 +34,7 @@ pub const TENANT: &str = "default";
 /// The key of every run: it may do everything.
 pub const KEY: &str = "simulated-key";
 
-/// How far a process has come.
+/// The lifecycle stage of a process.
 #[derive(Clone)]
 enum Stage {
     Starting,
@@ -68,21 +68,21 @@ struct Process {
     fatal: Arc<RecordedFatal>,
 }
 
-/// See the module.
+/// A simulated machine: a disk, a wall clock, and a process on its own runtime.
 pub struct Host {
     /// From 1.
     pub number: usize,
-    /// What is on it stays when the process goes.
+    /// The host's disk. Its contents outlive the process.
     pub disk: Arc<SimDisk>,
     /// The clock on its wall.
     pub wall: Arc<Wall>,
-    /// How slow its disk is.
+    /// The slowness of the host's disk.
     pub pace: Arc<Pace>,
     /// Parts per million by which its clocks run fast.
     pub drift_ppm: i64,
     /// The process does not run until then, and does not know.
     pub paused_until_ms: u64,
-    /// How often it was started.
+    /// Number of times the host was started.
     pub starts: u64,
     seed: u64,
     timing: Timing,
@@ -92,7 +92,7 @@ pub struct Host {
     missed: Duration,
 }
 
-/// What a step of a host brought about.
+/// The result of one step of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stepped {
     /// It ran, or there is nothing to run.
@@ -105,7 +105,7 @@ pub enum Stepped {
     NotStarted(String),
 }
 
-/// Where a host is reached.
+/// Returns the address of a host.
 pub fn address(number: usize) -> String {
     format!("host-{number}:7170")
 }

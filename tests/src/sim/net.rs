@@ -23,7 +23,7 @@ const PIPE_BYTES_MAX: usize = 256 * 1024;
 /// After this a lost packet is sent again, and each time it is lost again after twice as long.
 const RETRANSMIT_MS: u64 = 200;
 
-/// How one host's bytes reach another.
+/// The properties of the link from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Way {
     /// Nothing passes, and nothing tells so.
@@ -56,12 +56,12 @@ struct Fabric {
 #[derive(Default)]
 struct State {
     now_ms: u64,
-    /// Which host is reached at an address.
+    /// The host at each address.
     addresses: BTreeMap<String, usize>,
     listening: BTreeMap<usize, Listener>,
     ways: BTreeMap<(usize, usize), Way>,
     pipes: BTreeMap<u64, Weak<Pipe>>,
-    /// When which pipe has something for its reader.
+    /// The times at which pipes have something for their readers, each with its pipe.
     due: BTreeSet<(u64, u64)>,
     dials: BTreeMap<u64, Dial>,
     next: u64,
@@ -70,7 +70,7 @@ struct State {
     lost: u64,
 }
 
-/// What waits to be accepted at a host: of one start of it.
+/// The connections waiting to be accepted at a host, for one start of that host.
 #[derive(Default)]
 struct Listener {
     start: u64,
@@ -86,7 +86,7 @@ struct Dial {
     waker: Option<Waker>,
 }
 
-/// What a network has seen.
+/// The statistics of a network.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     /// Pieces delivered.
@@ -196,7 +196,7 @@ impl SimNetwork {
         }
     }
 
-    /// What has been seen so far.
+    /// Returns the statistics so far.
     pub fn seen(&self) -> Seen {
         let state = self.0.lock();
         Seen { delivered: state.delivered, resets: state.resets, lost: state.lost }
@@ -224,7 +224,7 @@ impl Fabric {
         self.state.lock().expect("no holder panics")
     }
 
-    /// How long something takes on a way.
+    /// Draws the delay of one transmission over a link.
     fn delay(&self, state: &mut State, way: Way) -> u64 {
         let mut delay = self.draws.heavy(way.delay_ms, way.delay_ms_max).max(1);
         let mut again = RETRANSMIT_MS;
@@ -370,7 +370,7 @@ struct Pipe {
 struct Flow {
     chunks: VecDeque<(u64, Vec<u8>)>,
     held: usize,
-    /// When the reader sees the end, and whether it is a reset.
+    /// Time when the reader sees the end of the stream, and whether that end is a reset.
     ends: Option<(u64, bool)>,
     /// The reader is gone.
     is_unread: bool,

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::seed::Draws;
 
-/// How slow a host is. It outlives the processes.
+/// The slowness of a host. It outlives the host's processes.
 #[derive(Debug, Default)]
 pub struct Pace {
     /// Each step of the log usually takes so much more: its disk is slow.
@@ -35,7 +35,7 @@ struct Shared {
     pace: Arc<Pace>,
 }
 
-/// See the module.
+/// An executor that runs off-thread work on the host's own thread, each step after a random delay.
 pub struct SimOffload(Arc<Shared>);
 
 impl SimOffload {

@@ -1,11 +1,11 @@
-//! All that can be seen of a run, folded into one number as it happens, and told to whoever wants the story.
+//! The trace of a run. All observable events are hashed into one number as they happen, and optionally recorded as readable text.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// What is kept of the story of a run; beyond, the beginning is dropped.
+/// Maximum number of trace lines kept for a run. Beyond that, the oldest lines are dropped.
 const LINES_MAX: usize = 400_000;
 
 /// Bytes of a piece that are shown.
@@ -20,12 +20,12 @@ struct Told {
     with_bytes: bool,
 }
 
-/// How much is kept of what happens.
+/// The level of detail that a trace keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
     /// Its hash.
     Hash,
-    /// What was told.
+    /// The readable trace messages.
     Story,
     /// Also each piece that crossed the network.
     Bytes,
@@ -36,13 +36,13 @@ pub enum Keep {
 pub struct Trace(Arc<Mutex<Told>>);
 
 impl Trace {
-    /// Of nothing yet.
+    /// Creates an empty trace.
     pub fn new(keep: Keep) -> Self {
         let lines = (keep != Keep::Hash).then(Vec::new);
         Trace(Arc::new(Mutex::new(Told { lines, with_bytes: keep == Keep::Bytes, ..Told::default() })))
     }
 
-    /// What follows happens now.
+    /// Sets the time for the events that follow.
     pub fn set_now(&self, now_ms: u64) {
         self.lock().now_ms = now_ms;
     }
@@ -84,7 +84,7 @@ impl Trace {
         self.lock().hash.digest()
     }
 
-    /// How much was seen.
+    /// Returns the number of observed events.
     pub fn events(&self) -> u64 {
         self.lock().events
     }

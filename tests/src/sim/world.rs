@@ -13,15 +13,15 @@ use super::trace::Trace;
 /// A process that cannot be started for want of room is tried again after so long.
 const FULL_MS: u64 = 500;
 
-/// See the module.
+/// The simulation: the hosts, the network between them, and time, which advances one millisecond at a time.
 pub struct World {
     /// Milliseconds since the beginning.
     pub now_ms: u64,
     /// All machines, the first one first.
     pub hosts: Vec<Host>,
-    /// What connects them.
+    /// The network that connects the hosts.
     pub network: SimNetwork,
-    /// What has been seen.
+    /// The trace of observed events.
     pub trace: Trace,
     seed: u64,
     timing: Timing,
@@ -77,7 +77,7 @@ impl World {
         number
     }
 
-    /// Those that serve.
+    /// Returns the hosts that are serving.
     pub fn serving(&self) -> Vec<usize> {
         self.hosts.iter().filter(|host| host.handle().is_some()).map(|host| host.number).collect()
     }

@@ -1,4 +1,4 @@
-//! What clients make of the answers to their calls.
+//! Client-side interpretation of the responses to calls.
 
 use proffer_chaos::history::{Answer, Budget, Call, Responded};
 
@@ -9,12 +9,12 @@ use crate::sim::seed::Draws;
 /// Acknowledged outcomes that are kept to be sent again.
 const KEPT_MAX: usize = 400;
 
-/// What became of an outcome.
+/// Parses the result of reporting an outcome.
 pub(crate) fn responded(reply: &Reply) -> Responded {
     serde_json::from_value(reply.body.clone()).unwrap_or_default()
 }
 
-/// How a cap stands. What is not told breaks every sum.
+/// Parses the balance of a cap. A missing field gets a value that breaks every sum.
 pub(crate) fn budget(reply: &Reply) -> Budget {
     let of = |name: &str| reply.body[name].as_i64().unwrap_or(i64::MIN / 8);
     let (free, reserved, spent) = (of("free"), of("reserved"), of("spent"));
@@ -124,7 +124,7 @@ impl Workload {
         }
     }
 
-    /// What a decision, made for the first time, has read of its customer, and tells.
+    /// Returns the customer data that a decision read and reported, if the decision was made for the first time.
     pub(super) fn read_by(&self, number: usize, reply: &Reply) -> Option<(String, Option<u64>)> {
         let Call::Recommend { customer, key } = &self.clients[number].wish.as_ref()?.call else { return None };
         if key.as_ref().is_some_and(|key| self.decided.contains_key(key)) {

@@ -22,17 +22,17 @@ const CLIENTS: u64 = 8;
 const PATIENCE_MS: u64 = 2_500;
 /// After this it gives a call up.
 const INSIST_MS: u64 = 9_000;
-/// Whoever is behind a write asks at the same node so many milliseconds later, at most.
+/// Maximum delay, in milliseconds, between a write and the request that follows it at the same node.
 const BEHIND_MS_MAX: u64 = 40;
 /// Clients all rest for so long, at most, now and then.
 const LULL_MS_MAX: u64 = 3_000;
 /// Offers that can be excluded, each once: as many at first, and new ones when fewer than these are left.
 const FLEETING: usize = 4;
-/// Customers whom they ask for.
+/// Number of customers that clients make requests for.
 pub const CUSTOMERS: u64 = 24;
 /// Reservations lapse after so many seconds, at most.
 pub const LAPSE_S_MAX: u64 = 3;
-/// Of those of them that have a limit.
+/// The limit of those excludable offers that have one.
 const FLEETING_LIMIT: u64 = 60;
 
 /// The channel on which a decision is an impression.
@@ -47,28 +47,28 @@ pub struct Offer {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// What it is there for.
+    /// The purpose of the offer.
     pub role: Role,
 }
 
-/// What an offer is there for.
+/// The purpose of an offer in the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Always to be had.
     Plain,
     /// Few units for all.
     Scarce {
-        /// So many.
+        /// Number of units for all customers together.
         limit: u64,
     },
     /// Few units for each.
     Personal {
-        /// So many.
+        /// Number of units for each customer.
         limit: u64,
     },
     /// A policy lets each see it a few times, on all channels together.
     Policed {
-        /// So many.
+        /// Maximum number of times each customer may see the offer.
         limit: u64,
     },
     /// Few units a day.
@@ -95,7 +95,7 @@ struct Wish {
     least: Option<u64>,
     /// Twice is as good as once.
     is_harmless: bool,
-    /// Where it is asked first.
+    /// The host that the request is sent to first.
     host: Option<usize>,
     began_ms: u64,
 }
@@ -121,7 +121,7 @@ struct Client {
     /// An earlier attempt may have had an effect.
     is_in_doubt: bool,
     resumes_ms: u64,
-    /// What was proposed to it last, to be answered: customer, recommendation, rank and offer of each.
+    /// The propositions that the client received last and has yet to respond to: the customer, recommendation, rank and offer of each.
     proposed: Vec<(String, String, u64, String)>,
 }
 
@@ -134,14 +134,14 @@ struct Kept {
     key: String,
 }
 
-/// What has been asked and answered, counted.
+/// The counts of calls and responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Calls answered.
     pub ok: u64,
     /// Refused without effect.
     pub failed: u64,
-    /// Of which nobody knows.
+    /// Calls with an unknown result.
     pub unknown: u64,
     /// Attempts beyond the first.
     pub repeated: u64,
@@ -151,7 +151,7 @@ pub struct Tally {
     pub duplicates: u64,
 }
 
-/// See the module.
+/// The clients of a simulated cluster, with the history of their calls.
 pub struct Workload {
     draws: Draws,
     clients: Vec<Client>,
@@ -160,9 +160,9 @@ pub struct Workload {
     /// The catalogue.
     pub offers: Vec<Offer>,
     kept: Vec<Kept>,
-    /// What was counted.
+    /// The counts of calls and responses.
     pub tally: Tally,
-    /// What clients saw that no history tells: in words.
+    /// Descriptions of violations that clients saw and that the history does not show.
     pub violations: Vec<String>,
     /// Nothing new is begun.
     pub is_over: bool,
@@ -171,7 +171,7 @@ pub struct Workload {
     numbers: u64,
     /// The newest revision with an exclusion that was acknowledged.
     pub excluded_at: u64,
-    /// What somebody wants next is to exclude an offer.
+    /// Whether the next client request is to exclude an offer.
     pub is_alarmed: bool,
     /// Offers whose exclusion was asked for.
     excluded: BTreeSet<String>,
@@ -179,9 +179,9 @@ pub struct Workload {
     decided: BTreeMap<String, (String, Vec<String>)>,
     /// Decisions that showed a customer an offer, by both, where a decision is an impression.
     shown: BTreeMap<(String, String), BTreeSet<String>>,
-    /// Who is asked for next.
+    /// The customer to make a request for next.
     behind: Option<Behind>,
-    /// Nobody wants anything new until then …
+    /// Clients start no new calls until this time …
     lull_until_ms: u64,
     /// … and from then on again for a while. Never with half of the seeds.
     next_lull_ms: u64,
@@ -214,7 +214,7 @@ impl Workload {
         }
     }
 
-    /// What has to be in the catalogue, as `POST` bodies with a role each.
+    /// Returns the entities that the catalogue must contain, as `POST` bodies with a role each.
     pub fn wanted(&self) -> Vec<(&'static str, Value, Option<Role>)> {
         let (scarce, few) = (self.draws.between(30, 150), self.draws.between(1, 3));
         let lapse = self.draws.between(1, LAPSE_S_MAX);
@@ -291,7 +291,7 @@ impl Workload {
         calls.find_map(|call| if let Call::Exclude { offer } = call { Some(offer.as_str()) } else { None })
     }
 
-    /// Nobody wants anything new until then.
+    /// Stops clients from starting new calls until the given time.
     pub fn rest(&mut self, until_ms: u64) {
         self.lull_until_ms = self.lull_until_ms.max(until_ms);
     }

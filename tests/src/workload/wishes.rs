@@ -1,4 +1,4 @@
-//! What clients want.
+//! Generation of client requests.
 
 use proffer_chaos::history::{Call, Operation, Outcome};
 use serde_json::json;
@@ -7,13 +7,13 @@ use super::{CUSTOMERS, FEED, FLEETING, FLEETING_LIMIT, Offer, Role, Wish, Worklo
 
 /// Offers made while things go wrong, at most.
 const MADE_MAX: usize = 40;
-/// What is drawn by who wants a decision that takes nothing, without a key.
+/// The random draw that selects a decision that takes nothing and has no key.
 const ASKS_ONLY: u64 = 980;
-/// What is drawn by who excludes an offer, or makes one that can be.
+/// The random draw that selects excluding an offer, or creating one that can be excluded.
 const EXCLUDES: u64 = 955;
 
 impl Workload {
-    /// What a client wants next.
+    /// Chooses a client's next request.
     pub(super) fn wish(&mut self, now: u64, number: usize) -> Option<Wish> {
         self.numbers += 1;
         let unique = self.numbers;
@@ -128,7 +128,8 @@ impl Workload {
         Some(wish)
     }
 
-    /// Somebody takes an offer off the shelf for good, or makes one for that. In an alarm it is one that has a limit: of the others nothing is taken.
+    /// Permanently excludes an offer, or creates one to exclude later. In an alarm it picks an offer that has a limit, because no units are taken
+    /// from the others.
     fn exclude(&mut self, wish: &mut Wish, unique: u64, is_alarmed: bool) -> Option<()> {
         let is_meant =
             |offer: &&Offer| matches!(offer.role, Role::Fleeting { is_limited } if is_limited || !is_alarmed);

@@ -20,7 +20,7 @@ const SEEDS_TO_REACH_ALL: u64 = 60;
 /// The same for what few runs come to.
 const SEEDS_TO_REACH_SELDOM: u64 = 300;
 
-/// What many runs have in common.
+/// The settings shared by many runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Runs {
     /// Simulated milliseconds in which things go wrong.
@@ -54,7 +54,7 @@ fn one(seed: u64, runs: Runs, bug: Option<InjectedFault>) -> Result<Value, Strin
     })
 }
 
-/// What runs came to, a line each, where a batch that is begun again finds it.
+/// The saved results of runs, one line each. A restarted batch reads them back.
 struct Kept {
     path: Option<PathBuf>,
     lines: Vec<Value>,
@@ -141,7 +141,7 @@ impl Sum {
 }
 
 impl Runs {
-    /// How one of them is run, as options.
+    /// Returns the command-line options for one run.
     fn arguments(self, seed: u64) -> Vec<String> {
         let mut arguments = vec!["--seed".to_owned(), seed.to_string(), "--steps".to_owned(), self.steps.to_string()];
         if let Some(nodes) = self.nodes {

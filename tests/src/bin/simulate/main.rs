@@ -40,7 +40,7 @@ struct Arguments {
     /// Nodes at the beginning, in place of a drawn number.
     #[arg(long)]
     nodes: Option<usize>,
-    /// Where the story of one seed is written to: who led, what was cut, what was asked and answered. Standard output, unless this is given, or is -.
+    /// File for the trace of one seed: leaders, network cuts, requests and responses. The trace goes to standard output if this is omitted or is -.
     #[arg(long)]
     trace: Option<PathBuf>,
     /// The story tells of each piece that crossed the network, too.
@@ -55,7 +55,7 @@ struct Arguments {
     /// This fault only, or in the run of one seed.
     #[arg(long, value_parser = bug)]
     bug: Option<InjectedFault>,
-    /// Where what each seed of a batch came to is kept as it comes, and found again by the same batch, begun anew.
+    /// File that saves the result of each seed of a batch as it finishes. The same batch reads the results back when it is restarted.
     #[arg(long)]
     kept: Option<PathBuf>,
     /// Ends with the first violation.

@@ -1,4 +1,4 @@
-//! What a run came to, for people and for the process that started it.
+//! The result of a run, formatted for people and for the parent process.
 
 use std::fmt::Write;
 

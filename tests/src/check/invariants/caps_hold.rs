@@ -1,6 +1,6 @@
-//! What the shards have spent of an account, all together, is never more than the largest limit it ever had (promise 1). Spent units
-//! stay spent while their account is open, so that the newest that was seen of each shard may be added up, from whatever moment it is. Limits
-//! are seen now and then only: where one came and went between two looks, or a shard has heard of a newer one, nothing is said.
+//! The total that all shards have spent from an account never exceeds the largest limit it ever had (promise 1). Spent units stay spent while their
+//! account is open, so the latest observations of the shards can be added up, whenever each was made. Limits are only sampled. The check reports
+//! nothing if a limit came and went between two samples, or if a shard knows a newer one.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ struct Account {
     spent: BTreeMap<Group, (u64, u64)>,
 }
 
-/// See the module.
+/// The invariant that total spending never exceeds an account's largest limit.
 #[derive(Default)]
 pub struct CapsHold {
     accounts: BTreeMap<AccountId, Account>,

@@ -11,7 +11,7 @@ use crate::check::{Invariant, Seen, State};
 
 type Mark = (u64, Option<Timestamp>, Revision);
 
-/// See the module.
+/// The invariant that a replica's log position, time and catalogue revision never decrease between restarts.
 #[derive(Default)]
 pub struct NeverBack {
     marks: BTreeMap<(usize, u64, Group, u64), (Instant, Mark)>,

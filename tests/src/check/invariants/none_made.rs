@@ -10,7 +10,7 @@ use proffer_engine::keys::ShardId;
 
 use crate::check::{Invariant, Seen, State};
 
-/// See the module.
+/// The invariant that transfers between the ledger and the shards never create units.
 #[derive(Default)]
 pub struct NoneMade {
     granted_seen: BTreeMap<(AccountId, ShardId), (u64, usize)>,

@@ -11,14 +11,14 @@ use crate::check::{Invariant, Seen};
 /// Nothing takes longer to get to the disk: it may be full for twelve seconds, and its host stopped meanwhile.
 const DURABLE_MS: i64 = 20_000;
 
-/// What a replica had applied so long ago, and what it has since.
+/// The index that a replica had applied long enough ago to be durable, and the indexes it has applied since.
 #[derive(Default)]
 struct Applied {
     durable: u64,
     lately: VecDeque<(Timestamp, u64)>,
 }
 
-/// See the module.
+/// The invariant that a replica's log still contains the entries that it applied a while ago.
 #[derive(Default)]
 pub struct NothingForgotten {
     applied: BTreeMap<(Group, u64), Applied>,

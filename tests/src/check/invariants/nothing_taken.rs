@@ -13,10 +13,10 @@ use crate::check::{Invariant, Seen, State};
 /// Entries of a shard at which it is remembered what was reserved of an account.
 const REMEMBERED_MAX: usize = 64;
 
-/// What a shard had reserved of an account, and the fence in its log, by entry.
+/// The amount that a shard had reserved from an account, and the fence in its log, by log entry.
 type Reserved = BTreeMap<u64, (u64, u64)>;
 
-/// See the module.
+/// The invariant that no entry after the fence of an exclusion takes a unit of the excluded offer.
 #[derive(Default)]
 pub struct NothingTaken {
     /// Accounts of excluded offers, each with a fence that is not older than the exclusion.

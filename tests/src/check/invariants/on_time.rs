@@ -5,10 +5,10 @@ use proffer_engine::profile::access::StateReader;
 
 use crate::check::{Invariant, Seen, State};
 
-/// How wrong a clock may be without anybody noticing, with what drifts and is under way.
+/// Maximum clock error that may go unnoticed, including drift and time in transit.
 const AHEAD_MS_MAX: i64 = 5_000;
 
-/// See the module.
+/// The invariant that log time is not ahead of true time, as long as most clocks are correct.
 pub struct OnTime;
 
 impl Invariant for OnTime {

@@ -8,7 +8,7 @@ use proffer_engine::profile::command::Leader;
 
 use crate::check::{Invariant, Seen};
 
-/// See the module.
+/// The invariant that replicas of a group at the same log entry agree on its leader and hold the same state.
 #[derive(Default)]
 pub struct OneHistory {
     known: BTreeMap<(Group, u64), (Leader, u64, usize)>,

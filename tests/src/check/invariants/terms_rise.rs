@@ -6,7 +6,7 @@ use proffer_cluster::types::group::Group;
 
 use crate::check::{Invariant, Seen};
 
-/// See the module.
+/// The invariant that terms never decrease along a group's log.
 #[derive(Default)]
 pub struct TermsRise {
     terms: BTreeMap<Group, BTreeMap<u64, u64>>,

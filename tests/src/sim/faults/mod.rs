@@ -1,4 +1,5 @@
-//! What goes wrong: which kinds may is drawn for each seed, when and for how long as the run goes on. All that is broken can be mended.
+//! Fault injection. The enabled kinds of fault are drawn for each seed. The time and duration of each fault are drawn during the run. Every fault can
+//! be repaired.
 
 mod kinds;
 mod plots;
@@ -26,7 +27,7 @@ enum Undo {
     /// The way from the one to the other is fine again.
     Way(usize, usize),
     Wall(usize),
-    /// What a wall showed is forgotten.
+    /// The earlier readings of a wrong wall clock no longer count.
     Shown(usize),
     Drift(usize),
     Disk(usize),
@@ -37,20 +38,20 @@ enum Undo {
 /// A node that an operator wants to be gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
-    /// Where it runs.
+    /// The host on which the node runs.
     pub host: usize,
-    /// Which.
+    /// The id of the node.
     pub node: u64,
     /// Hosts that have known it: one that does not any more has heard that it is gone.
     pub knew: BTreeSet<usize>,
-    /// When the operator asks again.
+    /// Time of the operator's next request.
     pub next_ms: u64,
 }
 
 /// An operator's call that the run makes as soon as somebody can be asked: path and body.
 pub type Order = (String, serde_json::Value);
 
-/// See the module.
+/// The fault injector of a run.
 pub struct Faults {
     draws: Draws,
     kinds: Vec<Kind>,
@@ -58,7 +59,7 @@ pub struct Faults {
     pause_ms: u64,
     next_ms: u64,
     undo: BTreeSet<(u64, Undo)>,
-    /// How often each kind struck.
+    /// Number of injected faults of each kind.
     pub struck: BTreeMap<Kind, u64>,
     /// Hosts whose disk has lost something that was acknowledged: what they say at a start is no fault of theirs.
     pub harmed: BTreeSet<usize>,
@@ -68,13 +69,13 @@ pub struct Faults {
     pub removing: Option<Removal>,
     /// Hosts whose node was removed: they are switched off for good.
     pub gone: BTreeSet<usize>,
-    /// What an operator is to do about it.
+    /// The tasks that the faults create for the operator.
     pub orders: Vec<Order>,
     /// Something goes wrong while clients want nothing new.
     pub clients_rest_until_ms: u64,
-    /// Whatever clients want, somebody excludes an offer then.
+    /// Time at which a client excludes an offer, regardless of the workload.
     pub excludes_at_ms: Option<u64>,
-    /// What goes on by itself.
+    /// The multi-step faults in progress.
     plots: Vec<Plot>,
     /// No more hosts than this.
     hosts_max: usize,
@@ -110,7 +111,7 @@ impl Faults {
         }
     }
 
-    /// Which kinds may strike.
+    /// Returns the kinds of fault that may be injected.
     pub fn kinds(&self) -> &[Kind] {
         &self.kinds
     }
@@ -189,7 +190,8 @@ impl Faults {
         there >= 3 && self.harmed.is_empty() && self.removing.is_none() && self.runs_all(world)
     }
 
-    /// What most clocks show is the time: not more than a minority may be wrong, or have been within the length of a lease.
+    /// Returns whether one more clock may be set wrong. The majority of clocks defines the time, so at most a minority may be wrong, or have been
+    /// wrong within the length of a lease.
     fn may_mislead(&self, world: &World) -> bool {
         let leave = self.gone.len() + usize::from(self.removing.is_some());
         2 * (self.misled() + 1) < world.hosts.len() - leave
@@ -385,7 +387,7 @@ impl Faults {
         true
     }
 
-    /// How long a process is off: now and then its supervisor is as quick as it can be.
+    /// Draws the downtime of a process. Occasionally its supervisor restarts it as fast as possible.
     fn downtime(&self) -> u64 {
         if self.draws.below(3) == 0 { self.draws.between(2, 120) } else { self.draws.heavy(800, 8_000) }
     }

@@ -1,4 +1,4 @@
-//! What goes wrong in several steps, each at its moment.
+//! Multi-step faults, where each step happens at a specific moment.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,13 +11,13 @@ use crate::tell;
 /// Within this all nodes have heard how far each had come, and keep it.
 const TOLD_MS: u64 = 4_000;
 
-/// So long after the last call reservations have lapsed and shards write nothing any more.
+/// Time after the last call by which reservations have expired and shards have stopped writing.
 const QUIET_MS: u64 = 4_000;
 
 /// A process that is killed again and again runs for so long in between, at least and at most: connections to it are taken for sound.
 const KILLED_AGAIN_MS: (u64, u64) = (1_050, 1_500);
 
-/// Who tells a node to end waits so long for it, and then kills it.
+/// Maximum time to wait for a node to shut down on request, before it is killed.
 const ENDED_MS_MAX: u64 = 20_000;
 
 /// Hosts, and what is still to happen to them.
@@ -59,7 +59,7 @@ impl Faults {
         }
     }
 
-    /// What is left of it after this millisecond.
+    /// Advances a multi-step fault by this millisecond, and returns its remaining steps.
     fn go_on_with(&mut self, world: &mut World, plot: Plot) -> Option<Plot> {
         let now = world.now_ms;
         match plot {
@@ -178,8 +178,8 @@ impl Faults {
         world.restart(one, world.now_ms + self.downtime());
     }
 
-    /// Of three hosts that have a group's replicas between them the first is cut off from the other two. Of nodes that have no other
-    /// groups than these that is all that is left of the cluster.
+    /// Cuts off the first of three hosts that hold a group's replicas from the other two. For nodes that have no other groups, these hosts are all
+    /// that is left of the cluster.
     pub(super) fn begin_amnesia(&mut self, world: &mut World) -> bool {
         let Some(mut three) = self.three_of_a_group(world) else { return false };
         self.draws.shuffle(&mut three);
