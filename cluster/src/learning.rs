@@ -162,7 +162,7 @@ impl Learning {
     }
 
     /// A replica here has counted this. O(tenants).
-    fn leader_client(&self, shard: ShardId, mark: Mark, state: &ShardState) {
+    fn publish_tallies(&self, shard: ShardId, mark: Mark, state: &ShardState) {
         let tenants = state.evidence_by_tenant().map(|(tenant, evidence)| (tenant.clone(), Arc::clone(evidence)));
         let mut board = self.board();
         if board.mark(shard).is_none_or(|known| known < mark) {
@@ -268,7 +268,7 @@ impl Posting {
             self.due = Some(due);
             return;
         }
-        learning.leader_client(shard, mark, state);
+        learning.publish_tallies(shard, mark, state);
         *self = Posting { posted: mark, posted_at: Some(now), due: None };
     }
 

@@ -437,7 +437,7 @@ async fn recover(
     let config = api::Config { connections, background, rates, spans, issuer, ..defaults };
     let interface = api::interface(handle.clone(), config);
     let waiting = handle.clone();
-    let settled = tokio::spawn(async move { waiting.settled().await });
+    let settled = tokio::spawn(async move { waiting.wait_until_started().await });
     if timeout(SETTLE_MAX, settled).await.is_err() {
         tracing::warn!(reasons = ?handle.status().reasons, "the node serves what can be served");
     }

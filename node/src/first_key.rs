@@ -54,7 +54,7 @@ impl Settling {
         let (refuse, mut refused) = oneshot::channel();
         tokio::spawn(async move {
             loop {
-                match settle(&handle, &first).await {
+                match ensure_first_key(&handle, &first).await {
                     Ok(()) => return,
                     Err(error) if error.downcast_ref().is_some_and(Error::retryable) => sleep(ADMIT_PAUSE).await,
                     Err(error) => return drop(refuse.send(error)),
@@ -86,7 +86,7 @@ impl Settling {
     }
 }
 
-async fn settle(handle: &Handle, first: &FirstKey) -> anyhow::Result<()> {
+async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<()> {
     let deadline = Instant::now() + ADMIT_MAX;
     // From here on the keys that are known are those in force.
     handle.leased(deadline).await?;

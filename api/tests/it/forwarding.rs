@@ -37,7 +37,7 @@ struct Script {
     place: watch::Sender<LeaderLocation>,
     to: Arc<dyn Forwarded>,
     /// What happens to the next calls; from then on all pass.
-    leaders: Mutex<Vec<Way>>,
+    ways: Mutex<Vec<Way>>,
     sent: Mutex<Vec<Vec<u8>>>,
 }
 
@@ -45,11 +45,11 @@ const OTHER: u64 = 2;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Script {
-    fn to(node: &Node, place: LeaderLocation, leaders: &[Way]) -> Arc<Script> {
+    fn to(node: &Node, place: LeaderLocation, ways: &[Way]) -> Arc<Script> {
         Arc::new(Script {
             place: watch::Sender::new(place),
             to: Arc::new(Answering::new(node.interface.clone(), 7)),
-            leaders: Mutex::new(leaders.to_vec()),
+            ways: Mutex::new(ways.to_vec()),
             sent: Mutex::default(),
         })
     }
@@ -93,9 +93,9 @@ impl LeaderDirectory for Script {
         assert_eq!(node, OTHER);
         assert!(call.len() <= lane.body_bytes_max());
         self.sent.lock().unwrap().push(call.clone());
-        let mut leaders = self.leaders.lock().unwrap();
-        let way = if leaders.is_empty() { Way::Open } else { leaders.remove(0) };
-        drop(leaders);
+        let mut ways = self.ways.lock().unwrap();
+        let way = if ways.is_empty() { Way::Open } else { ways.remove(0) };
+        drop(ways);
         let answering = self.to.answer(call, deadline.saturating_duration_since(Instant::now()));
         Box::pin(async move {
             match way {
@@ -130,7 +130,7 @@ async fn bring_to(node: &Node, least: u64) {
 }
 
 /// Two nodes of one catalogue, and the first as one that reaches the other by a script.
-async fn entry_and_leader(place: LeaderLocation, leaders: &[Way]) -> (Node, Node, Arc<Script>, String) {
+async fn entry_and_leader(place: LeaderLocation, ways: &[Way]) -> (Node, Node, Arc<Script>, String) {
     let (entry, leader) = (Node::start().await, Node::start().await);
     let mut offer = String::new();
     for node in [&entry, &leader] {
@@ -139,7 +139,7 @@ async fn entry_and_leader(place: LeaderLocation, leaders: &[Way]) -> (Node, Node
         offer = node.create("offers", &body.to_string()).await;
     }
     bring_to(&leader, revision(&entry).await).await;
-    let script = Script::to(&leader, place, leaders);
+    let script = Script::to(&leader, place, ways);
     (entry.with_leaders(script.clone(), PATIENCE), leader, script, offer)
 }
 
@@ -242,7 +242,7 @@ async fn a_call_that_found_nobody_in_time_took_no_effect_and_may_be_made_again()
     let entry = entry.with_leaders(script.clone(), Duration::from_millis(150));
     for place in [LeaderLocation::Nowhere, LeaderLocation::At(OTHER)] {
         script.place.send_replace(place);
-        *script.leaders.lock().unwrap() = vec![Way::Shut; 1_000];
+        *script.ways.lock().unwrap() = vec![Way::Shut; 1_000];
         let begin = Instant::now();
         let answer = recommend(&entry, None).await;
         assert_eq!((answer.status, answer.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
@@ -265,9 +265,9 @@ async fn a_lost_call_is_made_again_where_that_is_as_good_as_once() {
         ("DELETE", "/api/v1/profiles/ann/opt-outs", ""),
         ("DELETE", "/api/v1/profiles/ann", ""),
     ] {
-        *script.leaders.lock().unwrap() = vec![Way::Breaks, Way::Shut, Way::Breaks];
+        *script.ways.lock().unwrap() = vec![Way::Breaks, Way::Shut, Way::Breaks];
         entry.ok(method, path, body).await;
-        assert!(script.leaders.lock().unwrap().is_empty(), "{method} {path}");
+        assert!(script.ways.lock().unwrap().is_empty(), "{method} {path}");
     }
 }
 
@@ -285,16 +285,16 @@ async fn what_may_have_been_done_is_not_said_to_be_undone() {
     let (entry, _leader, script, _) = entry_and_leader(LeaderLocation::At(OTHER), &[]).await;
     let entry = entry.with_leaders(script.clone(), Duration::from_millis(150));
     for key in [Some("k"), None] {
-        let mut leaders = vec![Way::Shut; 1_000];
-        leaders[0] = Way::Breaks;
-        *script.leaders.lock().unwrap() = leaders;
+        let mut ways = vec![Way::Shut; 1_000];
+        ways[0] = Way::Breaks;
+        *script.ways.lock().unwrap() = ways;
         let answer = recommend(&entry, key).await;
         assert_eq!((answer.status, &answer.json()["outcome"]), (StatusCode::SERVICE_UNAVAILABLE, &json!("unknown")));
     }
     // What changes nothing is never in doubt.
-    let mut leaders = vec![Way::Shut; 1_000];
-    leaders[0] = Way::Breaks;
-    *script.leaders.lock().unwrap() = leaders;
+    let mut ways = vec![Way::Shut; 1_000];
+    ways[0] = Way::Breaks;
+    *script.ways.lock().unwrap() = ways;
     let read = entry.call("GET", "/api/v1/profiles/ann", "").await;
     assert_eq!(read.json()["outcome"], "notApplied", "{read:?}");
 }
@@ -338,7 +338,7 @@ async fn a_node_in_between_neither_waits_nor_repeats() {
     // A loss behind it is told, and the entry repeats what may be.
     leaders.place.send_replace(LeaderLocation::At(OTHER));
     on.place.send_replace(LeaderLocation::At(OTHER));
-    *on.leaders.lock().unwrap() = vec![Way::Breaks, Way::Breaks];
+    *on.ways.lock().unwrap() = vec![Way::Breaks, Way::Breaks];
     assert_eq!(recommend(&entry, Some("k")).await.status, StatusCode::OK);
     assert_eq!(on.sent(), 3);
 }

@@ -114,7 +114,7 @@ pub enum MetaOp {
 
 impl MetaOp {
     /// Books what one generation of a shard reports.
-    pub fn settle(generation: u64, shard: ShardId, reports: Vec<EscrowReport>) -> Self {
+    pub fn book_reports(generation: u64, shard: ShardId, reports: Vec<EscrowReport>) -> Self {
         match generation {
             0 => MetaOp::Settle { shard, reports },
             _ => MetaOp::SettleOf { generation, shard, reports },
@@ -242,7 +242,10 @@ mod tests {
             (MetaOp::Forget { node: 3 }, &[9, 3]),
             (MetaOp::Replace { disk: 3, given_up: [(group, 9)].into() }, &[10, 3, 1, 1, 1, 9]),
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
-            (MetaOp::settle(8, ShardId(5), vec![report]), &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16]),
+            (
+                MetaOp::book_reports(8, ShardId(5), vec![report]),
+                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16],
+            ),
             (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
             (MetaOp::Level(Level(2)), &[14, 2]),
         ];

@@ -135,7 +135,7 @@ fn ops() -> Vec<MetaOp> {
         change(Op::CreateTenant),
         change(Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body: offer }),
         MetaOp::Open(vec![(account, terms)]),
-        MetaOp::settle(0, ShardId(1), vec![report]),
+        MetaOp::book_reports(0, ShardId(1), vec![report]),
         MetaOp::Retarget {
             group: Group::Shard(ShardId(0)),
             voters: [1].into(),

@@ -177,7 +177,7 @@ impl World {
                 }
             }
             Mail::ToLedger(shard, generation, report) => {
-                self.meta(MetaOp::settle(generation, shard, vec![report]));
+                self.meta(MetaOp::book_reports(generation, shard, vec![report]));
             }
         }
     }
@@ -467,8 +467,8 @@ fn a_rolling_caps_units_are_free_again_a_window_after_the_last_instant_they_can_
     assert_eq!((state.generation(), state.fence()), (1, Revision(4)));
     let mut account = state.account(rolling).unwrap().clone();
     assert_eq!((account.free(), account.spent()), (0, 9), "it never heard of the account, and was granted nine");
-    account.settle(Timestamp(7_399));
+    account.advance_time(Timestamp(7_399));
     assert_eq!(account.free(), 0);
-    account.settle(Timestamp(7_600));
+    account.advance_time(Timestamp(7_600));
     assert_eq!((account.free(), account.spent()), (9, 0));
 }

@@ -225,7 +225,7 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
     check_company(roster, node, gone)?;
     let is_alive = |voter: u64| !gone.contains(&voter);
     check_quorums(&now(roster), is_alive, |group| format!("{group} has no quorum: nothing of it can be moved"))?;
-    let after = settled(roster, node, NodeStanding::Draining, gone);
+    let after = predict_placement(roster, node, NodeStanding::Draining, gone);
     let without = |voter: u64| is_alive(voter) && voter != node;
     check_quorums(&after, without, |group| format!("without node n{node}, {group} would lose its quorum"))?;
     let holds = |wanted: &Wanted| shards_with(wanted, |placed| placed.holds(node));
@@ -256,7 +256,7 @@ pub fn check_removal(
         NodeStanding::Up | NodeStanding::Draining => {}
     }
     check_company(roster, node, gone)?;
-    let (before, after) = (now(roster), settled(roster, node, NodeStanding::Removing, gone));
+    let (before, after) = (now(roster), predict_placement(roster, node, NodeStanding::Removing, gone));
     let members = |placed: &Placed| placed.voters.len() + placed.learners.len();
     let fewer = before
         .iter()
@@ -271,7 +271,7 @@ pub fn check_removal(
         ));
     }
     // With others drained too, it may have to keep some until it is removed: waiting for them to go would never end.
-    let kept = shards_with(&settled(roster, node, NodeStanding::Draining, gone), |placed| placed.holds(node));
+    let kept = shards_with(&predict_placement(roster, node, NodeStanding::Draining, gone), |placed| placed.holds(node));
     if fewer == 0 && held > kept && !is_dead {
         return Err(format!("node n{node} is being drained still: {} replicas are to move", held - kept));
     }
@@ -344,7 +344,7 @@ fn now(roster: &Roster) -> Wanted {
 }
 
 /// Returns the final placement that would result if a node had this standing.
-fn settled(roster: &Roster, node: u64, standing: NodeStanding, gone: &BTreeSet<u64>) -> Wanted {
+fn predict_placement(roster: &Roster, node: u64, standing: NodeStanding, gone: &BTreeSet<u64>) -> Wanted {
     let mut roster = roster.clone();
     match roster.set_standing(node, standing) {
         Ok(()) => wanted(&roster, gone),

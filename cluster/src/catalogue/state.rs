@@ -354,13 +354,13 @@ impl MetaState {
         let mut told = Vec::new();
         if generation == self.roster.generation(Group::Shard(shard)) {
             for report in reports {
-                self.settle(shard, report, &mut told);
+                self.book_report(shard, report, &mut told);
             }
         }
         told
     }
 
-    fn settle(&mut self, shard: ShardId, report: &EscrowReport, told: &mut Vec<(ShardId, EscrowMessage)>) {
+    fn book_report(&mut self, shard: ShardId, report: &EscrowReport, told: &mut Vec<(ShardId, EscrowMessage)>) {
         let (id, now, active) = (report.account, self.log_time, self.active_shards());
         let is_closed = |state: &Self| state.ledger.account(id).is_some_and(|of| of.state() == AccountState::Closed);
         let was_closed = is_closed(self);

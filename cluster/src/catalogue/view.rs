@@ -140,7 +140,7 @@ impl Views {
     }
 
     /// Returns once everything that was committed when it became known is in force.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn wait_until_in_force(&self) {
         let revision = self.known().await;
         let _ = self.watch().wait_for(|newest| *newest >= revision).await;
     }

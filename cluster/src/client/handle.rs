@@ -217,7 +217,7 @@ impl Handle {
     }
 
     /// Asks another node to answer a call, which the layer above made into bytes and will read there; through a third node if there is
-    /// no way to that one, unless the call `came` here from another node already. The lane has to take call and answer
+    /// no way to that one, unless the call came here from another node already. The lane has to take call and answer
     /// ([`crate::transport::Lane::body_bytes_max`]).
     ///
     /// # Errors

@@ -25,7 +25,7 @@ pub(crate) struct ShardInbox {
     waiting: Mutex<Waiting>,
     wake_signal: WakeSignal,
     /// Moving estimate of one command's cost, in nanoseconds.
-    write_ns: AtomicU64,
+    command_ns: AtomicU64,
     /// The replica that served the inbox last.
     behind: AtomicU64,
     /// Replicas with lower ids are of a generation that was lost, and so are lower terms.
@@ -67,7 +67,7 @@ impl ShardInbox {
         ShardInbox {
             waiting: Mutex::new(Waiting::default()),
             wake_signal: WakeSignal::default(),
-            write_ns: AtomicU64::new(WORK_NS_START),
+            command_ns: AtomicU64::new(WORK_NS_START),
             behind: AtomicU64::new(0),
             founder: AtomicU64::new(0),
             term_floor: AtomicU64::new(0),
@@ -180,7 +180,7 @@ impl ShardInbox {
             let error = Error::NotLed { reason: "the customer's shard".to_owned() };
             return Err(error);
         }
-        let work_ns = self.write_ns.load(Ordering::Relaxed).saturating_mul(request.writes() as u64);
+        let work_ns = self.command_ns.load(Ordering::Relaxed).saturating_mul(request.command_count() as u64);
         let mut waiting = self.lock();
         let place = waiting.has_room(&tenant, bulk, work_ns).then(|| Arc::clone(&self.places).try_acquire_owned());
         let Some(Ok(place)) = place else {
@@ -231,12 +231,12 @@ impl ShardInbox {
         self.wake_signal.rest(|| self.waiting() > 0)
     }
 
-    /// Learns how long `writes` of work took.
-    pub(crate) fn observe(&self, writes: usize, took: Duration) {
-        if writes > 0 {
-            let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / writes as u64;
-            let before = self.write_ns.load(Ordering::Relaxed);
-            self.write_ns.store(before - before / 16 + each / 16, Ordering::Relaxed);
+    /// Learns how long so many `commands` took.
+    pub(crate) fn observe(&self, commands: usize, took: Duration) {
+        if commands > 0 {
+            let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / commands as u64;
+            let before = self.command_ns.load(Ordering::Relaxed);
+            self.command_ns.store(before - before / 16 + each / 16, Ordering::Relaxed);
         }
     }
 
@@ -317,7 +317,7 @@ mod tests {
         let inbox = ShardInbox::new();
         inbox.open(1, Arc::new(|| {}));
         // So cheap that only the count binds.
-        inbox.write_ns.store(1, Ordering::Relaxed);
+        inbox.command_ns.store(1, Ordering::Relaxed);
         inbox
     }
 
@@ -368,13 +368,13 @@ mod tests {
         admitted(&inbox, TrafficClass::Request, "big", 1_000);
         let two = WriteRequest { ops: vec![ShardOp::Tick; 2], deadline: None, reply: Reply::new(oneshot::channel().0) };
         inbox.send(TrafficClass::Request(TenantId::new("small")), ShardRequest::Write(two)).unwrap();
-        assert_eq!([(); 3].map(|()| inbox.next().unwrap().writes()), [1, 2, 1]);
+        assert_eq!([(); 3].map(|()| inbox.next().unwrap().command_count()), [1, 2, 1]);
     }
 
     #[test]
     fn estimated_work_binds_before_the_count_does() {
         let inbox = open_inbox();
-        inbox.write_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
+        inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
         assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 4);
     }
 

@@ -75,7 +75,7 @@ pub(crate) enum ShardRequest {
 
 impl ShardRequest {
     /// Returns the size of the request, as a number of commands of about equal cost.
-    pub(crate) fn writes(&self) -> usize {
+    pub(crate) fn command_count(&self) -> usize {
         match self {
             ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_) | ShardRequest::Notice(_) => 1,
             ShardRequest::Write(write) => write.ops.len().max(1),

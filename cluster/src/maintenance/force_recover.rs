@@ -92,23 +92,23 @@ impl Offline {
         let spent_by = catalogue.log_time().plus_ms(GENERATION_GRACE_MS);
         for (group, recovery) in roster.recoveries() {
             let Group::Shard(shard) = group else { continue };
-            let settle = |state: &mut ShardState| {
+            let amend_state = |state: &mut ShardState| {
                 let fence = catalogue.fence();
                 state.begin_generation(recovery.of.generation, (catalogue.ledger(), shard), fence, spent_by);
             };
             let (survivor, heir) = (recovery.of.survivor, recovery.founder);
-            groups.force_recover_shard((survivor, heir), recovery.term_floor(), settle).await.map_err(unread)?;
+            groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await.map_err(unread)?;
         }
         let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
         let (heir, term_floor) = (recovery.founder, recovery.term_floor());
         groups.force_recover_catalogue(source, heir, term_floor, catalogue).await.map_err(unread)?;
         let heirs: BTreeMap<Group, u64> =
             roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
-        let settled = self.identity_store.settle(|identity_store| {
-            identity_store.leaving.extend(seats.values());
-            identity_store.left.extend(&seats);
-            identity_store.seats = heirs;
-            identity_store.peers.clear();
+        let settled = self.identity_store.change_belonging(|belonging| {
+            belonging.leaving.extend(seats.values());
+            belonging.left.extend(&seats);
+            belonging.seats = heirs;
+            belonging.peers.clear();
         });
         settled.await.map_err(unread)?;
         self.replicas.log.close().await.map_err(unread)?;

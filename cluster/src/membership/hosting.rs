@@ -81,14 +81,13 @@ impl Hosting {
                 self.leave(group, replica).await?;
             }
         }
-        let identity_store = self.identity_store.identity().await.cluster;
-        let (leaving, left) =
-            identity_store.map(|identity_store| (identity_store.leaving, identity_store.left)).unwrap_or_default();
+        let belonging = self.identity_store.identity().await.cluster;
+        let (leaving, left) = belonging.map(|belonging| (belonging.leaving, belonging.left)).unwrap_or_default();
         // What was given up and is a member still may be all that is left of its group.
         for replica in leaving.into_iter().filter(|replica| roster.has_left(*replica)) {
             self.groups.destroy(replica).await?;
-            self.settle(|identity_store| {
-                identity_store.leaving.remove(&replica);
+            self.change_belonging(|belonging| {
+                belonging.leaving.remove(&replica);
             })
             .await?;
         }
@@ -114,7 +113,7 @@ impl Hosting {
     /// Asks for new replicas in place of those that were given up. One of the meta group begins at once: without it this node hears
     /// of no other. `false`: nobody has answered yet.
     async fn replace(&mut self, identity: &DiskIdentity) -> Result<bool, String> {
-        let left = identity.cluster.as_ref().map(|identity_store| identity_store.left.clone()).unwrap_or_default();
+        let left = identity.cluster.as_ref().map(|belonging| belonging.left.clone()).unwrap_or_default();
         let newest = left.get(&Group::Meta).copied();
         let ask = ToMeta::Replace { disk: identity.disk_id, given_up: left };
         match self.leader_client.meta(ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await {
@@ -150,12 +149,8 @@ impl Hosting {
             let (Group::Shard(shard), survivor, heir) = (group, recovery.of.survivor, recovery.founder) else {
                 continue;
             };
-            let held = self
-                .identity_store
-                .identity()
-                .await
-                .cluster
-                .and_then(|identity_store| identity_store.seats.get(&group).copied());
+            let held =
+                self.identity_store.identity().await.cluster.and_then(|belonging| belonging.seats.get(&group).copied());
             if roster.node_of(heir) != Some(self.node) || held != Some(survivor) {
                 continue;
             }
@@ -169,15 +164,15 @@ impl Hosting {
                 return Err(format!("the catalogue here does not know that {group} begins anew"));
             }
             let spent_by = catalogue.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
-            let settle = |state: &mut ShardState| {
+            let amend_state = |state: &mut ShardState| {
                 let fence = catalogue.fence();
                 state.begin_generation(recovery.of.generation, (catalogue.ledger(), shard), fence, spent_by);
             };
-            self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), settle).await?;
-            self.settle(|identity_store| {
-                identity_store.seats.insert(group, heir);
-                identity_store.leaving.insert(survivor);
-                identity_store.left.insert(group, survivor);
+            self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await?;
+            self.change_belonging(|belonging| {
+                belonging.seats.insert(group, heir);
+                belonging.leaving.insert(survivor);
+                belonging.left.insert(group, survivor);
             })
             .await?;
             self.groups.seat(group, heir);
@@ -201,9 +196,9 @@ impl Hosting {
         for (node, _) in roster.removed() {
             self.peers.forget(node);
         }
-        self.settle(|identity_store| {
-            identity_store.peers.retain(|node, _| roster.node(*node).is_some());
-            identity_store.peers.extend(ways);
+        self.change_belonging(|belonging| {
+            belonging.peers.retain(|node, _| roster.node(*node).is_some());
+            belonging.peers.extend(ways);
         })
         .await
     }
@@ -212,10 +207,10 @@ impl Hosting {
     /// must never run again.
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "a replica leaves this node");
-        self.settle(|identity_store| {
-            identity_store.seats.remove(&group);
-            identity_store.leaving.insert(replica);
-            identity_store.left.insert(group, replica);
+        self.change_belonging(|belonging| {
+            belonging.seats.remove(&group);
+            belonging.leaving.insert(replica);
+            belonging.left.insert(group, replica);
         })
         .await?;
         self.unbegun.remove(&group);
@@ -226,8 +221,8 @@ impl Hosting {
 
     async fn take_in(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "a replica begins on this node");
-        self.settle(|identity_store| {
-            identity_store.seats.insert(group, replica);
+        self.change_belonging(|belonging| {
+            belonging.seats.insert(group, replica);
         })
         .await?;
         self.groups.seat(group, replica);
@@ -243,7 +238,7 @@ impl Hosting {
         })
     }
 
-    async fn settle(&self, change: impl FnOnce(&mut Belonging)) -> Result<(), String> {
-        self.identity_store.settle(change).await.map_err(|error| error.to_string())
+    async fn change_belonging(&self, change: impl FnOnce(&mut Belonging)) -> Result<(), String> {
+        self.identity_store.change_belonging(change).await.map_err(|error| error.to_string())
     }
 }

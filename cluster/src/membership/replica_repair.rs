@@ -122,7 +122,7 @@ pub(crate) async fn give_up_unsynced(
         }
     }
     let groups: BTreeSet<Group> = given_up.keys().copied().collect();
-    let kept = identity_store.settle(|cluster| groups.iter().for_each(|group| cluster.give_up(*group)));
+    let kept = identity_store.change_belonging(|cluster| groups.iter().for_each(|group| cluster.give_up(*group)));
     kept.await.map_err(|error| failed("the disk's identity", error))?;
     Ok(given_up)
 }

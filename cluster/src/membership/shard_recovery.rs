@@ -125,7 +125,7 @@ impl LeaderClient {
             let leader_client = self.clone();
             asked.spawn(async move {
                 let remains = if node == leader_client.directory.own() {
-                    leader_client.local.groups.remains(group)
+                    leader_client.local.groups.survey_replica(group)
                 } else {
                     match timeout_at(until, leader_client.ask(node, &Message::ReplicaSurvey(group), until)).await {
                         Ok(Ok(Answer::ReplicaSurvey(remains))) => remains,
@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    fn remains(replica: u64, last: Option<(u64, u64)>, voters: &[&[u64]]) -> ReplicaSurvey {
+    fn replica_survey(replica: u64, last: Option<(u64, u64)>, voters: &[&[u64]]) -> ReplicaSurvey {
         let last = last.map(|(term, index)| Position { leader: Leader { term, replica: 11 }, index });
         let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
         ReplicaSurvey { replica, last, term: 9, voters, leads: false }
@@ -216,7 +216,8 @@ mod tests {
     #[test]
     fn the_log_that_goes_furthest_is_gone_on_from_and_a_later_term_is_further_than_a_longer_log() {
         let voters: &[&[u64]] = &[&[11, 12, 13, 14, 15]];
-        let found = vec![(1, remains(11, Some((3, 90)), voters)), (2, remains(12, Some((4, 80)), voters))];
+        let found =
+            vec![(1, replica_survey(11, Some((3, 90)), voters)), (2, replica_survey(12, Some((4, 80)), voters))];
         let (survivor, loss) = survey(found).judge().unwrap();
         assert_eq!((survivor.node, survivor.replica, survivor.last.index), (2, 12, 80));
         for part in ["shard-04", "node 2", "entry 80 of term 4", "only on n3 is lost", "n1 answer"] {
@@ -228,11 +229,14 @@ mod tests {
     fn a_group_with_a_majority_or_a_leader_is_left_alone_and_so_is_one_of_which_nothing_is_left() {
         let voters: &[&[u64]] = &[&[11, 12, 13]];
         let refused = |found| survey(found).judge().unwrap_err();
-        let words = refused(vec![(1, remains(11, Some((3, 90)), voters)), (2, remains(12, Some((3, 80)), voters))]);
+        let words = refused(vec![
+            (1, replica_survey(11, Some((3, 90)), voters)),
+            (2, replica_survey(12, Some((3, 80)), voters)),
+        ]);
         assert!(words.contains("majority") && words.contains("n1, n2"), "{words}");
-        let leads = ReplicaSurvey { leads: true, ..remains(11, Some((3, 90)), voters) };
+        let leads = ReplicaSurvey { leads: true, ..replica_survey(11, Some((3, 90)), voters) };
         assert!(refused(vec![(1, leads)]).contains("led by node 1"));
-        for nothing in [vec![], vec![(3, remains(13, None, &[]))]] {
+        for nothing in [vec![], vec![(3, replica_survey(13, None, &[]))]] {
             let words = refused(nothing);
             assert!(words.contains("nothing is left") && words.contains("n1, n2, n3"), "{words}");
         }
@@ -241,9 +245,9 @@ mod tests {
     #[test]
     fn while_voters_change_both_sets_need_a_majority() {
         let joint: &[&[u64]] = &[&[11], &[11, 12, 13]];
-        assert!(survey(vec![(1, remains(11, Some((3, 90)), joint))]).judge().is_ok(), "the new ones are lost");
+        assert!(survey(vec![(1, replica_survey(11, Some((3, 90)), joint))]).judge().is_ok(), "the new ones are lost");
         let joint: &[&[u64]] = &[&[11], &[11, 12, 13]];
-        let both = vec![(1, remains(11, Some((3, 90)), joint)), (3, remains(13, Some((3, 9)), &[&[11]]))];
+        let both = vec![(1, replica_survey(11, Some((3, 90)), joint)), (3, replica_survey(13, Some((3, 9)), &[&[11]]))];
         assert!(survey(both).judge().is_err());
     }
 

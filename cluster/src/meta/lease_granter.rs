@@ -156,7 +156,7 @@ impl LeaseGranter {
     }
 
     /// Tells those whose wait is over.
-    pub(super) fn settle(&mut self, sight: &Sight<'_>) {
+    pub(super) fn answer_waiters(&mut self, sight: &Sight<'_>) {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return;
         }

@@ -246,7 +246,7 @@ impl MembershipCoordinator {
     }
 
     /// Handles the outcome of a command.
-    pub(super) fn settle(&mut self, change: PendingMembershipChange, outcome: MetaOutcome) {
+    pub(super) fn handle_outcome(&mut self, change: PendingMembershipChange, outcome: MetaOutcome) {
         match (change, outcome) {
             (PendingMembershipChange::Enroll(reply, _room), MetaOutcome::Enrolled { node, replica }) => {
                 let _ = reply.send(Ok(Ok(Enrolled { node, replica })));

@@ -92,7 +92,7 @@ impl Service for PeerService {
                             leader_client.pass_on(to, lane, message, deadline).await.map(Answer::Passed)
                         }
                         Ok(Message::ReplicaSurvey(group)) => {
-                            Ok(Answer::ReplicaSurvey(leader_client.local.groups.remains(group)))
+                            Ok(Answer::ReplicaSurvey(leader_client.local.groups.survey_replica(group)))
                         }
                         Ok(Message::Recover(request)) => leader_client.recover_here(request, deadline).await,
                         Ok(Message::Backup(request)) => request.run(&leader_client.local, deadline).await,

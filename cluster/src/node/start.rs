@@ -62,7 +62,7 @@ use crate::types::timing::Timing;
 /// See [`StartError`]; nothing is running then.
 pub async fn start(config: Config, ports: Ports) -> Result<Handle, StartError> {
     let handle = launch(config, ports).await?;
-    handle.settled().await;
+    handle.wait_until_started().await;
     Ok(handle)
 }
 
@@ -231,7 +231,7 @@ pub(crate) async fn assemble(
     whereabouts: Whereabouts,
 ) -> Result<Handle, StartError> {
     let handle = Handle::new(build(&config, &ports, groups, NodePosition::alone(founding, whereabouts)).await?.inner);
-    handle.settled().await;
+    handle.wait_until_started().await;
     Ok(handle)
 }
 
@@ -466,10 +466,10 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
 impl Handle {
     /// Waits until this node's catalogue is recent enough, and every group in the cluster has a leader or has been without one for a while. From then
     /// on the node accepts leaderships. A full disk does not make it wait forever either: callers are informed of what is missing.
-    pub async fn settled(&self) {
+    pub async fn wait_until_started(&self) {
         let inner = &self.inner;
         let all_led = async {
-            inner.views.settled().await;
+            inner.views.wait_until_in_force().await;
             // What cannot be led while others are away must not keep this node from answering for what can.
             let until = Instant::now() + Duration::from_millis(START_UNLED_MS_MAX);
             while !inner.unled().is_empty() && Instant::now() < until {

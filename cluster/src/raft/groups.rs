@@ -57,13 +57,13 @@ pub(crate) trait Groups: Send + Sync + 'static {
     /// Whether a replica of the group belongs here.
     fn holds(&self, group: Group) -> bool;
     /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
-    fn remains(&self, group: Group) -> Option<ReplicaSurvey>;
+    fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey>;
     /// The state of the replica that is here; `None` if none runs.
     fn examine(&self, _group: Group) -> Pending<'_, Option<Examined>> {
         Box::pin(async { None })
     }
     /// The state of a group that is led here, with everything that was acknowledged before this was called; `None` if it is not led here.
-    fn cut(&self, _group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
+    fn take_consistent_snapshot(&self, _group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
         Box::pin(async { None })
     }
     /// Writes a mark into the log of a group that is led here, after which its replicas can be compared; `None` if it is not led here, or was not written.
@@ -193,7 +193,7 @@ impl RaftGroups {
     }
 
     /// Makes what the replica `heir` of a shard begins with, of all that `survivor` left, which runs no more: its state with its whole log
-    /// applied, as `settle` then changes it. What a try before left of the heir is done over, unless it was all.
+    /// applied, as `amend_state` then changes it. What a try before left of the heir is done over, unless it was all.
     ///
     /// # Errors
     /// If what there is cannot be read, or the disk failed: the survivor's part is as it was.
@@ -201,13 +201,13 @@ impl RaftGroups {
         &self,
         (survivor, heir): (u64, u64),
         term_floor: u64,
-        settle: impl FnOnce(&mut ShardState),
+        amend_state: impl FnOnce(&mut ShardState),
     ) -> Result<(), String> {
         if RecoverySource::is_handed_on(heir, &self.ports).await? {
             return Ok(());
         }
         let (source, mut state) = self.shard_of(survivor).await?;
-        settle(&mut state);
+        amend_state(&mut state);
         let pieces = Box::new(move || state.encode_chunks().collect());
         source.hand_on(heir, ReplicaNode { node: self.node }, term_floor, pieces, &self.ports).await
     }
@@ -418,7 +418,7 @@ impl Groups for RaftGroups {
             if identity_store.identity().await.notes.alone.contains(&group) {
                 return false;
             }
-            if let Err(error) = identity_store.settle(|cluster| cluster.give_up(group)).await {
+            if let Err(error) = identity_store.change_belonging(|cluster| cluster.give_up(group)).await {
                 tracing::error!(%group, %error, "a replica that cannot be recovered could not be given up");
                 return false;
             }
@@ -440,7 +440,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn cut(&self, group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
+    fn take_consistent_snapshot(&self, group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
         Box::pin(async move {
             let replica = self.replica(group)?;
             if !replica.confirm().await {
@@ -505,8 +505,8 @@ impl Groups for RaftGroups {
         self.lock_seats().contains_key(&group)
     }
 
-    fn remains(&self, group: Group) -> Option<ReplicaSurvey> {
-        self.replica(group)?.remains()
+    fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey> {
+        self.replica(group)?.survey_replica()
     }
 
     fn trouble(&self) -> Option<String> {

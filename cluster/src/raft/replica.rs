@@ -342,7 +342,7 @@ impl Replica {
             let _ = task.await;
         }
         // What its writer had handed over may still be on its way to the disk: whoever reads there next must find it.
-        if let Err(error) = self.ports.log.settle().await {
+        if let Err(error) = self.ports.log.wait_for_submitted().await {
             tracing::debug!(replica = self.id, %error, "the log is closed already");
         }
     }
@@ -401,7 +401,7 @@ impl Replica {
     }
 
     /// Returns the replica's last log position, vote and known voters. This is what remains of the group here if it is lost elsewhere.
-    pub(crate) fn remains(&self) -> Option<ReplicaSurvey> {
+    pub(crate) fn survey_replica(&self) -> Option<ReplicaSurvey> {
         let (raft, store) = (self.raft.get()?, self.store.get()?);
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();

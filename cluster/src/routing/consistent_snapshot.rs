@@ -104,7 +104,7 @@ impl NodeRequest for ToBackup {
                 {
                     return Err(not_led(group));
                 }
-                let cut = local.groups.cut(group).await.ok_or_else(|| not_led(group))?;
+                let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(|| not_led(group))?;
                 // After the ledger was cut: until then nothing came into it.
                 if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
                     let reason = "the backup took too long, or the catalogue's leader changed".to_owned();

@@ -88,7 +88,7 @@ impl Directory {
         if (node == self.own && !is_itself) || age_ms >= GOSSIP_SILENT_MS {
             return false;
         }
-        let mut known = self.claims();
+        let mut known = self.lock_gossip();
         let before = known.get_mut(&node);
         if let Some(heard) = before.filter(|heard| heard.word >= word) {
             if is_itself && heard.word == word {
@@ -112,7 +112,7 @@ impl Directory {
 
     /// Returns the announcements to relay to other nodes: those that this node received directly.
     pub(crate) fn rumours(&self) -> Vec<LeadershipGossip> {
-        let claims = self.claims();
+        let claims = self.lock_gossip();
         let heard = claims.iter().filter(|(node, heard)| **node != self.own && heard.via.is_none());
         heard
             .map(|(node, heard)| LeadershipGossip {
@@ -139,7 +139,7 @@ impl Directory {
 
     /// Forgets nodes that have been silent for a long time.
     pub(crate) fn lose_silent(&self) {
-        let mut known = self.claims();
+        let mut known = self.lock_gossip();
         let before = known.len();
         known.retain(|_, heard| heard.at.elapsed() < Duration::from_millis(GOSSIP_SILENT_MS));
         let is_news = known.len() != before;
@@ -168,34 +168,34 @@ impl Directory {
     pub(crate) fn can_lead(&self, node: u64) -> bool {
         let lately = Duration::from_millis(GOSSIP_SILENT_MS);
         let is_heard = |heard: &Heard| heard.itself_at.is_some_and(|at| at.elapsed() < lately);
-        self.claims().get(&node).is_some_and(|heard| heard.takes_leads && is_heard(heard))
+        self.lock_gossip().get(&node).is_some_and(|heard| heard.takes_leads && is_heard(heard))
     }
 
     /// Returns the node that relays the announcements of a node that is not heard directly. The relay may have a route to that node.
     pub(crate) fn way_to(&self, node: u64) -> Option<u64> {
-        self.claims().get(&node).and_then(|heard| heard.via)
+        self.lock_gossip().get(&node).and_then(|heard| heard.via)
     }
 
     /// Whether a node's word counts though there is no link to it: it is quite new, for the way that it took.
     pub(crate) fn is_fresh(&self, node: u64) -> bool {
         let within = |heard: &Heard| if heard.via.is_some() { RUMOURS_UNLINKED_MS } else { GOSSIP_UNLINKED_MS };
         let is_new = |heard: &Heard| heard.at.elapsed() < Duration::from_millis(within(heard));
-        self.claims().get(&node).is_some_and(is_new)
+        self.lock_gossip().get(&node).is_some_and(is_new)
     }
 
     /// Whether another node has a revision in force.
     pub(crate) fn is_in_force_elsewhere(&self, revision: Revision) -> bool {
-        self.claims().iter().any(|(node, heard)| *node != self.own && heard.in_force >= revision)
+        self.lock_gossip().iter().any(|(node, heard)| *node != self.own && heard.in_force >= revision)
     }
 
     /// The nodes that were heard of lately.
     pub(crate) fn nodes(&self) -> Vec<u64> {
-        self.claims().keys().copied().collect()
+        self.lock_gossip().keys().copied().collect()
     }
 
     /// The node that leads a group, and the term: of those that say so the one with the latest. O(nodes).
     pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
-        let claims = self.claims();
+        let claims = self.lock_gossip();
         let of_group = claims.iter().filter_map(|(node, heard)| Some((*heard.claims.get(&group)?, *node)));
         of_group.max().map(|(term, node)| (node, term))
     }
@@ -208,7 +208,7 @@ impl Directory {
 
     /// Returns the number of groups that each node leads.
     pub(crate) fn counts(&self) -> BTreeMap<u64, usize> {
-        self.claims().iter().map(|(node, heard)| (*node, heard.claims.len())).collect()
+        self.lock_gossip().iter().map(|(node, heard)| (*node, heard.claims.len())).collect()
     }
 
     /// Tells of every change.
@@ -216,7 +216,7 @@ impl Directory {
         self.changed.subscribe()
     }
 
-    fn claims(&self) -> MutexGuard<'_, BTreeMap<u64, Heard>> {
+    fn lock_gossip(&self) -> MutexGuard<'_, BTreeMap<u64, Heard>> {
         self.claims.lock().expect("no holder panics")
     }
 }

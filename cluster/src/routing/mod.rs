@@ -81,36 +81,36 @@ impl LeaderClient {
 
     /// Calls that other nodes forward are answered by this from now on; only the first one is taken.
     pub(crate) fn answer_with(&self, answerer: Arc<dyn Forwarded>) {
-        let mut face = self.face();
-        // The node has one face, and it opens once.
-        if let Answerer::None = *face {
-            *face = Answerer::Open(answerer);
+        let mut answerer_slot = self.lock_answerer();
+        // The node has one HTTP interface, and it opens once.
+        if let Answerer::None = *answerer_slot {
+            *answerer_slot = Answerer::Open(answerer);
         }
     }
 
     /// Nothing that others forward is answered any more.
     pub(crate) fn close(&self) {
-        let closed = std::mem::replace(&mut *self.face(), Answerer::Closed);
+        let closed = std::mem::replace(&mut *self.lock_answerer(), Answerer::Closed);
         // It may be the last that holds what owns this.
         drop(closed);
         self.ways.store(None);
     }
 
-    fn face(&self) -> MutexGuard<'_, Answerer> {
+    fn lock_answerer(&self) -> MutexGuard<'_, Answerer> {
         self.answerer.lock().expect("no holder panics")
     }
 
     /// Returns the handler of forwarded calls, once the node has opened.
     pub(crate) async fn answerer(&self) -> Arc<dyn Forwarded> {
         loop {
-            if let Answerer::Open(answerer) = &*self.face() {
+            if let Answerer::Open(answerer) = &*self.lock_answerer() {
                 return Arc::clone(answerer);
             }
             tokio::time::sleep(Duration::from_millis(PLACE_LOOK_MS)).await;
         }
     }
 
-    /// Has another node answer a call; through a third one if there is no way to it. One that `came` from another node already goes no
+    /// Has another node answer a call; through a third one if there is no way to it. One that came from another node already goes no
     /// more ways about: nodes without a link to the leader would only hand it to each other.
     pub(crate) async fn forward(
         &self,

@@ -220,7 +220,7 @@ impl ShardLeader {
         };
         self.trim(ProfileId { tenant: view.tenant.clone(), customer: request.told.customer().clone() }, &view, leader);
         // What makes this program panic costs its own answer, and not the shard.
-        let op = match catch_unwind(AssertUnwindSafe(|| self.plan_told(&request.told, key, &view))) {
+        let op = match catch_unwind(AssertUnwindSafe(|| self.plan_event(&request.told, key, &view))) {
             Ok(Ok(op)) => op,
             Ok(Err(error)) => {
                 request.reply.send(Err(error));
@@ -241,7 +241,7 @@ impl ShardLeader {
     }
 
     /// The command that records what happened, and what metrics make of it.
-    fn plan_told(&mut self, told: &CustomerEvent, key: CallKey, view: &TenantView) -> Result<ShardOp, Error> {
+    fn plan_event(&mut self, told: &CustomerEvent, key: CallKey, view: &TenantView) -> Result<ShardOp, Error> {
         let now = self.now();
         let (_, _, frame) = self.frames.workbench(view, now);
         let at = Moment { now, frame };

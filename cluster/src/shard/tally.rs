@@ -99,12 +99,12 @@ mod tests {
     #[test]
     fn a_call_of_many_deeds_is_answered_once_and_says_which_of_them_were_refused() {
         let (reply, mut answer) = oneshot::channel();
-        let writes: Vec<_> = Tally::of_each(3, Reply::new(reply)).collect();
+        let parts: Vec<_> = Tally::of_each(3, Reply::new(reply)).collect();
         let invalid = Error::Invalid("too large".to_owned());
-        writes[2].refused(Error::KeysFull);
-        writes[0].refused(invalid.clone());
+        parts[2].refused(Error::KeysFull);
+        parts[0].refused(invalid.clone());
         assert!(answer.try_recv().is_err(), "one is open");
-        writes[1].applied();
+        parts[1].applied();
         let refused = vec![(0, invalid.clone()), (2, Error::KeysFull)];
         let expected = Error::Partial { applied: 1, asked: 3, refused, cause: Box::new(invalid) };
         assert_eq!(answer.try_recv().expect("all are settled"), Err(expected));

@@ -50,7 +50,7 @@ impl NodeIdentityStore {
     ///
     /// # Errors
     /// As [`NodeIdentityStore::change`].
-    pub(crate) async fn settle(&self, change: impl FnOnce(&mut Belonging)) -> Result<(), IdentityError> {
+    pub(crate) async fn change_belonging(&self, change: impl FnOnce(&mut Belonging)) -> Result<(), IdentityError> {
         self.change(|identity| {
             if let Some(belonging) = &mut identity.cluster {
                 change(belonging);

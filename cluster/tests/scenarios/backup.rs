@@ -53,7 +53,7 @@ async fn restored(file: Vec<u8>, disk: &Arc<MemoryDisk>) -> Result<Contents, Sta
 async fn begin(name: &str, disk: &Arc<MemoryDisk>) -> Handle {
     let (ports, _) = ports(Arc::clone(disk) as _, 94);
     let handle = launch(Config { node: name.to_owned(), ..Config::default() }, ports).await.unwrap();
-    let settled = timeout(Duration::from_secs(60), handle.settled()).await;
+    let settled = timeout(Duration::from_secs(60), handle.wait_until_started()).await;
     assert!(settled.is_ok() && handle.status().ready, "{:?} {:#?}", handle.status(), handle.report());
     handle
 }

@@ -70,7 +70,7 @@ impl Cluster {
         for _ in 0..nodes {
             cluster.add().await;
         }
-        cluster.settle(nodes).await;
+        cluster.wait_for_placement(nodes).await;
         cluster
     }
 
@@ -112,7 +112,7 @@ impl Cluster {
             self.nodes[number - 1] = self.begin(number, address(number)).await.unwrap();
         }
         for node in &self.nodes {
-            timeout(Duration::from_secs(60), node.settled()).await.expect("it starts");
+            timeout(Duration::from_secs(60), node.wait_until_started()).await.expect("it starts");
         }
         self.down.clear();
     }
@@ -141,7 +141,7 @@ impl Cluster {
     /// As [`Cluster::start`], which may be refused.
     pub(super) async fn try_to_start(&mut self, number: usize, at: String) -> Result<Handle, StartError> {
         let node = self.begin(number, at).await?;
-        if timeout(Duration::from_secs(60), node.settled()).await.is_err() {
+        if timeout(Duration::from_secs(60), node.wait_until_started()).await.is_err() {
             panic!("node {number} does not start: {:?}\n{:#?}", node.status(), self.nodes[0].report());
         }
         Ok(node)
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     /// Waits until every shard has as many replicas as there can be, and nothing is to be changed.
-    pub(super) async fn settle(&self, nodes: usize) {
+    pub(super) async fn wait_for_placement(&self, nodes: usize) {
         let voters = if nodes < 3 { 1 } else { 3 };
         let is_settled = |handle: &Handle| {
             let report = handle.report();
@@ -355,7 +355,7 @@ async fn a_node_that_comes_back_at_another_address_is_found_and_catches_up() {
     }
     cluster.nodes[2] = cluster.start(3, "host-33:1".to_owned()).await;
     cluster.node(3).wait_for_revision(changed.revision, soon()).await.unwrap();
-    cluster.settle(3).await;
+    cluster.wait_for_placement(3).await;
     let known = |node: &Handle| node.report().nodes.iter().any(|node| node.peer_address == "host-33:1" && node.is_up);
     let found = timeout(Duration::from_secs(10), async {
         while !cluster.nodes.iter().all(known) {
@@ -382,7 +382,7 @@ async fn a_node_that_has_left_a_group_never_takes_that_replica_in_again_whatever
         while founders(cluster.node(1)).len() == usize::from(SHARDS) {
             sleep(Duration::from_millis(50)).await;
         }
-        cluster.settle(5).await;
+        cluster.wait_for_placement(5).await;
     });
     assert!(moved.await.is_ok(), "with five nodes the founder gives some up: {:#?}", cluster.node(1).report());
     let before = cluster.disks[0].clone();
@@ -392,7 +392,7 @@ async fn a_node_that_has_left_a_group_never_takes_that_replica_in_again_whatever
     // The meta group's state at its next start begins with what its log says first.
     cluster.node(1).shutdown().await;
     cluster.nodes[0] = cluster.start(1, address(1)).await;
-    cluster.settle(5).await;
+    cluster.wait_for_placement(5).await;
     sleep(Duration::from_secs(5)).await;
     let now = held(&before);
     for (group, replica) in left {

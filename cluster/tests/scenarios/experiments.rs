@@ -260,19 +260,19 @@ async fn a_shard_that_counts_for_too_long_is_named_in_time_and_counts_for_one_at
     ports.offload = Arc::clone(&offload) as _;
     let handle = start(Config::founding("slow", 1), ports).await.unwrap();
     change(&handle, command(Op::CreateTenant)).await;
-    let request = async |ms: u64| {
+    let ask = async |ms: u64| {
         let deadline = Instant::now() + Duration::from_millis(ms);
         let report = handle.experiment(&tenant(), ExperimentId::of("spring"), Slice::default(), None, deadline).await;
         assert!(Instant::now() < deadline, "there is time left to answer in");
         report.unwrap().unreachable
     };
-    assert_eq!(request(1_000).await, [], "it is quick");
+    assert_eq!(ask(1_000).await, [], "it is quick");
     offload.ms.store(2_000, Ordering::SeqCst);
-    let (one, two, three) = tokio::join!(request(1_000), request(1_000), request(4_000));
+    let (one, two, three) = tokio::join!(ask(1_000), ask(1_000), ask(4_000));
     assert_eq!((one, two), (vec![ShardId(0)], vec![ShardId(0)]));
     assert_eq!(three, [ShardId(0)], "it waited for the first, which nobody waits for any more, and had not the time");
     sleep(Duration::from_millis(2_000)).await;
-    let (one, two) = tokio::join!(request(10_000), request(10_000));
+    let (one, two) = tokio::join!(ask(10_000), ask(10_000));
     assert_eq!((one, two), (vec![], vec![]), "each in its turn");
     assert_eq!(offload.most.load(Ordering::SeqCst), 1);
 }

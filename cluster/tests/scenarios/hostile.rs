@@ -93,7 +93,7 @@ impl Groups for HostileGroups {
         true
     }
 
-    fn remains(&self, _: Group) -> Option<ReplicaSurvey> {
+    fn survey_replica(&self, _: Group) -> Option<ReplicaSurvey> {
         None
     }
 

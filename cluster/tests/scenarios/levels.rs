@@ -49,7 +49,7 @@ async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_
     older.shutdown().await;
     cluster.config.level = newer;
     cluster.revive(3).await;
-    cluster.settle(3).await;
+    cluster.wait_for_placement(3).await;
     let seen = cluster.at(3, 1, async |node| age(node, 1).await).await.unwrap();
     assert_eq!(seen, Some(proffer_engine::value::Value::Number(3.0)));
 }

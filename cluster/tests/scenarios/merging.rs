@@ -195,7 +195,7 @@ async fn a_merge_that_was_begun_ends_by_itself_whichever_leader_dies_after_which
             is_merged(&cluster, entry, pair, 3).await;
         }
         cluster.revive(dead).await;
-        cluster.settle(3).await;
+        cluster.wait_for_placement(3).await;
     }
 }
 

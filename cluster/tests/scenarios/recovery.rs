@@ -207,8 +207,8 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let group = Group::Shard(loss.shard);
     let founder = entry.roster().recovery(group).unwrap().founder;
     let is_gone = |number: usize| {
-        let identity_store = identity::peek(cluster.disk(number)).cluster.unwrap();
-        identity_store.seats.get(&group).is_none_or(|replica| *replica > founder) && identity_store.leaving.is_empty()
+        let belonging = identity::peek(cluster.disk(number)).cluster.unwrap();
+        belonging.seats.get(&group).is_none_or(|replica| *replica > founder) && belonging.leaving.is_empty()
     };
     until("what was lost is destroyed", || loss.lost.iter().all(|lost| is_gone(*lost))).await;
     let is_whole = |node: &Handle| {
@@ -301,7 +301,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let node = Kept::on(&Arc::new(remains.copy()), LogOptions::default()).await;
         node.log.bounds(GroupId(SURVIVOR)).and_then(|bounds| bounds.next).unwrap() - 1
     };
-    let settle = |state: &mut ShardState| {
+    let amend_state = |state: &mut ShardState| {
         state.begin_generation(1, (&Ledger::default(), ShardId(0)), Revision(0), Timestamp(NOON));
     };
     let (mut is_whole, mut failed) = (false, 0);
@@ -313,7 +313,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let node = Kept::on(&disk, LogOptions::default()).await;
         node.groups.unseat(Group::Shard(ShardId(0))).await;
         disk.fail_after(calls);
-        is_whole = node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, settle).await.is_ok();
+        is_whole = node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.is_ok();
         failed += usize::from(!is_whole);
         disk.cut_power(|_, unsynced| unsynced.min(torn));
         // What ran before writes there no more.
@@ -322,7 +322,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let (whole, _) = node.groups.recover_shard(ShardId(0)).await.unwrap();
         assert!(whole.profiles_of(&tenant()).count() >= 10, "the survivor is as it was");
         node.groups.unseat(Group::Shard(ShardId(0))).await;
-        node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, settle).await.unwrap();
+        node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.unwrap();
         node.groups.seat(Group::Shard(ShardId(0)), HEIR);
         node.groups.destroy(SURVIVOR).await.unwrap();
         let (heir, propose) = node.shard(0).await.unwrap();
@@ -380,7 +380,7 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     let (ports, _) = ports(Arc::clone(&disk) as _, 92);
     let config = Config { node: "remnant-alone".to_owned(), ..Config::default() };
     let handle = launch(config, ports).await.unwrap();
-    let settled = timeout(Duration::from_secs(60), handle.settled()).await;
+    let settled = timeout(Duration::from_secs(60), handle.wait_until_started()).await;
     assert!(settled.is_ok() && handle.status().ready, "{:?} {:#?}", handle.status(), handle.report());
     let roster = handle.roster();
     assert_eq!((roster.nodes().count(), roster.removed().count()), (1, 2));

@@ -72,7 +72,7 @@ impl Cluster {
             }
         });
         assert!(waited.await.is_ok(), "{:?}\n{:#?}", seats(&self.disks[number - 1]), self.node(1).roster());
-        self.settle(self.nodes.len()).await;
+        self.wait_for_placement(self.nodes.len()).await;
     }
 }
 
@@ -199,7 +199,7 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
     copy.shutdown().await;
     cluster.disks[2] = newest;
     cluster.revive(3).await;
-    cluster.settle(4).await;
+    cluster.wait_for_placement(4).await;
     cluster.reads(3, 2.0).await;
 }
 
@@ -226,7 +226,7 @@ async fn of_two_nodes_in_memory_the_one_that_votes_keeps_its_replica_and_the_oth
         sleep(Duration::from_secs(1)).await;
     }
     // What a learner has applied and its leader forgotten is gone on both: the two are the same.
-    cluster.settle(2).await;
+    cluster.wait_for_placement(2).await;
     let hashes = || {
         let revision = |node: &crate::client::handle::Handle| (node.revision(), node.tenant(&tenant()).is_some());
         (revision(cluster.node(1)), revision(cluster.node(2)))

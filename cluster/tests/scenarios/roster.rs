@@ -70,7 +70,7 @@ impl Bench {
 
     fn founded() -> Self {
         let mut bench = Bench::new(MetaState::new(), 0, says(101, 1));
-        bench.settle();
+        bench.run_until_idle();
         bench
     }
 
@@ -86,7 +86,7 @@ impl Bench {
         results
     }
 
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         while let Some((commands, _)) = self.leader.next_entry() {
             self.commit(&commands);
         }
@@ -98,7 +98,7 @@ impl Bench {
             tokio::time::advance(Duration::from_millis(200)).await;
             let roster = self.roster();
             roster.nodes().filter(|(node, _)| !deaf.contains(node)).for_each(|(node, _)| self.heartbeats.hear(node));
-            self.settle();
+            self.run_until_idle();
             let roster = self.roster();
             let open = roster.groups().filter(|(_, record)| record.target.is_some() || record.heard < record.targets);
             for (group, record) in open {
@@ -107,7 +107,7 @@ impl Bench {
                 let report = Configured { group, members: record.meant().clone(), at, targets: record.targets };
                 self.inbox.send(MetaRequest::Configured(report)).unwrap();
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 
@@ -119,14 +119,14 @@ impl Bench {
 
     fn join(&mut self, disk: u128) -> u64 {
         let mut answer = self.ask_to_join(says(disk, 1));
-        self.settle();
+        self.run_until_idle();
         answer.try_recv().unwrap().unwrap().unwrap().node
     }
 
     fn operate(&mut self, operation: Operation) -> Verdict<String> {
         let (reply, mut answer) = oneshot::channel();
         self.inbox.send(MetaRequest::Operate { operation, reply }).unwrap();
-        self.settle();
+        self.run_until_idle();
         answer.try_recv().unwrap().unwrap()
     }
 
@@ -145,11 +145,11 @@ async fn the_founder_enrols_itself_and_says_each_start_once() {
     assert_eq!(roster.replicas_of(1).count(), usize::from(SHARDS) + 1);
     assert!(bench.leader.next_timer().is_none(), "one that is alone has nobody to look for");
     let mut again = Bench::new(bench.leader.share(), bench.index, says(101, 2));
-    again.settle();
+    again.run_until_idle();
     assert_eq!((again.roster().node(1).unwrap().info.boots, again.index), (2, bench.index + 1));
     let older = again.leader.share();
     let mut copy = Bench::new(older, again.index, says(101, 1));
-    copy.settle();
+    copy.run_until_idle();
     assert_eq!(copy.index, again.index + 1, "a start that is refused is said once");
 }
 
@@ -157,12 +157,12 @@ async fn the_founder_enrols_itself_and_says_each_start_once() {
 async fn who_joins_is_told_its_id_or_why_not() {
     let mut bench = Bench::new(MetaState::new(), 0, says(101, 1));
     let mut early = bench.ask_to_join(says(102, 1));
-    bench.settle();
+    bench.run_until_idle();
     let Enrolled { node, replica } = early.try_recv().unwrap().unwrap().unwrap();
     assert_eq!(bench.roster().node_of_disk(101), Some(1), "the founder is the first, whoever asks meanwhile");
     assert_eq!(bench.roster().replica_on(Group::Meta, node), Some(replica));
     let mut wrong = bench.ask_to_join(NodeInfo { peer_address: "nowhere".to_owned(), ..says(103, 1) });
-    bench.settle();
+    bench.run_until_idle();
     assert!(wrong.try_recv().unwrap().unwrap().unwrap_err().contains("address"));
     let mut late = bench.ask_to_join(says(104, 1));
     let (commands, _) = bench.leader.next_entry().unwrap();
@@ -199,7 +199,7 @@ async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_dr
     bench.pass(2, &[]).await;
     assert_eq!(bench.roster().nodes().map(|(node, _)| node).collect::<Vec<_>>(), [1, two, four]);
     let mut back = bench.ask_to_join(says(103, 2));
-    bench.settle();
+    bench.run_until_idle();
     assert!(back.try_recv().unwrap().unwrap().unwrap_err().contains("was removed"));
 }
 

@@ -118,7 +118,7 @@ impl Bench {
     }
 
     /// Runs batches and commits until nothing is left to do.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             let commands = self.run_batch();
             if commands.is_empty() {
@@ -287,19 +287,19 @@ async fn a_name_that_was_taken_back_leaves_no_trace_in_decisions() {
     assert!(lost.await.unwrap().is_err());
     // Nothing is decided (this comes too late) until its number has gone to another name.
     tokio::time::advance(Duration::from_secs(3)).await;
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(early.await.unwrap().unwrap_err(), Error::Expired);
     let kept = bench.write(vec![put(1, [("colour", Value::text("gold"))])]);
-    bench.settle();
+    bench.run_until_idle();
     kept.await.unwrap().unwrap();
     let decided = bench.decide(1, Call::until(soon()));
-    bench.settle();
+    bench.run_until_idle();
     assert!(decided.await.unwrap().unwrap().decided.decision.propositions.is_empty(), "a colour is no tier");
     let kept = bench.write(vec![put(1, [("tier", Value::text("gold"))])]);
-    bench.settle();
+    bench.run_until_idle();
     kept.await.unwrap().unwrap();
     let decided = bench.decide(1, Call::until(soon()));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(decided.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
 }
 
@@ -308,7 +308,7 @@ async fn a_tick_that_the_log_did_not_take_waits_a_second() {
     for refusal in [full(), moved(Some(LED))] {
         let mut bench = capped();
         let held = bench.decide(1, Call::until(soon()));
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(held.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
         tokio::time::advance(Duration::from_secs(901)).await;
         let second = Duration::from_millis(OWN_RETRY_MS);
@@ -325,7 +325,7 @@ async fn a_tick_that_the_log_did_not_take_waits_a_second() {
             tokio::time::advance(second).await;
         }
         bench.leader.wake();
-        bench.settle();
+        bench.run_until_idle();
         bench.leader.wake();
         assert!(bench.run_batch().is_empty(), "it lapses when there is space");
     }
@@ -340,7 +340,7 @@ async fn writes_of_one_call_stay_in_order_when_an_entry_is_refused() {
     let write = bench.write(ops.collect());
     assert!(bench.run_batch().len() < 40);
     bench.leader.proposed(moved(Some(LED)));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(write.await.unwrap(), Ok(40));
     let (state, _) = bench.leader.share();
     let (_, profile) = state.profiles_of(&tenant()).next().unwrap();
@@ -413,7 +413,7 @@ async fn nobody_leads_when_the_log_says_so() {
     assert!(matches!(decision.await.unwrap(), Err(Error::NotLed { .. })));
     bench.leader.follow(Some(LED));
     let again = bench.decide(1, keyed(5));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(again.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
 }
 
@@ -430,10 +430,10 @@ async fn a_reused_key_is_told_only_once_its_first_use_has_committed() {
     bench.leader.proposed(full());
     drop(commands);
     assert!(first.await.unwrap().is_err());
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(second.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
     let third = bench.decide(1, keyed(5));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(third.await.unwrap().unwrap_err(), Error::KeyReused);
 }
 
@@ -443,12 +443,12 @@ async fn a_request_that_panics_costs_its_own_answer_only() {
     for _ in 0..5 {
         bench.entropy.1.store(true, Ordering::SeqCst);
         let broken = bench.decide(1, Call::until(soon()));
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(broken.await.unwrap().unwrap_err(), Error::Poisonous);
     }
     bench.entropy.1.store(false, Ordering::SeqCst);
     let decided = bench.decide(1, Call::until(soon()));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(decided.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
 }
 
@@ -458,7 +458,7 @@ async fn old_units_go_in_the_entry_that_takes_the_new_ones() {
     for room in (0..600).step_by(20) {
         let mut bench = capped();
         let first = bench.decide(1, Call::until(soon()));
-        bench.settle();
+        bench.run_until_idle();
         let earlier: DecisionId = first.await.unwrap().unwrap().decided.id;
         // So much of the entry is full already.
         let text = "x".repeat(15_000);
@@ -474,7 +474,7 @@ async fn old_units_go_in_the_entry_that_takes_the_new_ones() {
         assert_eq!(released, has(|op| matches!(op, ShardOp::Take(_))), "with {room} bytes left");
         apart += usize::from(!released);
         bench.commit(&commands);
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(second.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
     }
     assert!((1..30).contains(&apart), "the entry was too full now and then: {apart}");
@@ -510,7 +510,7 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
         for number in 0..200.min(customers - batch * 200) {
             drop(bench.decide(batch * 200 + number, Call::until(soon())));
         }
-        bench.settle();
+        bench.run_until_idle();
         tokio::time::advance(Duration::from_millis(1)).await;
     }
     tokio::time::advance(Duration::from_secs(901)).await;
@@ -539,7 +539,7 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
     assert_eq!(lapses, 3);
     for number in [0, TICK_DUE_MAX, customers - 1] {
         let again = bench.decide(number, Call::until(soon()));
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(again.await.unwrap().unwrap().decided.decision.propositions.len(), 1, "customer {number}");
     }
 }
@@ -561,7 +561,7 @@ async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_
         soft: None,
     };
     let _told = bench.write(vec![ShardOp::escrow(0, vec![message])]);
-    bench.settle();
+    bench.run_until_idle();
     let proposes = |answer: &mut Answer<Raw>| {
         let decision = answer.try_recv().ok()?.unwrap().decided.decision;
         Some((
@@ -570,24 +570,24 @@ async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_
         ))
     };
     let mut first = bench.decide(1, Call::until(soon()));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(proposes(&mut first), Some((true, false)));
 
     // The ledger says nothing.
     let mut second = bench.decide(2, Call::until(soon()));
     for _ in 0..20 {
-        bench.settle();
+        bench.run_until_idle();
         assert_eq!(proposes(&mut second), None);
         advance(Duration::from_millis(1)).await;
         bench.leader.wake();
     }
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(proposes(&mut second), Some((false, true)), "it is told what is left");
 
     // It says that it has nothing.
     bench.send(ShardRequest::Notice(Notice { messages: vec![message], ..Notice::default() }));
     let mut third = bench.decide(3, Call::until(soon()));
-    bench.settle();
+    bench.run_until_idle();
     assert_eq!(proposes(&mut third), Some((false, true)), "there is nothing to wait for");
 }
 

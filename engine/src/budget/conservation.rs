@@ -172,7 +172,7 @@ impl World {
             Step::Wait(ms) => {
                 self.now = self.now.plus_ms(ms);
                 for account in self.shards.iter_mut().flatten() {
-                    account.settle(self.now);
+                    account.advance_time(self.now);
                 }
             }
             Step::Close => self.ledger.close(ACCOUNT, now).unwrap(),

@@ -135,7 +135,7 @@ impl EscrowAccount {
             known.taken_elsewhere = known.taken_elsewhere.max(told.taken_elsewhere);
             known.returned_elsewhere = known.returned_elsewhere.max(told.returned_elsewhere);
         }
-        self.settle(now);
+        self.advance_time(now);
         match message.recall {
             Recall::Nothing => {}
             Recall::Spare => self.give_back(self.free().saturating_sub(self.used_last_second(now))),
@@ -250,12 +250,12 @@ impl EscrowAccount {
     /// Lets held units go.
     pub fn release(&mut self, amount: u64, now: Timestamp) {
         self.reserved -= amount.min(self.reserved);
-        self.settle(now);
+        self.advance_time(now);
     }
 
     /// Applies the passage of time. Cooled units become free again. Free units are returned after the period, when they are fewer than one action
     /// costs, or when a soft account does not need them. Nothing is minted after the period.
-    pub fn settle(&mut self, now: Timestamp) {
+    pub fn advance_time(&mut self, now: Timestamp) {
         while self.cooling.front().is_some_and(|(due, _)| *due <= now) {
             self.cooling.pop_front();
         }
@@ -267,7 +267,7 @@ impl EscrowAccount {
         }
     }
 
-    /// Returns the time when [`EscrowAccount::settle`] next has work to do.
+    /// Returns the time when [`EscrowAccount::advance_time`] next has work to do.
     pub fn due(&self) -> Option<Timestamp> {
         let moves = self.free() > 0 || self.soft.is_some();
         let end = (moves && self.span.until < Timestamp::FOREVER).then_some(self.span.until);

@@ -279,7 +279,7 @@ pub(crate) fn put<T: Authored>(
     let new_references = body.references(tenant);
     tenant.index.repoint(Thing::new(T::KIND, key), &old_references, &new_references);
     T::reindex(tenant, key, before, Some(&body));
-    T::settle(tenant, key, before, Some(&body));
+    T::update_dependents(tenant, key, before, Some(&body));
     if before != Some(&body) {
         T::touched(tenant, key, before, Some(&body), effect);
     }

@@ -233,7 +233,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: Thing, done: &mut Done
     T::touched(tenant, key, Some(&row.body), None, &mut done.effect);
     let references = row.body.references(tenant);
     T::reindex(tenant, key, Some(&row.body), None);
-    T::settle(tenant, key, Some(&row.body), None);
+    T::update_dependents(tenant, key, Some(&row.body), None);
     tenant.index.repoint(thing, &references, &[]);
     T::table_mut(tenant).remove(key, row.body.name());
     done.also.push((T::KIND, row.id.clone()));

@@ -64,7 +64,7 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
     /// Brings dependent state up to date: caps, typed configs.
-    fn settle(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
+    fn update_dependents(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
     /// Collects what a change from `before` to `after` makes stale. The tenant still, or already, holds everything that the entity references.
     fn touched(

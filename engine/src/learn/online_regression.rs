@@ -398,14 +398,14 @@ mod tests {
             let apart = learned(&turned, 3);
             for (model, offer, one, other) in (0..2).flat_map(|model| (0..4).flat_map(move |offer| (0..4).flat_map(move |one| (0..3).map(move |other| (model, offer, one, other))))) {
                 let (model, offer, groups) = (ModelKey(model), OfferKey(offer), Groups::of([one, other]));
-                let towards = |learned: &Learned| learned.leanings().of(model, groups).towards(offer).map(f64::to_bits);
+                let towards = |learned: &Learned| learned.regressions().of(model, groups).towards(offer).map(f64::to_bits);
                 prop_assert_eq!(towards(&apart), towards(&together));
                 // The table has what the regression says.
                 let of_offer: Vec<_> = together.tallies().receptions_of(model).iter().filter(|(place, _)| place.offer == offer).copied().collect();
                 let whole = together.propensity(offer, None).value;
                 let fitted = (!of_offer.is_empty()).then(|| Regression::fit(whole, &of_offer).leaning(groups));
                 prop_assert_eq!(towards(&together), fitted.map(f64::to_bits));
-                let told = together.leanings().regression(model, offer).map(|told| told.leaning(groups));
+                let told = together.regressions().regression(model, offer).map(|told| told.leaning(groups));
                 prop_assert_eq!(told.map(f64::to_bits), fitted.map(f64::to_bits));
             }
         }

@@ -130,7 +130,7 @@ impl Learned {
     }
 
     /// Returns the regressions that estimate which offers the customers of a group like more or less than others do.
-    pub fn leanings(&self) -> &OnlineRegressions {
+    pub fn regressions(&self) -> &OnlineRegressions {
         &self.leanings
     }
 

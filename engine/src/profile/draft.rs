@@ -97,7 +97,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn account(&mut self, id: AccountId) -> Option<&mut EscrowAccount> {
         if !self.writes.accounts.contains_key(&id) {
             let mut account = self.look.account(id)?.clone();
-            account.settle(self.now);
+            account.advance_time(self.now);
             self.writes.accounts.insert(id, account);
         }
         self.writes.accounts.get_mut(&id)

@@ -77,7 +77,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
         };
         if is_impression || !was_shown(profile, respond) {
-            self.settle(profile, respond, CountEvent::Impression, responded);
+            self.use_cap_units(profile, respond, CountEvent::Impression, responded);
             let exposure =
                 Exposure::new(self.now(), respond.offer, respond.creative, respond.channel, respond.placement);
             profile.expose(exposure.in_category(respond.category));
@@ -94,7 +94,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         if !is_impression {
             let positive = respond.sentiment == Sentiment::Positive;
-            self.settle(profile, respond, CountEvent::Outcome(respond.outcome), responded);
+            self.use_cap_units(profile, respond, CountEvent::Outcome(respond.outcome), responded);
             if positive && !had_good_news(profile, respond) {
                 observe(self, false, true);
             }
@@ -114,7 +114,13 @@ impl<L: StateReader> Draft<'_, L> {
     /// Turns what the proposition holds for this event into use, and takes a fresh unit of each of the offer's caps that
     /// it holds none of. A unit of a cap that is not the answered offer's is not this outcome's to use, whatever rank it is
     /// held for: it lapses.
-    fn settle(&mut self, profile: &mut Profile, respond: &Respond, event: CountEvent, responded: &mut Responded) {
+    fn use_cap_units(
+        &mut self,
+        profile: &mut Profile,
+        respond: &Respond,
+        event: CountEvent,
+        responded: &mut Responded,
+    ) {
         let now = self.now();
         let mut confirmed = Vec::new();
         if let Some((decision, rank)) = respond.proposition {

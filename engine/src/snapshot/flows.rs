@@ -437,14 +437,14 @@ impl Compiler<'_> {
         let whens: Vec<Check> = whens.collect();
         let turns = (0..=whens.len()).map(|choice| {
             choices.push(choice);
-            let turn = self.turn(choices);
+            let turn = self.branch_target(choices);
             choices.pop();
             turn
         });
         Fork { turns: turns.collect(), whens }
     }
 
-    fn turn(&mut self, choices: &mut Vec<usize>) -> BranchTarget {
+    fn branch_target(&mut self, choices: &mut Vec<usize>) -> BranchTarget {
         let catalog = self.catalog;
         match InForce::now(catalog).unroll(self.authored.key, choices) {
             Ok(Unrolled { open: Some(conditional), .. }) => BranchTarget::Fork(self.fork(conditional, choices)),
@@ -469,7 +469,7 @@ impl Compiler<'_> {
         let mut objectives = None::<&Objectives>;
         for step in &unrolled.steps {
             match step.node {
-                Node::Inventory(inventory) => inventories.push(stock(catalog, inventory)),
+                Node::Inventory(inventory) => inventories.push(compile_inventory(catalog, inventory)),
                 Node::MatchCreatives(config) => {
                     flow.require_creative = config.require_creative;
                     flow.mode = config.placement_match_mode;
@@ -556,7 +556,7 @@ fn load(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts, source: &
     })
 }
 
-fn stock(catalog: &TenantCatalog, inventory: &Inventory) -> CompiledInventory {
+fn compile_inventory(catalog: &TenantCatalog, inventory: &Inventory) -> CompiledInventory {
     match inventory.scope {
         InventoryScope::All => CompiledInventory::All,
         InventoryScope::Category => CompiledInventory::Categories(

@@ -135,7 +135,7 @@ impl RuleColumns {
                     (Effect::Hard, Question::Request(check)) => index.require(check, position),
                     (Effect::Hard, Question::Recency { .. }) => {}
                     (Effect::Hard, Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }) => {
-                        match settle(segment, shared, &rule.question, position) {
+                        match answer_from_fields(segment, shared, &rule.question, position) {
                             Some(passes) => index.require(&Check::Constant(passes), position),
                             None => put(&mut late.0, position, true),
                         }
@@ -210,7 +210,7 @@ impl WideColumn {
         scopes.sub_categories.iter().filter_map(|key| sub_categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in bitset::ones(&members.0) {
-            match settle(segment, shared, &rule.question, position) {
+            match answer_from_fields(segment, shared, &rule.question, position) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),
@@ -221,9 +221,9 @@ impl WideColumn {
 }
 
 /// The answer for an offer, if its stored fields alone decide it.
-fn settle(segment: &Segment, shared: &Shared, question: &Question, position: u32) -> Option<bool> {
+fn answer_from_fields(segment: &Segment, shared: &Shared, question: &Question, position: u32) -> Option<bool> {
     let world = RequestFacts::of_nothing(&shared.calendar);
-    question.settled(&OfferFacts::new(&world, shared, segment, position))
+    question.answer_from_offer(&OfferFacts::new(&world, shared, segment, position))
 }
 
 fn raise(boost: f64) -> f64 {

@@ -94,7 +94,7 @@ impl Question {
     }
 
     /// The answer, if offer `at` alone decides it: no fact, time or history is read.
-    pub(crate) fn settled(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
+    pub(crate) fn answer_from_offer(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         let reads_only_stored =
             |fields: &[u16]| fields.iter().all(|field| at.segment.fields[usize::from(*field)].is_stored(at.position));
         let settled = match self {

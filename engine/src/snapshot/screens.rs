@@ -138,9 +138,9 @@ impl Test {
     }
 
     /// The answer, if offer `at` alone decides it.
-    pub(super) fn settled(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
+    pub(super) fn answer_from_offer(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         match self {
-            Test::Ask(question) => question.settled(at),
+            Test::Ask(question) => question.answer_from_offer(at),
             Test::Matches { source, pattern } => match source {
                 Source::Fact(_) => None,
                 Source::Offer(field) => {
@@ -149,14 +149,14 @@ impl Test {
                 }
                 Source::Constant(value) => Some(pattern.is_in(value)),
             },
-            Test::All(parts) => settle(parts.iter().map(|part| part.settled(at)), false),
-            Test::Any(parts) => settle(parts.iter().map(|part| part.settled(at)), true),
+            Test::All(parts) => combine_answers(parts.iter().map(|part| part.answer_from_offer(at)), false),
+            Test::Any(parts) => combine_answers(parts.iter().map(|part| part.answer_from_offer(at)), true),
         }
     }
 }
 
 /// Combines the results of parts. A single part that equals `decisive` determines the result.
-fn settle(parts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
+fn combine_answers(parts: impl Iterator<Item = Option<bool>>, decisive: bool) -> Option<bool> {
     let mut answer = Some(!decisive);
     for part in parts {
         match part {
@@ -182,7 +182,7 @@ impl TestColumn {
         let world = RequestFacts::of_nothing(&shared.calendar);
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in 0..segment.len as u32 {
-            match test.settled(&OfferFacts::new(&world, shared, segment, position)) {
+            match test.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),

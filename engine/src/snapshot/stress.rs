@@ -91,7 +91,7 @@ impl<'w, 'a> Stress<'w, 'a> {
 
     fn test(self, test: &Test) {
         if test.looks_at_offers() {
-            self.offers().filter(|at| test.settled(at).is_none()).for_each(|at| _ = test.holds(&at));
+            self.offers().filter(|at| test.answer_from_offer(at).is_none()).for_each(|at| _ = test.holds(&at));
         } else {
             test.holds_for_all(self.world);
         }

@@ -319,7 +319,7 @@ async fn serve(
     let keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     let config = proffer_api::Config::new(Arc::clone(&clock), entropy, offload, keys);
     let interface = proffer_api::interface(handle.clone(), config);
-    handle.settled().await;
+    handle.wait_until_started().await;
     if is_founder {
         admit(&handle, &*clock).await?;
     }

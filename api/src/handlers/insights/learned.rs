@@ -99,7 +99,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     };
     let offers = offers.into_iter().filter_map(|(offer, counted)| {
         let whole = learned.propensity(offer.key, category(&offer.body)).value;
-        let fitted = learned.leanings().regression(row.key, offer.key)?;
+        let fitted = learned.regressions().regression(row.key, offer.key)?;
         Some(OfOffer::new(offer, &model, whole, &fitted, counted))
     });
     let offers: Vec<OfOffer<'_>> = offers.collect();

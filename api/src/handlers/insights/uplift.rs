@@ -128,9 +128,9 @@ fn sum<'s>(counted: impl IntoIterator<Item = &'s (StratumKey, Cohorts)>) -> Coho
 fn bins_of(model: &UpliftModel, stratum: u8) -> Vec<Option<usize>> {
     let mut left = usize::from(stratum);
     let bins = model.features.iter().map(|feature| {
-        let leaders = feature.bins.len() + 1;
-        let place = left % leaders;
-        left /= leaders;
+        let radix = feature.bins.len() + 1;
+        let place = left % radix;
+        left /= radix;
         (place < feature.bins.len()).then_some(place)
     });
     bins.collect()

@@ -79,7 +79,7 @@ impl World {
         true
     }
 
-    fn settle(&mut self) {
+    fn finish_moves(&mut self) {
         for _ in 0..2_000 {
             if !self.step() {
                 self.check();
@@ -144,7 +144,7 @@ fn a_cluster_grows_from_one_node_to_five_drains_two_and_removes_them() {
     let mut world = World::of(16, 1, 7);
     for disk in 1..5 {
         world.join(disk);
-        world.settle();
+        world.finish_moves();
     }
     let five = world.nodes();
     for node in &five[3..] {
@@ -152,14 +152,14 @@ fn a_cluster_grows_from_one_node_to_five_drains_two_and_removes_them() {
         assert!(words.contains("replicas"), "{words}");
         world.stand(*node, NodeStanding::Draining);
     }
-    world.settle();
+    world.finish_moves();
     for node in &five[3..] {
         assert_eq!(world.roster.replicas_of(*node).count(), 1, "of the catalogue");
         let words = check_removal(&world.roster, *node, &BTreeSet::new(), false).unwrap();
         assert!(words.contains("0 replicas"), "{words}");
         world.stand(*node, NodeStanding::Removing);
     }
-    world.settle();
+    world.finish_moves();
     assert_eq!(world.nodes(), five[..3]);
     assert_eq!(world.roster.removed().count(), 2);
 }
@@ -171,11 +171,11 @@ fn with_nowhere_to_go_a_drained_node_keeps_its_replicas_and_leads_nothing() {
         for disk in 0..others {
             world.join(disk);
         }
-        world.settle();
+        world.finish_moves();
         let words = check_drain(&world.roster, 1, &BTreeSet::new()).unwrap();
         assert!(words.contains("nowhere"), "{words}");
         world.stand(1, NodeStanding::Draining);
-        world.settle();
+        world.finish_moves();
         assert_eq!(world.roster.replicas_of(1).count(), 9);
         assert!(world.roster.groups().all(|(_, record)| record.leader != Some(1)));
         let meta = world.roster.group(Group::Meta).unwrap();
@@ -184,7 +184,7 @@ fn with_nowhere_to_go_a_drained_node_keeps_its_replicas_and_leads_nothing() {
         assert!(refused.contains("--reduce-redundancy"), "{refused}");
         check_removal(&world.roster, 1, &BTreeSet::new(), true).unwrap();
         world.stand(1, NodeStanding::Removing);
-        world.settle();
+        world.finish_moves();
         assert_eq!(world.nodes().len() as u128, others);
     }
 }
@@ -194,20 +194,20 @@ fn with_nowhere_to_go_a_drained_node_keeps_its_replicas_and_leads_nothing() {
 fn a_node_that_keeps_its_replicas_because_others_are_drained_too_can_be_removed() {
     let mut world = World::of(1, 1, 3);
     let others = [2, 3, 4].map(|disk| world.join(disk));
-    world.settle();
+    world.finish_moves();
     let nobody = BTreeSet::new();
     let holds = |world: &World, node| world.roster.replicas_of(node).any(|(_, group)| group != Group::Meta);
     let kept = [others[1], others[2], 1].into_iter().find(|node| holds(&world, *node)).unwrap();
     let empty = [1, others[0], others[1], others[2]].into_iter().find(|node| !holds(&world, *node)).unwrap();
     for node in [empty, kept] {
         world.stand(node, NodeStanding::Draining);
-        world.settle();
+        world.finish_moves();
     }
     assert!(holds(&world, kept), "there are two others that are up, and three replicas");
     let words = check_removal(&world.roster, kept, &nobody, false).unwrap();
     assert!(words.contains("1 replicas"), "{words}");
     world.stand(kept, NodeStanding::Removing);
-    world.settle();
+    world.finish_moves();
     assert!(!world.nodes().contains(&kept) && holds(&world, empty), "{:?}", world.nodes());
 }
 
@@ -215,19 +215,19 @@ fn a_node_that_keeps_its_replicas_because_others_are_drained_too_can_be_removed(
 fn what_a_silent_node_held_is_replaced_where_there_are_others_and_kept_where_not() {
     let mut world = World::of(8, 1, 5);
     let (two, three) = (world.join(2), world.join(3));
-    world.settle();
+    world.finish_moves();
     world.silent = [three].into();
-    world.settle();
+    world.finish_moves();
     assert_eq!(world.roster.replicas_of(three).count(), 9, "three nodes, three replicas");
     assert!(world.roster.groups().all(|(_, record)| record.leader != Some(three)));
     let four = world.join(4);
-    world.settle();
+    world.finish_moves();
     assert_eq!(world.roster.replicas_of(three).map(|(_, group)| group).collect::<Vec<_>>(), [Group::Meta]);
     assert_eq!(world.roster.replicas_of(four).count(), 9);
     let meta = &world.roster.group(Group::Meta).unwrap().now;
     assert_eq!(world.roster.nodes_of(&meta.voters), [1, two, four].into());
     world.silent.clear();
-    world.settle();
+    world.finish_moves();
 }
 
 #[test]
@@ -237,14 +237,14 @@ fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
     assert!(check_drain(&world.roster, 1, &nobody).unwrap_err().contains("only one"));
     assert!(check_drain(&world.roster, 9, &nobody).unwrap_err().contains("no node n9"));
     let two = world.join(2);
-    world.settle();
+    world.finish_moves();
     assert!(check_removal(&world.roster, two, &nobody, true).unwrap_err().contains("drain it first"));
     assert!(
         check_removal(&world.roster, 1, &[1].into(), true).unwrap_err().contains("quorum"),
         "only its own disk has it all"
     );
     let three = world.join(3);
-    world.settle();
+    world.finish_moves();
     let refused = check_drain(&world.roster, 1, &[two].into()).unwrap_err();
     assert!(refused.contains("would lose its quorum"), "{refused}");
     assert!(check_drain(&world.roster, 1, &[two, three].into()).unwrap_err().contains("only one"));
@@ -252,7 +252,7 @@ fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
     check_removal(&world.roster, two, &[two].into(), true).unwrap();
     assert!(check_removal(&world.roster, two, &[two, three].into(), true).unwrap_err().contains("quorum"));
     let four = world.join(4);
-    world.settle();
+    world.finish_moves();
     check_removal(&world.roster, two, &[two].into(), false).unwrap();
     world.stand(four, NodeStanding::Draining);
     let busy = world.roster.replicas_of(four).count() > 1;
@@ -266,7 +266,7 @@ fn voters_of_the_catalogue_lie_in_different_zones_and_stay_where_they_are() {
         // Zones 0, 1, 0, 1, 2; the founder's has no name.
         world.join(disk);
     }
-    world.settle();
+    world.finish_moves();
     let meta = &world.roster.group(Group::Meta).unwrap().now;
     let zones: Vec<_> = world
         .roster
@@ -319,6 +319,6 @@ proptest! {
                 world.step();
             }
         }
-        world.settle();
+        world.finish_moves();
     }
 }

@@ -50,7 +50,7 @@ impl Reconcile {
         let mut driven: BTreeMap<Group, Driving> = BTreeMap::new();
         let mut heard: BTreeMap<u64, Instant> = BTreeMap::new();
         loop {
-            *settled.lock().expect("no holder panics") = self.settled(&mut heard);
+            *settled.lock().expect("no holder panics") = self.find_steady_nodes(&mut heard);
             driven.retain(|_, driving| !driving.0.is_finished());
             for group in self.groups.led().into_keys() {
                 if let Some(replica) = self.groups.replica(group) {
@@ -75,7 +75,7 @@ impl Reconcile {
     }
 
     /// The nodes that have been there and willing to lead for a while without a break.
-    fn settled(&self, heard: &mut BTreeMap<u64, Instant>) -> BTreeSet<u64> {
+    fn find_steady_nodes(&self, heard: &mut BTreeMap<u64, Instant>) -> BTreeSet<u64> {
         let directory = &self.leader_client.directory;
         let now: BTreeSet<u64> = directory.nodes().into_iter().filter(|node| directory.can_lead(*node)).collect();
         heard.retain(|node, _| now.contains(node));

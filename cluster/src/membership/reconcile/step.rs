@@ -214,7 +214,7 @@ mod tests {
         roster.retarget(GROUP, &voters, &learners, (leader, false), 9).unwrap();
     }
 
-    fn settle(roster: &mut Roster, members: &Members) {
+    fn report_members(roster: &mut Roster, members: &Members) {
         let seen = Seen {
             own: 1,
             members,
@@ -260,7 +260,7 @@ mod tests {
         let reached = members(&of[..3], &[]);
         let Doing::Report(report) = does(1, &reached, &roster) else { panic!() };
         assert_eq!((report.members.voters, report.at), (of[..3].iter().copied().collect(), at(7)));
-        settle(&mut roster, &reached);
+        report_members(&mut roster, &reached);
         assert_eq!(does(1, &reached, &roster), Doing::Nothing);
     }
 
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn a_leader_that_is_not_to_vote_hands_over_to_one_that_is_once_the_rest_is_ready() {
         let (mut roster, of, nodes) = roster();
-        settle(&mut roster, &members(&of[..3], &[]));
+        report_members(&mut roster, &members(&of[..3], &[]));
         aim(&mut roster, &nodes[1..4], &[], Some(nodes[2]));
         let Doing::Step(Step::AddLearners(_)) = does(1, &members(&of[..3], &[]), &roster) else { panic!() };
         let mut ready = members(&of[..3], &of[3..4]);
@@ -323,9 +323,9 @@ mod tests {
     fn the_node_leads_that_should_if_its_voter_has_everything_and_it_is_fit() {
         let (mut roster, of, nodes) = roster();
         let mut three = members(&of[..3], &[]);
-        settle(&mut roster, &three);
+        report_members(&mut roster, &three);
         aim(&mut roster, &nodes[..3], &[], Some(nodes[1]));
-        settle(&mut roster, &Members { at: Some(at(8)), ..three.clone() });
+        report_members(&mut roster, &Members { at: Some(at(8)), ..three.clone() });
         three.at = Some(at(8));
         assert_eq!(does(1, &three, &roster), Doing::HandOver(of[1]));
         assert_eq!(does(of[1], &three, &roster), Doing::Nothing);

@@ -103,7 +103,7 @@ impl MetaLeader {
             Proposed::Applied(committed) => {
                 let revision = Revision(committed.position.index);
                 for ((_, part), outcome) in parts.into_iter().zip(committed.results) {
-                    self.settle(part, outcome, revision);
+                    self.handle_outcome(part, outcome, revision);
                 }
                 return;
             }
@@ -142,7 +142,7 @@ impl MetaLeader {
             // While the log takes nothing, reports are let go: the shards report again.
             if !is_quiet {
                 let part = Part::Settle(shard, reports.clone());
-                self.enqueue(MetaOp::settle(generation, shard, reports), part, now, leader, space);
+                self.enqueue(MetaOp::book_reports(generation, shard, reports), part, now, leader, space);
             }
         }
         let due = if is_quiet { Vec::new() } else { self.period_openings.due(now) };

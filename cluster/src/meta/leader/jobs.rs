@@ -222,7 +222,7 @@ impl MetaLeader {
             .collect()
     }
 
-    pub(super) fn settle(&mut self, part: Part, outcome: MetaOutcome, revision: Revision) {
+    pub(super) fn handle_outcome(&mut self, part: Part, outcome: MetaOutcome, revision: Revision) {
         match (part, outcome) {
             (Part::Change { job, index }, MetaOutcome::Changed(change)) => {
                 let Some(job) = self.jobs.get_mut(&job) else { return };
@@ -241,7 +241,7 @@ impl MetaLeader {
                 Some(job) => job.duties.told.extend(told),
                 None => self.tell(told, None),
             },
-            (Part::Roster(change), outcome) => self.coordinator.settle(change, outcome),
+            (Part::Roster(change), outcome) => self.coordinator.handle_outcome(change, outcome),
             (Part::OwnStart, MetaOutcome::Barred(words)) => self.coordinator.barred(&words),
             (Part::Settle(shard, reports), MetaOutcome::Told(told)) => self.tell(told, Some((shard, reports))),
             (Part::Open { job: None } | Part::Own | Part::OwnStart, MetaOutcome::Told(told)) => self.tell(told, None),

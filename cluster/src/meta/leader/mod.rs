@@ -203,7 +203,7 @@ impl MetaLeader {
         while let Some(request) = self.context.inbox.next_lease_request() {
             self.lease_granter.hear(request, self.state.roster());
         }
-        self.lease_granter.settle(&Sight { state: &self.state, clock: &*self.context.clock });
+        self.lease_granter.answer_waiters(&Sight { state: &self.state, clock: &*self.context.clock });
         self.lease_granter.begin_round()
     }
 

@@ -108,7 +108,7 @@ impl Driven {
     }
 
     /// Until the group has become what it should, marks are proposed; replicas that leave are ended.
-    async fn settle(&mut self) {
+    async fn reconcile_group(&mut self) {
         for _ in 0..4_000 {
             while let Ok(report) = self.reports.1.try_recv() {
                 // Told twice, or overtaken: as in the meta group.
@@ -142,19 +142,19 @@ impl Driven {
 #[tokio::test(start_paused = true)]
 async fn one_becomes_three_moves_and_becomes_another_one_while_it_is_written_to() {
     let mut driven = Driven::new(21).await;
-    driven.settle().await;
+    driven.reconcile_group().await;
     let (two, three) = (driven.join(2).await, driven.join(3).await);
-    driven.settle().await;
+    driven.reconcile_group().await;
     assert_eq!(driven.roster.borrow().group(GROUP).unwrap().now.learners.len(), 2);
     driven.aim(&[1, two, three], None);
-    driven.settle().await;
+    driven.reconcile_group().await;
     assert_eq!(driven.roster.borrow().group(GROUP).unwrap().now.voters.len(), 3);
     let four = driven.join(4).await;
     driven.aim(&[two, three, four], Some(four));
-    driven.settle().await;
+    driven.reconcile_group().await;
     assert!(!driven.world.hosts.contains_key(&1), "the founder's replica has left");
     driven.aim(&[two], Some(two));
-    driven.settle().await;
+    driven.reconcile_group().await;
     assert_eq!(driven.world.hosts.len(), 1);
     let agreed = driven.world.agreed(driven.acknowledged.len()).await;
     let kept: VecDeque<i64> = agreed.into_iter().filter(|mark| driven.acknowledged.contains(mark)).collect();
@@ -166,7 +166,7 @@ async fn one_becomes_three_moves_and_becomes_another_one_while_it_is_written_to(
 async fn a_replica_that_is_not_there_is_not_made_a_voter_and_keeps_nobody_waiting() {
     let mut driven = Driven::new(22).await;
     let two = driven.join(2).await;
-    driven.settle().await;
+    driven.reconcile_group().await;
     let absent = driven.roster.borrow().replica_on(GROUP, two).unwrap();
     driven.world.stop(absent, true).await;
     // What it said last is not taken for a sign of life any more.
@@ -181,7 +181,7 @@ async fn a_replica_that_is_not_there_is_not_made_a_voter_and_keeps_nobody_waitin
     let members = driven.world.replica(1).members().unwrap();
     assert_eq!((members.voters, members.seats.len()), ([1].into(), 2));
     driven.start(absent).await;
-    driven.settle().await;
+    driven.reconcile_group().await;
     assert_eq!(driven.world.replica(1).members().unwrap().voters.len(), 2);
 }
 
@@ -190,7 +190,7 @@ async fn leaders_that_die_on_the_way_leave_it_to_the_next() {
     let mut driven = Driven::new(23).await;
     let (two, three) = (driven.join(2).await, driven.join(3).await);
     driven.aim(&[1, two, three], None);
-    driven.settle().await;
+    driven.reconcile_group().await;
     for (round, node) in [1, two, three].into_iter().enumerate() {
         let four = driven.join(10 + round as u128).await;
         let others: Vec<u64> = [1, two, three, four].into_iter().filter(|other| *other != node).collect();
@@ -202,16 +202,16 @@ async fn leaders_that_die_on_the_way_leave_it_to_the_next() {
             tokio::time::sleep(Duration::from_millis(400)).await;
             driven.start(leader.replica).await;
         }
-        driven.settle().await;
+        driven.reconcile_group().await;
         driven.aim(&[1, two, three], None);
-        driven.settle().await;
+        driven.reconcile_group().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_roster_that_does_not_know_of_this_start_moves_nothing() {
     let mut driven = Driven::new(24).await;
-    driven.settle().await;
+    driven.reconcile_group().await;
     driven.world.stop(1, false).await;
     driven.world.join(1).await;
     driven.drive(1, OwnStart { disk: 1, boots: 2 });
@@ -219,6 +219,6 @@ async fn a_roster_that_does_not_know_of_this_start_moves_nothing() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(driven.world.replica(1).members().unwrap().seats.len(), 1, "the roster may be of an earlier time");
     driven.change(|roster, entry| roster.enroll(&NodeInfo { boots: 2, ..says(1) }, 1, entry).map(drop));
-    driven.settle().await;
+    driven.reconcile_group().await;
     assert_eq!(driven.world.replica(1).members().unwrap().seats.len(), 2);
 }

@@ -58,7 +58,7 @@ impl ShardLeader {
             (std::mem::replace(&mut pending_command.origin, Origin::Doubted), pending_command.expected.clone())
         };
         for (origin, expected) in self.in_flight.iter_mut().map(take).collect::<Vec<_>>() {
-            self.settle(origin, expected);
+            self.answer_applied_command(origin, expected);
         }
     }
 
@@ -72,9 +72,9 @@ impl ShardLeader {
     }
 
     /// The log wrote nothing of these commands and never will.
-    pub(super) fn not_applied(&mut self, writes: impl IntoIterator<Item = PendingCommand>, reason: &str) {
+    pub(super) fn not_applied(&mut self, pending_commands: impl IntoIterator<Item = PendingCommand>, reason: &str) {
         let error = Error::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_START_MS };
-        for pending_command in writes {
+        for pending_command in pending_commands {
             self.fail(pending_command.origin, &error);
         }
         self.start_over();
@@ -82,16 +82,16 @@ impl ShardLeader {
 
     /// Handles the result of proposing the in-flight entry.
     pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) {
-        let writes = std::mem::take(&mut self.in_flight);
+        let pending_commands = std::mem::take(&mut self.in_flight);
         match proposed {
             Proposed::Applied(committed) => {
-                let as_speculated = writes
+                let as_speculated = pending_commands
                     .iter()
                     .zip(&committed.results)
                     .all(|(pending_command, result)| pending_command.expected == *result);
-                let through = writes.last().map(|pending_command| pending_command.sequence);
-                for (pending_command, outcome) in writes.into_iter().zip(committed.results) {
-                    self.settle(pending_command.origin, outcome);
+                let through = pending_commands.last().map(|pending_command| pending_command.sequence);
+                for (pending_command, outcome) in pending_commands.into_iter().zip(committed.results) {
+                    self.answer_applied_command(pending_command.origin, outcome);
                 }
                 match through {
                     Some(through) if as_speculated => {
@@ -106,16 +106,16 @@ impl ShardLeader {
                 self.back_off();
                 self.follow(leader);
                 self.start_over();
-                self.retry(writes);
+                self.retry(pending_commands);
                 self.hand_back_unless_led();
             }
             Proposed::NotApplied(reason) => {
                 tracing::warn!(shard = self.context.shard.0, %reason, "an entry was not applied");
-                self.not_applied(writes, &reason);
+                self.not_applied(pending_commands, &reason);
             }
             Proposed::Unknown => {
                 let mut again = Vec::new();
-                for mut pending_command in writes {
+                for mut pending_command in pending_commands {
                     if pending_command.origin.may_be_repeated() {
                         pending_command.origin.doubt();
                         again.push(pending_command);
@@ -254,9 +254,9 @@ impl ShardLeader {
     }
 
     /// Begins commands again that the log did not take.
-    pub(super) fn retry(&mut self, writes: Vec<PendingCommand>) {
+    pub(super) fn retry(&mut self, pending_commands: Vec<PendingCommand>) {
         let mut again = VecDeque::new();
-        for mut pending_command in writes {
+        for mut pending_command in pending_commands {
             let ShardCommand::V1(ShardCommandV1 { op, .. }) = &*pending_command.command;
             let tries = pending_command.origin.count_try();
             if matches!(op, ShardOp::Tick | ShardOp::Lapse(_)) {
@@ -274,7 +274,7 @@ impl ShardLeader {
     }
 
     /// Answers the caller that waits for an applied command.
-    pub(super) fn settle(&mut self, origin: Origin, outcome: Outcome) {
+    pub(super) fn answer_applied_command(&mut self, origin: Origin, outcome: Outcome) {
         match (origin, outcome) {
             (Origin::Decide(request, raw), outcome) => self.answer_applied_decision(request, raw, outcome),
             (Origin::Respond(request), outcome) => self.answer_applied_outcome(request, outcome),
@@ -307,7 +307,7 @@ impl ShardLeader {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
-    /// `apply` refused, speculatively or in the log.
+    /// `apply` refused a command, speculatively or from the log.
     pub(in crate::shard) fn reconsider(
         &mut self,
         origin: Origin,

@@ -147,7 +147,7 @@ impl ShardLeader {
             outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
         }
         (self.applied, self.due) = (position, self.state.next_due());
-        self.post_evidence();
+        self.publish_evidence();
         if !ours {
             // Somebody else's entry: what was applied speculatively to the state before it need not come true.
             self.start_over();
@@ -163,11 +163,11 @@ impl ShardLeader {
     pub(crate) fn install(&mut self, state: ShardState, applied: Position) {
         (self.due, self.state, self.applied) = (state.next_due(), state, applied);
         self.escrow_client = EscrowClient::new(self.context.shard);
-        self.post_evidence();
+        self.publish_evidence();
         self.start_over();
     }
 
-    fn post_evidence(&mut self) {
+    fn publish_evidence(&mut self) {
         self.posting.look(self.context.shard, &self.state, &self.context.learning);
         self.context.inbox.note(&self.state);
     }
@@ -205,12 +205,12 @@ impl ShardLeader {
                 break;
             };
             let begun = Instant::now();
-            let writes = match &work {
-                Work::ShardRequest(request) => request.writes(),
+            let commands = match &work {
+                Work::ShardRequest(request) => request.command_count(),
                 Work::Op(..) | Work::Own(_) => 1,
             };
             self.perform_and_charge(work, leader);
-            self.context.inbox.observe(writes, begun.elapsed());
+            self.context.inbox.observe(commands, begun.elapsed());
         }
         !self.redo.is_empty() || self.context.inbox.waiting() > 0
     }
@@ -261,7 +261,7 @@ impl ShardLeader {
     /// Time has passed.
     pub(crate) fn wake(&mut self) {
         if self.posting.due().is_some_and(|due| due <= Instant::now()) {
-            self.post_evidence();
+            self.publish_evidence();
         }
         if self.leader.is_none() {
             if self.doubted_at().is_some_and(|at| at <= Instant::now()) {

@@ -85,7 +85,7 @@ impl Group {
         self.entries.push_back(Entry { place, through: self.through });
     }
 
-    fn settle(&mut self) {
+    fn trim_to_bounds(&mut self) {
         let next = self.bounds.next.unwrap_or(0);
         while !self.entries.is_empty() && self.live_from() < self.bounds.first {
             self.entries.pop_front();
@@ -152,7 +152,7 @@ impl Index {
         for cut in entry.entries.drain(kept..) {
             entry.through -= u64::from(cut.place.frame_bytes);
         }
-        entry.settle();
+        entry.trim_to_bounds();
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Index {
             entry.entries.clear();
         }
         entry.bounds.purge(first);
-        entry.settle();
+        entry.trim_to_bounds();
     }
 
     pub(super) fn destroy(&mut self, group: GroupId) {

@@ -315,7 +315,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::Closed`] or [`LogError::Failed`].
-    pub async fn settle(&self) -> Result<(), LogError> {
+    pub async fn wait_for_submitted(&self) -> Result<(), LogError> {
         self.enqueue(Op::Barrier).await?.await
     }
 

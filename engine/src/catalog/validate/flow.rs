@@ -73,7 +73,7 @@ impl Authored for DecisionFlow {
         }
     }
 
-    fn settle(tenant: &mut TenantCatalog, key: FlowKey, _before: Option<&Self>, after: Option<&Self>) {
+    fn update_dependents(tenant: &mut TenantCatalog, key: FlowKey, _before: Option<&Self>, after: Option<&Self>) {
         if after.is_none() {
             tenant.flow_versions.remove(&key);
         }

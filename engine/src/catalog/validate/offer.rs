@@ -103,7 +103,7 @@ impl Authored for Offer {
         tenant.index.add_tags(after.map_or(&[], |body| &body.tags));
     }
 
-    fn settle(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
+    fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
         let Some(offer) = after else {
             tenant.caps.remove(&key);
             return;

@@ -59,7 +59,7 @@ impl Authored for ContactPolicy {
         things
     }
 
-    fn settle(tenant: &mut TenantCatalog, key: PolicyKey, _before: Option<&Self>, after: Option<&Self>) {
+    fn update_dependents(tenant: &mut TenantCatalog, key: PolicyKey, _before: Option<&Self>, after: Option<&Self>) {
         match after {
             None => drop(tenant.policy_configs.remove(&key)),
             Some(policy) => {

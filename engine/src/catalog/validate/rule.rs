@@ -62,7 +62,7 @@ impl Authored for QualificationRule {
         }
     }
 
-    fn settle(tenant: &mut TenantCatalog, key: RuleKey, _before: Option<&Self>, after: Option<&Self>) {
+    fn update_dependents(tenant: &mut TenantCatalog, key: RuleKey, _before: Option<&Self>, after: Option<&Self>) {
         match after {
             None => drop(tenant.rule_configs.remove(key)),
             Some(rule) => {

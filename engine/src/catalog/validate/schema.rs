@@ -55,7 +55,7 @@ impl Authored for Schema {
         self.check_enrichments(context, findings);
     }
 
-    fn settle(tenant: &mut TenantCatalog, key: SchemaKey, _before: Option<&Self>, after: Option<&Self>) {
+    fn update_dependents(tenant: &mut TenantCatalog, key: SchemaKey, _before: Option<&Self>, after: Option<&Self>) {
         if after.is_none() {
             tenant.reference.remove(&key);
         }

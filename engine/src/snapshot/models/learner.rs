@@ -22,7 +22,7 @@ impl<'a> RequestFacts<'a> {
         };
         let known = self.models.found(place).known.get_or_init(|| {
             let groups = Groups::of(parting.groups(self).map(|(group, _)| group));
-            Box::new(Known { groups, leaning: self.learned.leanings().of(*key, groups) })
+            Box::new(Known { groups, leaning: self.learned.regressions().of(*key, groups) })
         });
         Some(known)
     }

@@ -511,8 +511,8 @@ async fn a_barrier_waits_for_what_nobody_waits_for_any_more() {
     let log = host.open().await;
     drop(log.submit(A, 1, vec![b"one".to_vec()]).await.unwrap());
     assert_eq!(log.bounds(A), None);
-    log.settle().await.unwrap();
+    log.wait_for_submitted().await.unwrap();
     assert_eq!(log.bounds(A), Some(Bounds { first: 1, next: Some(2) }));
     log.close().await.unwrap();
-    assert_eq!(log.settle().await, Err(LogError::Closed));
+    assert_eq!(log.wait_for_submitted().await, Err(LogError::Closed));
 }
