@@ -54,6 +54,8 @@ struct Waiting {
     calls: usize,
     work_ns: u64,
     bulk: usize,
+    /// The part of `work_ns` that bulk writes take.
+    bulk_ns: u64,
 }
 
 struct Waiter {
@@ -217,7 +219,10 @@ impl ShardInbox {
         let waiter = calls.pop_front().expect("a tenant is listed while it has calls");
         waiting.calls -= 1;
         waiting.work_ns = waiting.work_ns.saturating_sub(waiter.work_ns);
-        waiting.bulk -= usize::from(waiter.bulk);
+        if waiter.bulk {
+            waiting.bulk -= 1;
+            waiting.bulk_ns = waiting.bulk_ns.saturating_sub(waiter.work_ns);
+        }
         if calls.is_empty() {
             waiting.spare = calls;
         } else {
@@ -236,6 +241,8 @@ impl ShardInbox {
         if commands > 0 {
             let each = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX) / commands as u64;
             let before = self.command_ns.load(Ordering::Relaxed);
+            // A thread that was descheduled once must not make the next calls look too costly to admit.
+            let each = each.min(before.max(WORK_NS_START).saturating_mul(4));
             self.command_ns.store(before - before / 16 + each / 16, Ordering::Relaxed);
         }
     }
@@ -255,7 +262,10 @@ impl Waiting {
     fn push(&mut self, tenant: TenantId, waiter: Waiter) {
         self.calls += 1;
         self.work_ns = self.work_ns.saturating_add(waiter.work_ns);
-        self.bulk += usize::from(waiter.bulk);
+        if waiter.bulk {
+            self.bulk += 1;
+            self.bulk_ns = self.bulk_ns.saturating_add(waiter.work_ns);
+        }
         let index = self.by_tenant.iter().position(|(known, _)| *known == tenant).unwrap_or(self.by_tenant.len());
         if index == self.by_tenant.len() {
             self.by_tenant.push_back((tenant, std::mem::take(&mut self.spare)));
@@ -274,8 +284,9 @@ impl Waiting {
             return true;
         }
         let tenants = self.by_tenant.len() + usize::from(mine == 0);
-        let fits = self.work_ns.saturating_add(work_ns) <= SHARD_WORK_NS_MAX / share as u64;
-        // Bulk that was let in alone may be more than the whole estimate: it does not bar requests.
+        // A bulk write that was let in alone may exceed the whole limit. It must not shed the requests behind it.
+        let waiting_ns = if bulk { self.work_ns } else { self.work_ns.saturating_sub(self.bulk_ns) };
+        let fits = waiting_ns.saturating_add(work_ns) <= SHARD_WORK_NS_MAX / share as u64;
         let only_bulk = !bulk && self.calls == self.bulk;
         self.calls < SHARD_WAITING_MAX
             && (!bulk || self.bulk < SHARD_WAITING_MAX / BULK_SHARE_DIVISOR)
@@ -379,7 +390,25 @@ mod tests {
     }
 
     #[test]
-    fn a_door_without_an_actor_refuses_calls_but_keeps_the_clusters_own() {
+    fn a_large_bulk_write_sheds_no_request_behind_it() {
+        let inbox = open_inbox();
+        inbox.command_ns.store(2 * SHARD_WORK_NS_MAX, Ordering::Relaxed);
+        assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 2), 1);
+        inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
+        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 4);
+    }
+
+    #[test]
+    fn one_stall_sheds_nothing_but_lasting_cost_does() {
+        for (samples, expected) in [(1, 64), (100, 1)] {
+            let inbox = open_inbox();
+            (0..samples).for_each(|_| inbox.observe(1, Duration::from_millis(50)));
+            assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 64), expected);
+        }
+    }
+
+    #[test]
+    fn an_inbox_without_an_actor_refuses_calls_but_keeps_the_clusters_own() {
         let inbox = ShardInbox::new();
         assert!(inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_err());
         assert!(inbox.send(TrafficClass::Own, request()).is_ok());
