@@ -31,7 +31,7 @@ use crate::context::request_meters::RouteIndex;
 use crate::forwarding;
 use crate::limits::{
     AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
-    LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
+    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, Pause};
@@ -275,6 +275,7 @@ async fn pass(
     if !route.works_without_lease {
         app.handle.leased(deadline).await?;
     }
+    let (checked_at, checked_under) = (Instant::now(), app.handle.revision());
     let caller = admit(&app, route, &parts.headers)?;
     if parts.headers.len() > parts.headers.keys_len()
         && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
@@ -306,8 +307,9 @@ async fn pass(
             .await
             .map_err(|_late| Problem::Timeout)??,
     };
-    // Once more: while the caller took its time the key may have been revoked.
-    let identity = admit(&app, route, &parts.headers)?;
+    // The key may have been revoked or have expired while the body arrived.
+    let is_fresh = app.handle.revision() == checked_under && checked_at.elapsed() < KEY_CHECK_FRESH;
+    let identity = if is_fresh { caller } else { admit(&app, route, &parts.headers)? };
     let view = tenant_view(&app, &identity)?;
     if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
         && let Some(kind) = crate::auth::access::kind_at(route.path)

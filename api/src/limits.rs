@@ -81,6 +81,8 @@ pub const BULK_BUSY_PAUSE: Duration = Duration::from_millis(BULK_RETRY_AFTER_MS)
 pub const JSON_DEPTH_MAX: usize = 32;
 /// Time an ordinary request may take, unless configured.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_000);
+/// A call whose body arrives within this time, under the same catalogue, has its key checked only once.
+pub const KEY_CHECK_FRESH: Duration = Duration::from_micros(200);
 /// Timeout multiplier for catalogue changes. An exclusion waits for the lease of a stopped node, and for an election if that node led the catalogue.
 pub const AUTHOR_PATIENCE: u32 = 3;
 /// Most times that a call is passed from node to node: to the one that leads, or to one that knows it.
