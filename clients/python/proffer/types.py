@@ -1017,6 +1017,7 @@ class PutProfile(TypedDict, closed=True):
 
 
 class Quotas(TypedDict):
+    callsPerSecond: int
     catalogBytes: int
     decisionKeyBytes: int
     decisionKeySeconds: int
@@ -1030,9 +1031,11 @@ class Quotas(TypedDict):
     profileBytes: int
     profiles: int
     tags: int
+    throttled: bool
 
 
 class QuotasUpdate(TypedDict, closed=True):
+    callsPerSecond: NotRequired[int | None]
     catalogBytes: NotRequired[int | None]
     decisionKeyBytes: NotRequired[int | None]
     decisionKeySeconds: NotRequired[int | None]
@@ -1046,6 +1049,7 @@ class QuotasUpdate(TypedDict, closed=True):
     profileBytes: NotRequired[int | None]
     profiles: NotRequired[int | None]
     tags: NotRequired[int | None]
+    throttled: NotRequired[bool | None]
 
 
 class Reaction(TypedDict):

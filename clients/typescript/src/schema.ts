@@ -3278,6 +3278,7 @@ export interface components {
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         Quotas: {
+            callsPerSecond: number;
             catalogBytes: number;
             decisionKeyBytes: number;
             decisionKeySeconds: number;
@@ -3291,8 +3292,10 @@ export interface components {
             profileBytes: number;
             profiles: number;
             tags: number;
+            throttled: boolean;
         };
         QuotasUpdate: {
+            callsPerSecond?: number | null;
             catalogBytes?: number | null;
             decisionKeyBytes?: number | null;
             decisionKeySeconds?: number | null;
@@ -3306,6 +3309,7 @@ export interface components {
             profileBytes?: number | null;
             profiles?: number | null;
             tags?: number | null;
+            throttled?: boolean | null;
         };
         RankingScores: {
             boost: number;
