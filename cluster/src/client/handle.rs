@@ -298,15 +298,10 @@ impl Handle {
             Some(throttle) => Some(throttle.acquire_within(Work::Edit, deadline).await?),
             None => None,
         };
-        match self
-            .inner
-            .leader_client
-            .meta(ToMeta::Change(commands), deadline.min(Instant::now() + PART_TIMEOUT))
-            .await?
-        {
-            Answer::Changed(changed) => Ok(changed.into_iter().map(|changed| changed.map_err(Error::from))),
-            _ => Err(Error::Unknown),
-        }
+        let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
+        let answer = self.inner.leader_client.meta(ToMeta::Change(commands), deadline).await?;
+        let Answer::Changed(changed) = answer else { return Err(Error::Unknown) };
+        Ok(changed.into_iter().map(|changed| changed.map_err(Error::from)))
     }
 
     /// Waits until revision `revision` is in force here.
