@@ -74,19 +74,19 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
 pub(crate) fn cluster_routes(routes: Routes) -> Routes {
     let done = |path, summary| route("POST", path, OPERATE).says(summary).tells::<cluster::Done>();
     let routes = routes
-.on(
+        .on(
             route("GET", "/cluster/status", MONITOR)
                 .says("The nodes, and how many may be lost")
                 .tells::<cluster::Status>(),
             cluster::status,
         )
-.on(
+        .on(
             route("GET", "/cluster/shards", MONITOR)
                 .says("Where shards lie, and who leads them")
                 .tells::<cluster::Shards>(),
             cluster::shards,
         )
-.on(
+        .on(
             route("GET", "/cluster/locate", OPERATE)
                 .says("Where a customer lies")
                 .query(&["customerId"])
@@ -94,46 +94,51 @@ pub(crate) fn cluster_routes(routes: Routes) -> Routes {
                 .tells::<cluster::Location<'_>>(),
             cluster::locate,
         )
-.on(
+        .on(
             route("GET", "/cluster/backup", OPERATE)
                 .says("Everything that the cluster holds, as one file")
                 .answers(&[200], Content::File),
             backup::take,
         )
-.on(bulk("GET", "/cluster/erasures", OPERATE).says("Erased customers, as hashes: a restore leaves them out").tells::<Erasures>(), backup::erasures)
-.on(
+        .on(
+            bulk("GET", "/cluster/erasures", OPERATE)
+                .says("Erased customers, as hashes: a restore leaves them out")
+                .tells::<Erasures>(),
+            backup::erasures,
+        )
+        .on(
             bulk("GET", "/cluster/doctor", OPERATE)
-                .says("Whether the cluster is well: compares replicas, looks at clocks, disks and units that nobody can take")
+                .says("Checks the cluster: replicas, clocks, disks, memory and stranded units")
                 .tells::<doctor::Diagnosis>(),
             doctor::diagnose,
         )
-.on(done("/cluster/nodes/{node}/drain", "Moves everything off a node"), cluster::drain)
-.on(done("/cluster/nodes/{node}/undrain", "Lets it have something again"), cluster::undrain)
-.on(
+        .on(done("/cluster/nodes/{node}/drain", "Moves everything off a node"), cluster::drain)
+        .on(done("/cluster/nodes/{node}/undrain", "Lets it have something again"), cluster::undrain)
+        .on(
             done("/cluster/nodes/{node}/remove", "Removes a node for good")
                 .takes(Takes::Options(cluster::Remove::shape)),
             cluster::remove,
         )
-.on(
+        .on(
             done("/cluster/shards/{shard}/transfer", "Hands a shard's leadership to a node")
                 .takes(Takes::Whole(cluster::Transfer::shape)),
             cluster::transfer,
         )
-.on(
+        .on(
             done("/cluster/shards/{shard}/recover", "Begins a shard anew whose majority is lost for good")
                 .takes(Takes::Options(cluster::Recover::shape)),
             cluster::recover,
         )
-.on(done("/cluster/rebalance", "Levels replicas and leaderships now"), cluster::rebalance)
-.on(route("GET", "/cluster/tenants", OPERATE).says("The tenants").tells::<tenants::List>(), tenants::list)
-.on(
+        .on(done("/cluster/rebalance", "Levels replicas and leaderships now"), cluster::rebalance)
+        .on(route("GET", "/cluster/tenants", OPERATE).says("The tenants").tells::<tenants::List>(), tenants::list)
+        .on(
             write("POST", "/cluster/tenants", OPERATE)
                 .says("Makes a tenant")
                 .takes(Takes::Whole(tenants::Create::shape))
                 .answers(&[201], Content::Json(schema_of::<tenants::Created<'_>>)),
             tenants::create,
         )
-.on(
+        .on(
             write("POST", "/cluster/tenants/{tenant}/api-keys", OPERATE)
                 .says("Makes an operator's key, or the first administrator's of a tenant, and tells it, once")
                 .takes(Takes::Whole(api_keys::Create::shape))
