@@ -70,7 +70,8 @@ impl ShardOp {
                 return Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())));
             }
             ShardOp::Merge(merge) => {
-                return matches!(merge.step, MergeStep::Expect { .. }).then_some((&merge.tenant, Priority::Data));
+                let begins = matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Seal { .. });
+                return begins.then_some((&merge.tenant, Priority::Data));
             }
             ShardOp::ListErasures { tenant, .. } => return Some((tenant, Priority::Traffic)),
             ShardOp::Take(take) => return Some((&take.tenant, Priority::Traffic)),

@@ -102,6 +102,24 @@ async fn a_rule_does_not_read_the_attribute_that_took_over_a_number() {
 }
 
 #[tokio::test]
+async fn merges_of_unknown_ids_stop_at_the_quota_of_profiles() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ann", json!({"segments": ["vip"]})).await;
+    shop.set_quotas(json!({"profiles": 4})).await;
+    let mut merged = 0;
+    for number in 0..12 {
+        let reply = shop.attempt(ADMIN, "POST", "profiles/ann/merge", json!({"from": format!("guest{number}")})).await;
+        if reply.status == 200 {
+            merged += 1;
+        } else {
+            assert_refused(&reply, 409, "profiles");
+        }
+    }
+    assert_eq!(merged, 3);
+    assert_eq!(shop.get("profiles/ann").await["segments"], json!(["vip"]));
+}
+
+#[tokio::test]
 async fn an_import_stops_at_the_quota_of_profiles() {
     let shop = Shop::open().await;
     shop.set_quotas(json!({"profiles": 10})).await;
