@@ -110,6 +110,11 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role]) -> HandlerResult {
     let body: Create = typed(&ctx.json()?)?;
     check_rights(ctx, &body.roles)?;
+    if allows(MONITOR, &body.roles) && tenant != ctx.tenant() {
+        // In another tenant, no operator could list or revoke it.
+        let message = format!("make keys with the role operator or monitor in your own tenant, {}", ctx.tenant());
+        return Err(Problem::Forbidden(message).into());
+    }
     if let Some(role) = body.roles.iter().find(|role| !allowed.contains(role)) {
         let message =
             format!("the tenant {tenant} has an administrator, who makes its keys with the role {}", role.as_str());

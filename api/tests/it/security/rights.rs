@@ -12,6 +12,17 @@ use crate::real_cases::Shop;
 const EDITOR: &str = "editor-key";
 
 #[tokio::test]
+async fn an_operator_hides_no_key_of_the_cluster_in_another_tenant() {
+    let shop = Shop::open().await;
+    shop.neighbour().await;
+    for role in ["operator", "monitor"] {
+        let body = json!({"name": "hidden", "roles": [role]});
+        let path = "/cluster/tenants/other/api-keys";
+        assert_refused(&shop.node.call_with("operator-key", "POST", path, &body.to_string()).await, 403, "own tenant");
+    }
+}
+
+#[tokio::test]
 async fn only_a_customer_reader_gets_answers_that_depend_on_a_profile() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"age": 41}})).await;
