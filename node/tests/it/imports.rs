@@ -186,3 +186,30 @@ async fn the_later_row_of_a_customer_wins_across_calls() {
     shop.import("profiles.csv", &format!("customerId,n\n{rows}")).expect("they are valid");
     assert_eq!(shop.profile("ann").await["attributes"]["n"], 2_500);
 }
+
+#[tokio::test]
+async fn an_older_sheet_lifts_no_emergency_exclusion() {
+    let (shop, sheet) = (Shop::start(), "name,priority,emergencyExcluded\nWine,70,FALSE\n");
+    shop.import("offers.csv", sheet).unwrap();
+    let client = shop.node.client();
+    client.call(reqwest::Method::PUT, "/api/v1/offers/Wine", &json!({"emergencyExcluded": true})).await.unwrap();
+    for arguments in ["offers.csv", "offers.csv --replace"] {
+        let said = shop.import(arguments, sheet).unwrap();
+        assert!(said.contains("stays excluded"), "{said}");
+        assert_eq!(client.get("/offers/Wine").await.unwrap()["emergencyExcluded"], true);
+    }
+}
+
+#[tokio::test]
+async fn a_column_of_a_policy_leaves_its_other_settings() {
+    let shop = Shop::start();
+    let config = json!({"maxPerDay": 1, "maxPerWeek": 2, "window": "rolling"});
+    let policy = json!({"name": "Few", "ruleType": "frequency_cap", "config": config});
+    shop.node.client().post("/contact-policies", &policy).await.unwrap();
+    shop.import("contact-policies.csv", "name,config.maxPerWeek\nFew,3\n").unwrap();
+    let config = &shop.node.client().get("/contact-policies/Few").await.unwrap()["config"];
+    assert_eq!(
+        [&config["maxPerDay"], &config["maxPerWeek"], &config["window"]],
+        [&json!(1), &json!(3), &json!("rolling")]
+    );
+}

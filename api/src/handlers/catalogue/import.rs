@@ -464,23 +464,32 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// Returns the members that a line sets. The objects of an offer are merged: a new `schedule.endDate` keeps `schedule.startDate`.
-    fn patch_of(&self, kind: EntityKind, id: &str, line: &Line) -> Value {
-        let Some(offer) = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer) else {
-            return line.value.clone();
+    /// Returns the members that a line sets.
+    ///
+    /// The objects of an offer or a contact policy are merged: a new `schedule.endDate` keeps `schedule.startDate`.
+    /// An emergency exclusion is never lifted: the file may be older than the exclusion.
+    fn patch_of(&self, kind: EntityKind, id: &str, line: &Line, warnings: &mut BTreeSet<String>) -> Value {
+        let offer = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer);
+        let policy = self.tenant().policies().by_id(id).filter(|policy| {
+            let rule_type = line.members().get("ruleType").and_then(Value::as_text);
+            kind == EntityKind::Policy && rule_type.is_none_or(|word| word == policy.body.rule_type.as_str())
+        });
+        let stored = offer.map(|offer| offer.body.write()).or_else(|| policy.map(|policy| policy.body.write()));
+        let stored = stored.as_ref().and_then(Value::as_map).filter(|_| !self.replace);
+        let lifts = |name: &str, value: &Value| {
+            offer.is_some() && name == "emergencyExcluded" && matches!(value, Value::Bool(false) | Value::Null)
         };
-        // The write may come minutes later. A line that repeats "not excluded" must not lift an exclusion made meanwhile.
-        let is_news = |name: &str, value: &Value| {
-            name != "emergencyExcluded"
-                || offer.body.emergency_excluded
-                || !matches!(value, Value::Bool(false) | Value::Null)
-        };
-        let stored = (!self.replace).then(|| offer.body.write());
-        let merged = |name: &str, patch: &Value| match stored.as_ref().and_then(Value::as_map) {
+        if let Some(offer) = offer.filter(|offer| offer.body.emergency_excluded)
+            && line.members().iter().any(|(name, value)| lifts(name, value))
+        {
+            warnings
+                .insert(format!("the offer {:?} stays excluded in an emergency; only PUT lifts that", offer.body.name));
+        }
+        let merged = |name: &str, patch: &Value| match stored {
             Some(stored) => stored.get(name).unwrap_or(&Value::Null).merge_patch(patch),
             None => patch.clone(),
         };
-        let members = line.members().iter().filter(|(name, value)| is_news(name, value));
+        let members = line.members().iter().filter(|(name, value)| !lifts(name, value));
         Value::map(members.map(|(name, patch)| (name, merged(name, patch))))
     }
 
@@ -514,7 +523,9 @@ impl<'a> Trial<'a> {
                 continue;
             }
             let op = match existing {
-                Some(id) => Op::Update { kind, patch: self.patch_of(kind, &id, &line), id, expected: None },
+                Some(id) => {
+                    Op::Update { kind, patch: self.patch_of(kind, &id, &line, &mut tried.warnings), id, expected: None }
+                }
                 None => {
                     tried.created += 1;
                     let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);
