@@ -213,3 +213,15 @@ async fn a_column_of_a_policy_leaves_its_other_settings() {
         [&json!(1), &json!(3), &json!("rolling")]
     );
 }
+
+#[tokio::test]
+async fn lines_beyond_a_quota_keep_no_later_line_out() {
+    let shop = Shop::start();
+    shop.import("profiles.csv", "customerId,age\nann,1\n").unwrap();
+    let quotas = json!({"profiles": 0});
+    shop.node.client().call(reqwest::Method::PUT, "/cluster/tenants/default/quotas", &quotas).await.unwrap();
+    let strangers: String = (0..250).map(|number| format!("c{number},2\n")).collect();
+    shop.import("profiles.csv --rejected bad.csv", &format!("customerId,age\n{strangers}ann,2\n")).unwrap();
+    assert!(shop.read("bad.csv") == format!("customerId,age\n{strangers}"));
+    assert_eq!(shop.profile("ann").await["attributes"]["age"], 2);
+}

@@ -130,23 +130,28 @@ impl<'a> Upload<'a> {
             }
             let Some((call, sent, chunk)) = calls.pop_front() else { return Ok(good) };
             self.add_unreadable(part, &chunk);
-            let (answer, count) = (call.await?, sent.1.len());
-            let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
-            let applied = problem.and_then(|problem| problem.problem["applied"].as_u64());
-            let refused = self.record(answer, &[sent])?;
-            if pass == Pass::Check && self.faults.is_exhaustive && refused >= BAD_LINES_MAX {
+            let (refused, mut is_rest_written) = self.record_chunk(call.await?, sent)?;
+            if refused >= BAD_LINES_MAX && (pass == Pass::Write || self.faults.is_exhaustive) {
                 // The node lists every bad line of a call this small.
+                is_rest_written = true;
                 for piece in chunk.chunks(BAD_LINES_MAX) {
                     let (call, sent) = self.prepare(part, piece, pass);
-                    self.record(call.await, &[sent])?;
+                    is_rest_written &= self.record_chunk(call.await, sent)?.1;
                 }
             }
             self.faults.print(self.input);
             // Only a shard knows of some faults, such as a merged id. They must not keep the rest of the file out.
-            let is_rest_written = refused == 0 || applied == Some((count - refused) as u64);
             ensure!(pass == Pass::Check || is_rest_written, "the node refused lines that had passed the check");
             good += chunk.iter().filter(|line| !self.faults.is_bad(part, line.number)).count();
         }
+    }
+
+    /// Notes the answer to one call. Returns the number of refused lines, and whether all others were written.
+    fn record_chunk(&mut self, answer: anyhow::Result<Value>, sent: Sent) -> anyhow::Result<(usize, bool)> {
+        let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
+        let (applied, count) = (problem.and_then(|problem| problem.problem["applied"].as_u64()), sent.1.len());
+        let refused = self.record(answer, &[sent])?;
+        Ok((refused, refused == 0 || applied == Some((count - refused) as u64)))
     }
 
     /// Returns the call that sends the good lines as NDJSON.
