@@ -79,8 +79,11 @@ impl BatchSpec {
             (false, true) => (&recommend::DECISIONS, Slots::Activities),
             (false, false) => (&recommend::RECOMMEND, Slots::Placements),
         };
-        if !access::allows(route.access, &ctx.identity.roles) {
-            let message = format!("the key may not call {}, which this does for each customer", route.path);
+        if let access::Access::Roles(roles) = route.access
+            && !access::allows(route.access, &ctx.identity.roles)
+        {
+            let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
+            let message = format!("this calls {} for each customer, which needs one of the roles: {roles}", route.path);
             return Err(Problem::Forbidden(message));
         }
         let copies = dry_run || request.get("explain") == Some(&Value::Bool(true));
