@@ -1388,7 +1388,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Whether the cluster is well: compares replicas, looks at clocks, disks and units that nobody can take */
+        /** Checks the cluster: replicas, clocks, disks, memory and stranded units */
         get: operations["getClusterDoctor"];
         put?: never;
         post?: never;
@@ -7160,7 +7160,9 @@ export interface operations {
     deleteProfilesCustomerIdOptOuts: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                "Idempotency-Key"?: string;
+            };
             path: {
                 customerId: string;
             };

@@ -67,7 +67,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         )
         .on(
             customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL, RetryPolicy::Harmless)
-                .says("Forgets what a customer opted out of"),
+                .says("Forgets what a customer opted out of")
+                .keyed(),
             preferences::clear,
         )
         .on(

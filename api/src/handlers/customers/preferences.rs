@@ -16,7 +16,7 @@ use proffer_engine::value::Value;
 use crate::auth::access::{self, CHANNEL, RetryPolicy, Route};
 use crate::context::handler_error::HandlerResult;
 use crate::context::request::{RequestContext, typed};
-use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_out, patch_and_read};
+use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_out, patch_and_read, patch_once};
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
 use crate::response::{json, no_content};
@@ -56,7 +56,7 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `DELETE …/opt-outs`: lifts all of them.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
-    ctx.handle().patch_profile(ctx.tenant(), &customer(&ctx)?, patch, ctx.deadline).await?;
+    patch_once(&ctx, &customer(&ctx)?, patch, || Ok(Value::Null)).await?;
     Ok(no_content())
 }
 

@@ -152,19 +152,30 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &describe(&ctx, &customer, &profile)))
 }
 
-/// Applies a patch, once for each idempotency key, and returns the profile.
-pub(super) async fn patch_and_read(
+/// Applies a patch once for each idempotency key. A retry must bring the same `body`.
+pub(super) async fn patch_once(
     ctx: &RequestContext,
     customer: &CustomerId,
     mut patch: ProfilePatch,
-) -> Result<ProfileView, HandlerError> {
+    body: impl FnOnce() -> Result<Value, Problem>,
+) -> Result<(), HandlerError> {
     if let Some(key) = idempotency::header(&ctx.headers)? {
-        let call = idempotency::call_key("patch", key, &ctx.json()?);
+        let call = idempotency::call_key("patch", key, &body()?);
         let CallKey { key, body } = ctx.table_key_of(&CustomerId::new(ctx.param("customerId")), call);
         patch.idempotency =
             Some(Idempotency { key, body, until: ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms()) });
     }
     ctx.handle().patch_profile(ctx.tenant(), customer, patch, ctx.deadline).await?;
+    Ok(())
+}
+
+/// Applies the patch in the request's body once for each idempotency key, and returns the profile.
+pub(super) async fn patch_and_read(
+    ctx: &RequestContext,
+    customer: &CustomerId,
+    patch: ProfilePatch,
+) -> Result<ProfileView, HandlerError> {
+    patch_once(ctx, customer, patch, || ctx.json()).await?;
     let read =
         ctx.handle().get_profile(ctx.tenant(), customer, ctx.deadline).await.map_err(|error| Problem::Unavailable {
             message: format!("the change is written, and the profile cannot be read now: {error}"),

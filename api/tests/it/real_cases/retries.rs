@@ -143,3 +143,17 @@ async fn a_retry_does_not_put_an_offer_on_its_page_twice() {
     assert_eq!(names(&shop.post("recommend", slot.clone()).await), ["A"]);
     assert_eq!(names(&keyed(&shop, "POST", "recommend", &slot).await.json()), NOTHING);
 }
+
+#[tokio::test]
+async fn a_late_retry_of_lifting_all_opt_outs_lifts_no_later_one() {
+    let shop = Shop::open().await;
+    let lift = async || {
+        let request = Request::delete("/api/v1/profiles/ann/opt-outs").header("X-API-Key", key_of(Role::Admin));
+        let request = request.header("Idempotency-Key", "lift").body(Body::empty()).unwrap();
+        assert_eq!(shop.node.send(request).await.status, 204);
+    };
+    lift().await;
+    shop.put("profiles/ann/preferences", json!({"optOuts": [{"scope": "all"}]})).await;
+    lift().await;
+    assert_eq!(shop.recommend("ann").await["count"], 0);
+}
