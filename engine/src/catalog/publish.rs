@@ -292,12 +292,23 @@ fn append(
     Ok(Changed { id: row.id.clone(), kind: Some(EntityKind::Flow), also: Vec::new(), new_caps: Vec::new(), effect })
 }
 
+/// Counts the `regex` conditions of a draft before any is compiled.
+fn count_patterns(value: &Value) -> usize {
+    let members = value.as_map().into_iter().flat_map(|members| members.values());
+    let is_pattern = value.as_map().and_then(|members| members.get("operator")?.as_text()) == Some("regex");
+    usize::from(is_pattern) + members.chain(value.as_list().unwrap_or_default()).map(count_patterns).sum::<usize>()
+}
+
 /// Checks a whole draft; every fault at once. The config is returned when it can be read, with references as ids.
 fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let Some(members) = draft.as_map() else {
         faults.add("there is no draft to publish");
         return None;
     };
+    if count_patterns(draft) > limits::FLOW_PATTERNS_MAX {
+        faults.add_at("nodes", format!("must have at most {} regex conditions", limits::FLOW_PATTERNS_MAX));
+        return None;
+    }
     refuse_unknown(members, &["version", "flowConfig", "nodes"], faults);
     let version = members.get("version").and_then(Value::as_number);
     if version != Some(2.0) {

@@ -1,7 +1,8 @@
 //! Regular expressions of filters. Matching takes time linear in the text, whatever the pattern.
 
 use regex::{Regex, RegexBuilder};
-use regex_syntax::hir::{Hir, HirKind};
+use regex_syntax::ast::{self, Ast, ClassSetItem, Flag, GroupKind};
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::compare::any_value;
 use crate::value::Value;
@@ -10,6 +11,77 @@ use crate::value::Value;
 const COMPILED_BYTES_MAX: usize = 256 * 1_024;
 /// Bytes that its automaton may cache while matching.
 const CACHE_BYTES_MAX: usize = 256 * 1_024;
+
+/// Characters that the classes of a pattern which ignores case may hold. Compiling looks up the cases of each. `[\w.]` has about 145,000.
+const FOLDED_CHARACTERS_MAX: u32 = 300_000;
+
+/// Counts the characters whose cases a compile would look up.
+struct Folding<'a> {
+    pattern: &'a str,
+    ignores_case: bool,
+    characters: u32,
+}
+
+impl Folding<'_> {
+    /// Adds the characters of one item of a class. Parsed alone, it has no flags, so nothing is folded here.
+    fn add(&mut self, span: &ast::Span) {
+        if self.characters > FOLDED_CHARACTERS_MAX {
+            return;
+        }
+        let item = regex_syntax::parse(&format!("[{}]", &self.pattern[span.start.offset..span.end.offset]));
+        let Ok(item) = item else { return self.add_all() };
+        if let HirKind::Class(Class::Unicode(class)) = item.kind() {
+            self.characters +=
+                class.iter().map(|range| u32::from(range.end()) - u32::from(range.start()) + 1).sum::<u32>();
+        }
+    }
+
+    /// A negated class is folded before it is negated, so its own size says nothing.
+    fn add_unicode(&mut self, class: &ast::ClassUnicode) {
+        if class.is_negated() { self.add_all() } else { self.add(&class.span) }
+    }
+
+    fn add_all(&mut self) {
+        self.characters = self.characters.saturating_add(char::MAX.into());
+    }
+}
+
+impl ast::Visitor for Folding<'_> {
+    type Output = bool;
+    type Err = std::convert::Infallible;
+
+    /// Returns true if there are too many.
+    fn finish(self) -> Result<bool, Self::Err> {
+        Ok(self.ignores_case && self.characters > FOLDED_CHARACTERS_MAX)
+    }
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), Self::Err> {
+        let ignores_case = |flags: &ast::Flags| flags.flag_state(Flag::CaseInsensitive) == Some(true);
+        if let Ast::Flags(set) = node {
+            self.ignores_case |= ignores_case(&set.flags);
+        } else if let Ast::Group(group) = node
+            && let GroupKind::NonCapturing(flags) = &group.kind
+        {
+            self.ignores_case |= ignores_case(flags);
+        } else if let Ast::ClassUnicode(class) = node {
+            self.add_unicode(class);
+        }
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Self::Err> {
+        match item {
+            ClassSetItem::Empty(_) | ClassSetItem::Literal(_) | ClassSetItem::Union(_) => {}
+            ClassSetItem::Range(range) => {
+                let span = u32::from(range.end.c).saturating_sub(range.start.c.into());
+                self.characters = self.characters.saturating_add(span);
+            }
+            ClassSetItem::Unicode(class) => self.add_unicode(class),
+            ClassSetItem::Ascii(_) | ClassSetItem::Perl(_) | ClassSetItem::Bracketed(_) => self.add(item.span()),
+        }
+        Ok(())
+    }
+}
 
 /// A compiled regular expression; equal if its text is.
 #[derive(Clone, Debug)]
@@ -38,6 +110,10 @@ impl Pattern {
     /// # Errors
     /// Why it is no pattern, or that it would be too large.
     pub fn new(text: &str) -> Result<Self, String> {
+        let folding = Folding { pattern: text, ignores_case: false, characters: 0 };
+        if ast::parse::Parser::new().parse(text).is_ok_and(|tree| ast::visit(&tree, folding) == Ok(true)) {
+            return Err("has too large classes to ignore case: use smaller ones, or match case".to_owned());
+        }
         let built = RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(CACHE_BYTES_MAX).build();
         let positions = || regex_syntax::parse(text).map_or(u64::MAX, |hir| count_positions(&hir));
         built.map(|regex| Pattern { regex, positions: positions() }).map_err(|error| {
@@ -86,6 +162,16 @@ mod tests {
         assert_eq!(Pattern::new("(").unwrap_err(), "is no regular expression: unclosed group");
         assert!(Pattern::new(r"(a)\1").unwrap_err().contains("backreferences"));
         assert!(Pattern::new(r"(\w{1000}){1000}").unwrap_err().contains("too large"));
+    }
+
+    #[test]
+    fn only_small_classes_ignore_case() {
+        for small in [r"(?i)^[\w.-]+@[^@]+\.(de|com)$", r"(?i)\p{Greek}+.\w\S", r"\p{L}\p{L}\p{L}"] {
+            assert!(!Pattern::new(small).is_err_and(|why| why.contains("ignore case")), "{small}");
+        }
+        for large in [r"(?i)\p{L}\p{L}\p{L}", r"a(?i:[\s\S])", r"(?i)[a[^b]]", r"(?i)[a-\x{60000}]", r"(?i)\PL"] {
+            assert!(Pattern::new(large).unwrap_err().contains("ignore case"), "{large}");
+        }
     }
 
     #[test]

@@ -109,3 +109,20 @@ async fn long_decisions_that_race_outside_the_turn_keep_caps_exactly() {
         assert_eq!(answers.iter().filter(|answer| names(answer)[0] == "A").count(), 3, "{scope}");
     }
 }
+
+#[tokio::test]
+async fn a_flow_has_few_regular_expressions() {
+    let shop = Shop::open().await;
+    for (count, status) in [(16, 200), (17, 400)] {
+        let conditions = vec![json!({"field": "name", "operator": "regex", "value": "a"}); count];
+        let nodes = json!([
+            {"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}},
+            {"id": "few", "type": "filter", "phase": 1, "position": 1, "config": {"conditions": conditions}},
+        ]);
+        let key = format!("f{count}");
+        shop.post("decision-flows", json!({"key": key, "name": key, "draftConfig": {"version": 2, "nodes": nodes}}))
+            .await;
+        let reply = shop.attempt(ADMIN, "POST", &format!("decision-flows/{key}/publish"), json!({})).await;
+        assert_eq!(reply.status, status, "{}", reply.json());
+    }
+}
