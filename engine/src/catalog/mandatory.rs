@@ -12,6 +12,7 @@ use crate::keys::OfferKey;
 use crate::model::activity::Activity;
 use crate::model::collection::Collection;
 use crate::model::creative::Creative;
+use crate::model::flow::Node;
 use crate::model::offer::Offer;
 use crate::model::policy::{ContactPolicy, PolicyType};
 use crate::model::rule::{Scope, ScopeKind};
@@ -193,9 +194,13 @@ impl<'a> Protected<'a> {
             .any(|row| row.body.rule_type == PolicyType::MetricCondition && self.obeys(&row.body))
     }
 
+    /// Returns true if placeholders, computed fields or a flow's properties bring values into its answer.
     fn is_personalised(self) -> bool {
         let category = self.offer.body.category_id.as_ref().and_then(|id| self.tenant.categories.by_id(&id.0));
         self.creatives().any(|creative| !creative.names_read().is_empty())
             || category.is_some_and(|row| row.body.custom_fields.iter().any(|field| field.formula.is_some()))
+            || self.tenant.flows.iter().filter_map(|flow| self.tenant.current_version(flow.key)).any(|version| {
+                version.config.all_nodes().iter().any(|node| matches!(node.node, Node::SetProperties(_)))
+            })
     }
 }

@@ -149,3 +149,16 @@ async fn a_recommendation_id_tells_neither_tenant_nor_customer() {
         assert!(!bytes.windows(secret.len()).any(|part| part == secret));
     }
 }
+
+#[tokio::test]
+async fn shared_rows_are_protected_when_a_flow_sets_properties() {
+    let shop = Shop::open().await;
+    let fields = json!([{"name": "id", "dataType": "text", "isUnique": true}]);
+    shop.post("schemas", json!({"name": "stores", "entityType": "reference", "fields": fields})).await;
+    with_notice(&shop).await;
+    let write = async || shop.attempt(EDITOR, "POST", "schemas/stores/rows", json!({"id": "north"})).await;
+    assert_eq!(write().await.status, 200);
+    let node = json!({"id": "p", "type": "set_properties", "phase": 3, "position": 1, "config": {"set": {"a": "1"}}});
+    shop.flow(json!([node]), json!({})).await;
+    assert_refused(&write().await, 403, "mandatory offer");
+}
