@@ -264,6 +264,13 @@ pub fn allows(access: Access, roles: &[Role]) -> bool {
     }
 }
 
+/// Refuses an import of profiles or their rows by a caller who may not read customers.
+/// A refused line tells of the stored profile: its size, or the id it was merged into.
+pub(crate) fn check_imports_customers(roles: &[Role]) -> Result<(), Problem> {
+    let message = "importing customers' data needs the role customer-reader too";
+    check_reads_customers(roles).map_err(|_forbidden| Problem::Forbidden(message.to_owned()))
+}
+
 /// Refuses a caller who may not read customers.
 pub(crate) fn check_reads_customers(roles: &[Role]) -> Result<(), Problem> {
     if allows(CUSTOMERS, roles) {

@@ -14,7 +14,7 @@ use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
-use crate::auth::access::{Access, allows};
+use crate::auth::access::{Access, allows, check_imports_customers};
 use crate::context::handler_error::HandlerResult;
 use crate::context::request::{Accepted, RequestContext};
 use crate::handlers::catalogue::matching::{Spellings, existing};
@@ -158,9 +158,13 @@ pub async fn import_catalogue(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
-    let is_authored = |kind: &Kind| matches!(kind, Kind::Entity(_));
-    if kinds.into_iter().any(is_authored) && !allows(AUTHORS, &ctx.identity.roles) {
-        return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
+    for kind in kinds {
+        if matches!(kind, Kind::Entity(_)) && !allows(AUTHORS, &ctx.identity.roles) {
+            return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
+        }
+        if *kind == Kind::Profiles {
+            check_imports_customers(&ctx.identity.roles)?;
+        }
     }
     Ok(())
 }

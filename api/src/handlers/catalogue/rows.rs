@@ -13,7 +13,7 @@ use proffer_engine::model::schema::{Schema, SchemaEntity};
 use proffer_engine::profile::apply::are_values_storable;
 use proffer_engine::value::{Members, Value};
 
-use crate::auth::access::{Access, allows};
+use crate::auth::access::{Access, allows, check_imports_customers};
 use crate::context::handler_error::HandlerResult;
 use crate::context::request::{Accepted, RequestContext};
 use crate::gate::wait_everywhere;
@@ -114,6 +114,9 @@ pub fn schema(
     let schema = find(catalog, id)?;
     if schema.body.entity_type == SchemaEntity::Reference && !allows(AUTHORS, &ctx.identity.roles) {
         return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
+    }
+    if schema.body.entity_type != SchemaEntity::Reference {
+        check_imports_customers(&ctx.identity.roles)?;
     }
     Ok(schema)
 }

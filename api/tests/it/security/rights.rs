@@ -162,3 +162,13 @@ async fn shared_rows_are_protected_when_a_flow_sets_properties() {
     shop.flow(json!([node]), json!({})).await;
     assert_refused(&write().await, 403, "mandatory offer");
 }
+
+#[tokio::test]
+async fn an_editor_cannot_probe_profiles_by_importing_them() {
+    let shop = Shop::open().await;
+    let line = json!({"customerId": "ann", "addSegments": ["vip"]});
+    for (path, body) in [("import/profiles", line.clone()), ("import", json!({"profiles": [line]}))] {
+        assert_refused(&shop.attempt(EDITOR, "POST", path, body).await, 403, "customer-reader");
+    }
+    assert_eq!(shop.attempt(EDITOR, "POST", "import/opt-outs", json!({"customerId": "ann"})).await.status, 200);
+}
