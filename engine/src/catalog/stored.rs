@@ -243,7 +243,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .chain(tenant.models.iter().cloned().map(Record::Model))
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
         .chain(std::iter::once(Record::Trail(tenant.trail.count, tenant.trail.head)))
-        .chain(tenant.trail.entries.iter().cloned().map(Record::Noted))
+        .chain(tenant.trail.after(0).map(Record::Noted))
         .chain(tenant.history.records())
 }
 

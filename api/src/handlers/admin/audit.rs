@@ -28,7 +28,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
     let entries: Vec<_> = catalog.trail().after(after).take(limit as usize).collect();
     let last = entries.last().map(|entry| entry.number).filter(|last| *last < catalog.trail().head().0);
-    let items = entries.into_iter().map(|entry| AuditEntry::from(&**entry)).collect();
+    let items = entries.into_iter().map(|entry| AuditEntry::from(&*entry)).collect();
     let page = AuditPage { items, next_cursor: last.map(|last| last.to_string()) };
     Ok(json(StatusCode::OK, &Json(&page.write())))
 }
