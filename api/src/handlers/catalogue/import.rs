@@ -8,7 +8,6 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
 use proffer_engine::fields::fault::{Fault, Faults};
-use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::profile::patch::ProfilePatch;
@@ -18,6 +17,7 @@ use crate::auth::access::{Access, allows, check_imports_customers};
 use crate::context::handler_error::HandlerResult;
 use crate::context::request::{Accepted, RequestContext};
 use crate::handlers::catalogue::matching::{Spellings, existing};
+use crate::handlers::catalogue::patch::patch_of;
 use crate::handlers::catalogue::rows;
 use crate::handlers::customers::preferences;
 use crate::handlers::customers::profiles::{self, Replaces};
@@ -468,35 +468,6 @@ impl<'a> Trial<'a> {
         })
     }
 
-    /// Returns the members that a line sets.
-    ///
-    /// The objects of an offer or a contact policy are merged: a new `schedule.endDate` keeps `schedule.startDate`.
-    /// An emergency exclusion is never lifted: the file may be older than the exclusion.
-    fn patch_of(&self, kind: EntityKind, id: &str, line: &Line, warnings: &mut BTreeSet<String>) -> Value {
-        let offer = self.tenant().offers().by_id(id).filter(|_| kind == EntityKind::Offer);
-        let policy = self.tenant().policies().by_id(id).filter(|policy| {
-            let rule_type = line.members().get("ruleType").and_then(Value::as_text);
-            kind == EntityKind::Policy && rule_type.is_none_or(|word| word == policy.body.rule_type.as_str())
-        });
-        let stored = offer.map(|offer| offer.body.write()).or_else(|| policy.map(|policy| policy.body.write()));
-        let stored = stored.as_ref().and_then(Value::as_map).filter(|_| !self.replace);
-        let lifts = |name: &str, value: &Value| {
-            offer.is_some() && name == "emergencyExcluded" && matches!(value, Value::Bool(false) | Value::Null)
-        };
-        if let Some(offer) = offer.filter(|offer| offer.body.emergency_excluded)
-            && line.members().iter().any(|(name, value)| lifts(name, value))
-        {
-            warnings
-                .insert(format!("the offer {:?} stays excluded in an emergency; only PUT lifts that", offer.body.name));
-        }
-        let merged = |name: &str, patch: &Value| match stored {
-            Some(stored) => stored.get(name).unwrap_or(&Value::Null).merge_patch(patch),
-            None => patch.clone(),
-        };
-        let members = line.members().iter().filter(|(name, value)| !lifts(name, value));
-        Value::map(members.map(|(name, patch)| (name, merged(name, patch))))
-    }
-
     /// One command a line: an update of what has the line's id or name, else a create.
     fn plan_entities(&mut self, kind: EntityKind, lines: &mut Vec<Line>, bad: &mut BadLines) -> (Vec<Command>, Tried) {
         let mut commands = Vec::with_capacity(lines.len());
@@ -527,9 +498,12 @@ impl<'a> Trial<'a> {
                 continue;
             }
             let op = match existing {
-                Some(id) => {
-                    Op::Update { kind, patch: self.patch_of(kind, &id, &line, &mut tried.warnings), id, expected: None }
-                }
+                Some(id) => Op::Update {
+                    kind,
+                    patch: patch_of(self.tenant(), kind, &id, &line, self.replace, &mut tried.warnings),
+                    id,
+                    expected: None,
+                },
                 None => {
                     tried.created += 1;
                     let fresh = || entity_id(kind.id_prefix(), self.ctx.now(), &*self.ctx.app.config.entropy);

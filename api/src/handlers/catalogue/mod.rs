@@ -5,6 +5,7 @@ mod flow_diff;
 mod flows;
 pub(crate) mod import;
 mod matching;
+mod patch;
 mod rows;
 mod settings;
 mod sub_categories;
