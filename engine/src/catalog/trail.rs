@@ -86,7 +86,7 @@ impl TrailEntry {
 pub struct Trail {
     pub(crate) count: u64,
     pub(crate) head: [u8; 32],
-    /// Each entry's number and bytes. Decoded, the same entries take over fifteen times the memory.
+    /// Each entry's number and bytes. Decoded, the same entries take about fifteen times the memory.
     entries: VecDeque<(u64, Arc<[u8]>)>,
     last: Option<Arc<TrailEntry>>,
     bytes: usize,
