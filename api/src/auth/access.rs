@@ -130,7 +130,7 @@ pub struct Route {
     pub conditional: bool,
     /// The nodes that can answer the route.
     pub affinity: Affinity,
-    /// Whether the route is also answered without a catalogue lease. Callers are then authenticated against the last known state.
+    /// True if the route is also answered without a catalogue lease. Callers are then authenticated against the last known state.
     pub works_without_lease: bool,
     /// Whether it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
     pub writes_catalogue: bool,

@@ -155,8 +155,8 @@ pub struct Change {
     pub over: Vec<AccountId>,
 }
 
-/// Whether a change may exclude an offer, or take a key away: then no node may decide or let anybody in under an older
-/// catalogue, and no shard take, once it is acknowledged.
+/// Returns true if a change may exclude an offer or change a key. Once it is acknowledged, no node decides or authenticates under
+/// an older catalogue, and no shard reserves under one.
 pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
     let catalog::Command::V1(CommandV1 { op, .. }) = command;
     match op {

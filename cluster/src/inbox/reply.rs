@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::inbox::shard::ShardInbox;
 use crate::types::error::Error;
 
-/// Whether the shard is of the same generation still as when `founder` was read: what was answered since is its answer.
+/// Checks that the shard has the same generation as when `founder` was read. Answers since then came from that generation.
 ///
 /// # Errors
 /// [`Error::Unknown`] if not: what the lost generation has done is lost, or not.

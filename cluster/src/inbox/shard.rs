@@ -33,7 +33,7 @@ pub(crate) struct ShardInbox {
     term_floor: AtomicU64,
     /// One for each call that may be open: admitted, and not answered.
     places: Arc<Semaphore>,
-    /// Whether a merge is not over, as of what the replica behind the inbox has applied.
+    /// True if the replica's applied state has an unfinished merge.
     merging: AtomicBool,
     /// Number of profiles in that replica.
     profiles: AtomicU64,
@@ -97,7 +97,7 @@ impl ShardInbox {
         }
     }
 
-    /// Whether the shard is led here and a merge in it is not over.
+    /// Returns true if this node leads the shard and it has an unfinished merge.
     pub(crate) fn is_merging(&self) -> bool {
         self.merging.load(Ordering::Relaxed) && self.is_up()
     }
@@ -107,7 +107,7 @@ impl ShardInbox {
         Arc::clone(&self.counting).lock_owned().await
     }
 
-    /// Whether a recovered actor serves the inbox, and is not of a generation that was lost.
+    /// Returns true if a recovered actor serves the inbox, and its generation is not lost.
     pub(crate) fn is_up(&self) -> bool {
         self.wake_signal.is_up() && !self.is_lost()
     }

@@ -284,7 +284,7 @@ impl Roster {
         self.recovery(group).map_or(0, |recovery| recovery.of.generation)
     }
 
-    /// Whether a group was recovered and has had no leader since.
+    /// Returns true if a group was recovered and has had no leader since.
     pub fn is_unborn(&self, group: Group) -> bool {
         self.recovered.contains_key(&group) && self.group(group).is_some_and(|record| record.at.is_none())
     }
