@@ -58,9 +58,7 @@ impl Handle {
     }
 
     pub(crate) async fn ask_all(&self, request: ToShard, deadline: Instant) -> Result<Vec<Answer>, Error> {
-        try_join_all(
-            self.inner.router.all().map(|shard| self.inner.leader_client.shard(shard, request.clone(), deadline)),
-        )
-        .await
+        try_join_all(self.inner.router.all().map(|shard| self.inner.leader_client.call(shard, &request, deadline)))
+            .await
     }
 }

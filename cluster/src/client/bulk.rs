@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::time::Duration;
 
 use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
@@ -18,7 +17,7 @@ use crate::client::handle::Handle;
 use crate::requests::{CustomerRow, Listing};
 use crate::routing::{Answer, ToShard};
 use crate::types::error::Error;
-use crate::types::limits::{BULK_WAIT_MS, ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
+use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
 use crate::types::throttle::Work;
 
@@ -126,7 +125,7 @@ impl Handle {
     ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
         self.known(tenant)?;
         let request = ToShard::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), part: at.part };
-        let answer = self.inner.leader_client.shard(at.shard, request, deadline).await?;
+        let answer = self.inner.leader_client.call(at.shard, &request, deadline).await?;
         let Answer::Customers(customers, part) = answer else { return Err(Error::Unknown) };
         Ok((customers, part.map(|part| Listing { part, ..at })))
     }
@@ -240,19 +239,11 @@ async fn write_chunks(
         };
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
         let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
-        let result = loop {
-            let request = ToShard::Write { tenant: tenant.clone(), ops: chunk.clone() };
-            match handle.inner.leader_client.shard(shard, request, deadline).await {
-                Ok(Answer::Applied(applied)) => break Ok(usize::try_from(applied).unwrap_or(usize::MAX)),
-                Ok(_) => break Err(Error::Unknown),
-                Err(Error::Overloaded { .. }) => {}
-                Err(error) => break Err(error),
-            }
-            if Instant::now() >= deadline {
-                break Err(Error::Expired);
-            }
-            tokio::time::sleep(Duration::from_millis(BULK_WAIT_MS)).await;
-        };
+        let request = ToShard::Write { tenant: tenant.clone(), ops: chunk };
+        let result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
+            let Answer::Applied(applied) = answer else { return Err(Error::Unknown) };
+            Ok(usize::try_from(applied).unwrap_or(usize::MAX))
+        });
         if !written.count(&indices, result) {
             break;
         }

@@ -48,7 +48,7 @@ impl Handle {
             let mut next = Some(0);
             while let Some(part) = next {
                 let Answer::Erasures(some, rest) =
-                    self.inner.leader_client.shard(shard, ToShard::Erasures { part }, deadline).await?
+                    self.inner.leader_client.call(shard, &ToShard::Erasures { part }, deadline).await?
                 else {
                     return Err(Error::Unknown);
                 };

@@ -299,7 +299,7 @@ impl Handle {
             None => None,
         };
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
-        let answer = self.inner.leader_client.meta(ToMeta::Change(commands), deadline).await?;
+        let answer = self.inner.leader_client.call(Group::Meta, &ToMeta::Change(commands), deadline).await?;
         let Answer::Changed(changed) = answer else { return Err(Error::Unknown) };
         Ok(changed.into_iter().map(|changed| changed.map_err(Error::from)))
     }
@@ -325,7 +325,7 @@ impl Handle {
     /// [`Error::NotLed`] if nobody leads the catalogue, [`Error::Unavailable`] past the deadline.
     pub async fn wait_everywhere(&self, revision: Revision, deadline: Instant) -> Result<(), Error> {
         self.open()?;
-        match self.inner.leader_client.meta(ToMeta::Everywhere(revision), deadline).await {
+        match self.inner.leader_client.call(Group::Meta, &ToMeta::Everywhere(revision), deadline).await {
             Ok(_) => Ok(()),
             Err(Error::Unknown | Error::Expired) => Err(Error::Unavailable {
                 reason: format!("catalogue revision {revision} is not in force on every node yet"),
@@ -344,7 +344,7 @@ impl Handle {
         self.known(tenant)?;
         for shard in self.inner.router.all() {
             let request = ToShard::History { tenant: tenant.clone(), offer };
-            if matches!(self.inner.leader_client.shard(shard, request, deadline).await?, Answer::Seen(true)) {
+            if matches!(self.inner.leader_client.call(shard, &request, deadline).await?, Answer::Seen(true)) {
                 return Ok(true);
             }
         }
@@ -370,7 +370,7 @@ impl Handle {
         let mut torn: BTreeSet<ShardId> = (0..self.inner.router.shards()).map(ShardId).collect();
         for _ in 0..BUDGET_READS_MAX {
             let request = ToMeta::Budget { tenant: tenant.clone(), offer };
-            if let Answer::Rows(rows) = self.inner.leader_client.meta(request, deadline).await? {
+            if let Answer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
                 sides.ledger = rows;
             }
             let accounts: Vec<_> = sides.ledger.iter().map(|row| row.account).collect();
@@ -379,7 +379,7 @@ impl Handle {
             let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
             let asks = torn.into_iter().map(|shard| {
                 let request = ToShard::Held { tenant: tenant.clone(), accounts: accounts.clone() };
-                async move { (shard, self.inner.leader_client.shard(shard, request, patience).await) }
+                async move { (shard, self.inner.leader_client.call(shard, &request, patience).await) }
             });
             for (shard, answer) in join_all(asks).await {
                 match answer {

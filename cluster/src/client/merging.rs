@@ -48,7 +48,7 @@ impl Merging {
     ) -> Result<(), Error> {
         let merge = Merge { tenant: of.tenant.clone(), customer: at.clone(), merge: of.merge, step };
         let order = ToShard::Order(vec![ShardOp::Merge(Box::new(merge))]);
-        let answer = self.leader_client.shard(self.router.shard(of.tenant, at), order, deadline).await?;
+        let answer = self.leader_client.call(self.router.shard(of.tenant, at), &order, deadline).await?;
         if let Answer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
@@ -80,7 +80,7 @@ impl Merging {
         let (tenant, customer, into) = (tenant.clone(), source.clone(), target.clone());
         let shard = self.router.shard(&tenant, source);
         let seal = ToShard::Seal { tenant, customer, into, merge };
-        let Answer::ProfileTransfer(transfer) = self.leader_client.shard(shard, seal, deadline).await? else {
+        let Answer::ProfileTransfer(transfer) = self.leader_client.call(shard, &seal, deadline).await? else {
             return Err(Error::Unknown);
         };
         self.step(of, target, MergeStep::Receive(transfer), deadline).await
@@ -96,7 +96,7 @@ impl Merging {
     async fn look_after(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
         let request = ToShard::Arrival { tenant, customer, merge };
-        let answer = self.leader_client.shard(self.router.shard(of.tenant, of.target), request, deadline).await?;
+        let answer = self.leader_client.call(self.router.shard(of.tenant, of.target), &request, deadline).await?;
         let Answer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
         match arriving {
             None => self.step(of, of.source, MergeStep::Reopen, deadline).await,

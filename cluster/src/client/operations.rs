@@ -72,7 +72,7 @@ impl Handle {
     /// # Errors
     /// If it was not done, or is not known to be.
     pub async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Result<String, String>, Error> {
-        let answer = self.inner.leader_client.meta(ToMeta::Operate(operation), deadline).await?;
+        let answer = self.inner.leader_client.call(Group::Meta, &ToMeta::Operate(operation), deadline).await?;
         if let Answer::Barred(reason) = answer {
             return Ok(Err(reason));
         }

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::client::handle::Handle;
 use crate::requests::{ClusterReport, GroupReport};
-use crate::routing::message::{Condition, ToDoctor};
-use crate::routing::{Answer, ToMeta};
+use crate::routing::message::Condition;
+use crate::routing::{Answer, ToLeader, ToMeta, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION_MS, DISK_LOW_BYTES, STRANDED_MS};
@@ -115,7 +115,7 @@ impl Handle {
         let (report, before) = (self.report(), self.grants(deadline).await);
         let nodes = report.nodes.iter().map(|node| async move {
             let deadline = deadline.min(begun + Duration::from_millis(CONDITION_MS));
-            let answer = self.inner.leader_client.send_on(node.node, ToDoctor::Condition, deadline).await;
+            let answer = self.inner.leader_client.call_node(node.node, ToNode::Condition, deadline).await;
             let condition = match answer {
                 Ok(Answer::Condition(condition)) => Some(condition),
                 Ok(_) | Err(_) => None,
@@ -133,7 +133,7 @@ impl Handle {
 
     async fn grants(&self, deadline: Instant) -> Option<Grants> {
         let deadline = deadline.min(Instant::now() + Duration::from_millis(CONDITION_MS));
-        match self.inner.leader_client.meta(ToMeta::Grants, deadline).await {
+        match self.inner.leader_client.call(Group::Meta, &ToMeta::Grants, deadline).await {
             Ok(Answer::Grants(grants)) => Some(grants),
             Ok(_) | Err(_) => None,
         }
@@ -147,15 +147,15 @@ impl Handle {
     ) -> Comparison {
         let (leader_client, group) = (&self.inner.leader_client, report.shard.map_or(Group::Meta, Group::Shard));
         let deadline = deadline.min(Instant::now() + Duration::from_millis(COMPARE_MS));
-        let mark = match leader_client.send_to_leader(group, ToDoctor::Mark { group }, deadline).await {
-            Ok((_, Answer::Marked(mark))) => mark,
+        let mark = match leader_client.call(group, &ToLeader::Mark, deadline).await {
+            Ok(Answer::Marked(mark)) => mark,
             Ok(_) | Err(_) => return Comparison { group, index: None, hashes: BTreeMap::new() },
         };
         let members = report.voters.iter().chain(&report.learners).copied().collect::<BTreeSet<u64>>();
         let hashes = members.into_iter().map(|node| async move {
             let answers = nodes.get(&node).is_some_and(Option::is_some);
             let hash = match answers {
-                true => leader_client.send_on(node, ToDoctor::Hash { group, mark }, deadline).await,
+                true => leader_client.call_node(node, ToNode::Hash { group, mark }, deadline).await,
                 false => Err(Error::Expired),
             };
             let hash = match hash {

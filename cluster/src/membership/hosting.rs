@@ -70,7 +70,8 @@ impl Hosting {
         let mut patience = HOSTING_ROUND_MS;
         if roster.able(self.node) != self.can {
             let ask = ToMeta::Able { disk: identity.disk_id, level: self.can };
-            if let Err(error) = self.leader_client.meta(ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
+            if let Err(error) =
+                self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
             {
                 tracing::debug!(%error, "nobody has heard yet what this node can");
             }
@@ -116,7 +117,7 @@ impl Hosting {
         let left = identity.cluster.as_ref().map(|belonging| belonging.left.clone()).unwrap_or_default();
         let newest = left.get(&Group::Meta).copied();
         let ask = ToMeta::Replace { disk: identity.disk_id, given_up: left };
-        match self.leader_client.meta(ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await {
+        match self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await {
             Ok(Answer::Enrolled { replica, .. }) => {
                 if !self.groups.holds(Group::Meta) && newest.is_none_or(|newest| newest < replica) {
                     self.take_in(Group::Meta, replica).await?;

@@ -113,7 +113,7 @@ impl Admission {
             (Some(true), Some(false)) => return Reply::Barred(CLOSED.to_owned()),
             _ => {}
         }
-        match self.leader_client.meta(ToMeta::Enroll(info), deadline).await {
+        match self.leader_client.call(Group::Meta, &ToMeta::Enroll(info), deadline).await {
             Ok(Answer::Enrolled { node, replica }) => {
                 let roster = self.roster.borrow();
                 let others = roster.nodes().filter(|(other, _)| *other != node);
@@ -207,7 +207,7 @@ pub(crate) async fn join(
 pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
     loop {
         let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
-        match leader_client.meta(ToMeta::Enroll(info.clone()), deadline).await {
+        match leader_client.call(Group::Meta, &ToMeta::Enroll(info.clone()), deadline).await {
             Ok(Answer::Barred(reason)) => tracing::error!(%reason, "the cluster does not take this node back"),
             Ok(_) => return,
             Err(error) => tracing::debug!(%error, "the cluster has not taken note of this start yet"),

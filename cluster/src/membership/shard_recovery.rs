@@ -14,7 +14,7 @@ use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::reply::answered;
 use crate::raft::ReplicaSurvey;
 use crate::routing::message::ToMeta;
-use crate::routing::{Answer, LeaderClient, Message, ToRecover};
+use crate::routing::{Answer, LeaderClient, Message, Request, Retry, ToNode, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{PLACE_LOOK_MS, SURVEY_MS};
@@ -37,6 +37,23 @@ struct Survivor {
     last: Position,
 }
 
+impl Request for ToRecover {
+    type Group = Group;
+    type Answer = Answer;
+
+    fn retry(&self) -> Retry {
+        Retry::IfNotApplied
+    }
+
+    async fn serve(&self, client: &LeaderClient, _: Group, deadline: Instant) -> Result<Answer, Error> {
+        client.recover_here(self.clone(), deadline).await
+    }
+
+    fn message(&self, _: Group) -> Message {
+        Message::Recover(self.clone())
+    }
+}
+
 impl LeaderClient {
     /// Has the meta group's leader recover a shard, on whichever node it runs. The answer describes the effect, or the reason for a refusal.
     ///
@@ -44,24 +61,11 @@ impl LeaderClient {
     /// If it was not done, or is not known to be.
     pub(crate) async fn recover(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
         self.local.inbox(ask.shard)?;
-        loop {
-            let mut changes = self.directory.watch();
-            let answer = if self.local.meta.is_up() {
-                self.recover_here(ask.clone(), deadline).await
-            } else {
-                match self.leader_elsewhere(Group::Meta) {
-                    Some(node) => self.ask(node, &Message::Recover(ask.clone()), deadline).await,
-                    None => Err(crate::routing::not_led("the catalogue")),
-                }
-            };
-            if !self.is_worth_another(&answer, &mut changes, deadline).await {
-                return answer.map_err(without_meta);
-            }
-        }
+        self.call(Group::Meta, &ask, deadline).await.map_err(without_meta)
     }
 
     /// As [`LeaderClient::recover`], where the meta group is led.
-    pub(crate) async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
+    async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
         if !self.local.meta.is_up() {
             return Err(crate::routing::not_led("the catalogue"));
         }
@@ -109,13 +113,6 @@ impl LeaderClient {
         Ok(Answer::Operated(format!("{words}. {loss}{later}")))
     }
 
-    /// Returns a group's leader and term, unless it belongs to a lost generation.
-    pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
-        let Group::Shard(shard) = group else { return self.directory.leader(group) };
-        let inbox = self.local.inbox(shard).ok()?;
-        self.directory.leader(group).filter(|(_, term)| *term > inbox.term_floor() || inbox.term_floor() == 0)
-    }
-
     async fn survey(&self, group: Group, roster: &Roster, deadline: Instant) -> Survey {
         let placed: BTreeMap<u64, u64> =
             roster.replicas().filter(|(_, of)| of.group == group).map(|(replica, of)| (of.node, replica)).collect();
@@ -124,14 +121,8 @@ impl LeaderClient {
         for (node, replica) in placed.clone() {
             let leader_client = self.clone();
             asked.spawn(async move {
-                let remains = if node == leader_client.directory.own() {
-                    leader_client.local.groups.survey_replica(group)
-                } else {
-                    match timeout_at(until, leader_client.ask(node, &Message::ReplicaSurvey(group), until)).await {
-                        Ok(Ok(Answer::ReplicaSurvey(remains))) => remains,
-                        Ok(_) | Err(_) => None,
-                    }
-                };
+                let answer = timeout_at(until, leader_client.call_node(node, ToNode::Survey(group), until)).await;
+                let Ok(Ok(Answer::ReplicaSurvey(remains))) = answer else { return None };
                 // One that left the group, and is not gone yet, is not asked for.
                 remains.filter(|remains| remains.replica == replica).map(|remains| (node, remains))
             });

@@ -11,14 +11,16 @@ use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::meta::failure_detector::Heartbeats;
 use crate::ports::propose::Pending;
 use crate::raft::groups::RaftGroups;
+use crate::requests::LeaderLocation;
 use crate::routing::learning::room_on;
 use crate::routing::message::encode_answer;
-use crate::routing::{Answer, LeaderClient, Message, NodeRequest, ToMeta};
-use crate::transport::{Class, Hello, Request, Service};
+use crate::routing::{Answer, LeaderClient, Message, Recipient, Request as _, not_led};
+use crate::transport::{Class, Hello, Lane, Request, Service};
 use crate::types::error::Error;
 use crate::types::group::Group;
 
 /// This node, as others see it.
+#[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) leader_client: LeaderClient,
     pub(crate) groups: Arc<RaftGroups>,
@@ -35,6 +37,54 @@ impl PeerService {
             && !address.is_empty()
         {
             peers.set_route(node, address);
+        }
+    }
+
+    /// Answers a message, or relays it. Returns the encoded answer.
+    async fn receive(&self, from: u64, lane: Lane, body: &[u8], deadline: Instant) -> Result<Vec<u8>, Error> {
+        let mut message = decode(body)?;
+        if let Message::Relay { to, message: relayed } = message {
+            let recipient = match to {
+                Recipient::Node(node) => LeaderLocation::At(node),
+                Recipient::Leader(group) => self.leader_client.locate(group)?,
+            };
+            message = match recipient {
+                LeaderLocation::Here => decode(&relayed)?,
+                LeaderLocation::At(node) => return self.leader_client.pass_on(node, lane, relayed, deadline).await,
+                LeaderLocation::Nowhere => return Err(not_led("the relay knows no leader")),
+            };
+        }
+        Ok(encode_answer(self.answer(from, lane, message, deadline).await))
+    }
+
+    /// Answers a message on this node. A request for a group that is not led here fails: its sender looks for the leader.
+    async fn answer(&self, from: u64, lane: Lane, message: Message, deadline: Instant) -> Result<Answer, Error> {
+        let client = &self.leader_client;
+        match message {
+            Message::Leading(claims) => {
+                for claim in claims {
+                    let node = claim.node;
+                    if client.directory.hear(from, claim) {
+                        // The node lives, though it may be heard by others only.
+                        self.heartbeats.hear(node);
+                    }
+                }
+                Ok(Answer::Heard)
+            }
+            Message::Reached(reaches) => {
+                self.stale_disk_check.note(&reaches);
+                Ok(Answer::Heard)
+            }
+            Message::Learn(marks) => {
+                let (counts, has_more) = self.learning.later_than(&marks, room_on(lane));
+                Ok(Answer::Learned(counts, has_more))
+            }
+            Message::Shard(shard, request) => client.local.shard(shard, request, deadline).await,
+            Message::Meta(request) => client.local.meta(request, deadline).await,
+            Message::Recover(request) => request.serve(client, Group::Meta, deadline).await,
+            Message::Leader(group, request) => request.serve(client, group, deadline).await,
+            Message::Node(request) => request.serve(&client.local, deadline).await,
+            Message::Relay { .. } => Err(Error::Invalid("a message passes through one relay at most".to_owned())),
         }
     }
 }
@@ -66,59 +116,15 @@ impl Service for PeerService {
             }
             Class::Call => Box::pin(async move { leader_client.answerer().await.answer(body, within).await }),
             Class::Own => {
-                let (heartbeats, stale_disk_check) = (Arc::clone(&self.heartbeats), Arc::clone(&self.stale_disk_check));
-                let learning = Arc::clone(&self.learning);
+                let service = self.clone();
                 Box::pin(async move {
-                    let answer = match codec::decode("another node's request", &body) {
-                        Ok(Message::Leading(claims)) => {
-                            for claim in claims {
-                                let of = claim.node;
-                                if leader_client.directory.hear(node, claim) {
-                                    // It lives, though it may be heard by others only.
-                                    heartbeats.hear(of);
-                                }
-                            }
-                            Ok(Answer::Heard)
-                        }
-                        Ok(Message::Reached(reaches)) => {
-                            stale_disk_check.note(&reaches);
-                            Ok(Answer::Heard)
-                        }
-                        Ok(Message::Learn(marks)) => {
-                            let (told, has_more) = learning.later_than(&marks, room_on(lane));
-                            Ok(Answer::Learned(told, has_more))
-                        }
-                        Ok(Message::Pass { to, message }) => {
-                            leader_client.pass_on(to, lane, message, deadline).await.map(Answer::Passed)
-                        }
-                        Ok(Message::ReplicaSurvey(group)) => {
-                            Ok(Answer::ReplicaSurvey(leader_client.local.groups.survey_replica(group)))
-                        }
-                        Ok(Message::Recover(request)) => leader_client.recover_here(request, deadline).await,
-                        Ok(Message::Backup(request)) => request.run(&leader_client.local, deadline).await,
-                        Ok(Message::Doctor(request)) => request.run(&leader_client.local, deadline).await,
-                        Ok(Message::Shard(shard, request)) => leader_client.local.shard(shard, request, deadline).await,
-                        Ok(Message::Meta(request)) => hear(&leader_client, request, deadline).await,
-                        Err(error) => Err(Error::Invalid(error.to_string())),
-                    };
-                    encode_answer(answer)
+                    service.receive(node, lane, &body, deadline).await.unwrap_or_else(|error| encode_answer(Err(error)))
                 })
             }
         }
     }
 }
 
-/// It is answered if the meta group is led here, and not passed on: who asked looks for the leader itself. Only a wish for a lease is,
-/// once: who has none may not know who leads.
-async fn hear(leader_client: &LeaderClient, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
-    if let ToMeta::Renew { renew, relayed: false } = request
-        && !leader_client.local.meta.is_up()
-    {
-        let message = Message::Meta(ToMeta::Renew { renew, relayed: true });
-        return match leader_client.leader_elsewhere(Group::Meta) {
-            Some(leader) => leader_client.ask_directly(leader, &message, deadline).await,
-            None => Err(crate::routing::not_led("the catalogue")),
-        };
-    }
-    leader_client.local.meta(request, deadline).await
+fn decode(bytes: &[u8]) -> Result<Message, Error> {
+    codec::decode("another node's request", bytes).map_err(|error| Error::Invalid(error.to_string()))
 }

@@ -1,31 +1,17 @@
-//! A node's part in taking a backup. It holds back changes that would make the backup inconsistent, and keeps a snapshot of a group's state until it
-//! is fetched.
+//! Keeps the snapshot of a group's state until a backup has fetched it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
-use crate::routing::{Answer, Local, Message, NodeRequest};
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS, RETRY_AFTER_START_MS};
+use crate::types::limits::{BACKUP_BATCH_BYTES, BACKUP_KEPT_MS};
 use crate::types::task;
-
-/// A backup request to a node. A randomly drawn number identifies the backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum ToBackup {
-    /// To who leads the catalogue: nothing that shards give back is booked until that group is cut.
-    Hold { backup: u64 },
-    /// To who leads a group: keep its state as it is now.
-    Cut { backup: u64, group: Group },
-    /// To who has kept one: its pieces, from this one on.
-    Fetch { backup: u64, group: Group, from: u64 },
-}
 
 /// States that were cut, by backup and group.
 #[derive(Clone, Default)]
@@ -39,7 +25,7 @@ enum HeldState {
 
 impl ConsistentSnapshots {
     /// Keeps a state until it is fetched, for a while.
-    fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
+    pub(super) fn keep(&self, backup: u64, group: Group, pieces: Pieces) {
         self.lock().insert((backup, group), HeldState::Shared(pieces));
         let kept = Arc::downgrade(&self.0);
         task::spawn(async move {
@@ -51,7 +37,7 @@ impl ConsistentSnapshots {
     }
 
     /// Some pieces, and how many come after them. With the last one the state goes.
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         offload: &dyn offload::Offload,
         (backup, group): (u64, Group),
@@ -82,42 +68,6 @@ impl ConsistentSnapshots {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, Group), HeldState>> {
         self.0.lock().expect("no holder panics")
-    }
-}
-
-impl NodeRequest for ToBackup {
-    fn message(self) -> Message {
-        Message::Backup(self)
-    }
-
-    async fn run(self, local: &Local, _deadline: Instant) -> Result<Answer, Error> {
-        let not_led = |group: Group| Error::NotLed { reason: group.to_string() };
-        match self {
-            ToBackup::Hold { backup } => {
-                let term = local.groups.term(Group::Meta).filter(|_| local.meta.is_up());
-                local.meta.hold_reports(backup, term.ok_or_else(|| not_led(Group::Meta))?);
-                Ok(Answer::Heard)
-            }
-            ToBackup::Cut { backup, group } => {
-                if let Group::Shard(shard) = group
-                    && !local.inbox(shard)?.is_up()
-                {
-                    return Err(not_led(group));
-                }
-                let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(|| not_led(group))?;
-                // After the ledger was cut: until then nothing came into it.
-                if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
-                    let reason = "the backup took too long, or the catalogue's leader changed".to_owned();
-                    return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
-                }
-                local.snapshots.keep(backup, group, cut.pieces);
-                Ok(Answer::Cut(cut.position))
-            }
-            ToBackup::Fetch { backup, group, from } => {
-                let (pieces, left) = local.snapshots.fetch(&*local.offload, (backup, group), from).await?;
-                Ok(Answer::Pieces(pieces, left))
-            }
-        }
     }
 }
 

@@ -11,7 +11,7 @@ proffer_fuzz::targets!(messages, answers, hellos);
 /// As a message; one within one too.
 fn messages(bytes: &[u8]) {
     read_beginnings::<Message>(bytes, |message| {
-        if let Message::Pass { message, .. } = message {
+        if let Message::Relay { message, .. } = message {
             read_beginnings::<Message>(&message, drop);
         }
     });

@@ -25,7 +25,7 @@ use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::time::{Span, Timestamp};
 
 use super::failure::{Failure, Plain};
-use super::message::{Answer, Message, ToMeta, ToRecover, ToShard};
+use super::message::{Answer, Message, Recipient, ToMeta, ToRecover, ToShard};
 use crate::catalogue::roster::{Configured, Members, NodeInfo};
 use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
@@ -33,9 +33,9 @@ use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
 use crate::requests::{Changed, Operation};
-use crate::routing::consistent_snapshot::ToBackup;
 use crate::routing::directory::LeadershipGossip;
-use crate::routing::message::{Condition, ToDoctor};
+use crate::routing::message::Condition;
+use crate::routing::{ToLeader, ToNode};
 use crate::storage::identity::Reach;
 use crate::types::group::Group;
 
@@ -132,25 +132,26 @@ fn name(message: &Message) -> &'static str {
                 Operation::Transfer { .. } => "transfer",
                 Operation::Rebalance => "rebalance",
             },
-            ToMeta::Renew { .. } => "renew",
+            ToMeta::Renew(_) => "renew",
             ToMeta::InForce(_) => "in force",
             ToMeta::Everywhere(_) => "everywhere",
             ToMeta::Grants => "granted",
         },
-        Message::Pass { .. } => "pass",
-        Message::ReplicaSurvey(_) => "remains",
+        Message::Relay { to: Recipient::Node(_), .. } => "relay to node",
+        Message::Relay { to: Recipient::Leader(_), .. } => "relay to leader",
         Message::Recover(_) => "recover",
         Message::Reached(_) => "reached",
         Message::Learn(_) => "learn",
-        Message::Backup(request) => match request {
-            ToBackup::Hold { .. } => "hold",
-            ToBackup::Cut { .. } => "cut",
-            ToBackup::Fetch { .. } => "fetch",
+        Message::Leader(_, request) => match request {
+            ToLeader::Hold { .. } => "hold",
+            ToLeader::Cut { .. } => "cut",
+            ToLeader::Mark => "mark",
         },
-        Message::Doctor(request) => match request {
-            ToDoctor::Condition => "how",
-            ToDoctor::Mark { .. } => "mark",
-            ToDoctor::Hash { .. } => "compare",
+        Message::Node(request) => match request {
+            ToNode::Condition => "condition",
+            ToNode::Hash { .. } => "hash",
+            ToNode::Fetch { .. } => "fetch",
+            ToNode::Survey(_) => "survey",
         },
     }
 }
@@ -210,24 +211,22 @@ fn messages() -> Vec<Message> {
         operate(Operation::Remove { node: 3, reduce_redundancy: true }),
         operate(Operation::Transfer { group: GROUP, node: 3 }),
         operate(Operation::Rebalance),
-        Message::Meta(ToMeta::Renew {
-            renew: Renew { report: in_force, wall: Timestamp(5), known: None },
-            relayed: true,
-        }),
+        Message::Meta(ToMeta::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
         Message::Meta(ToMeta::InForce(in_force)),
         Message::Meta(ToMeta::Everywhere(Revision(7))),
-        Message::Pass { to: 3, message: vec![1, 2] },
-        Message::ReplicaSurvey(GROUP),
+        Message::Meta(ToMeta::Grants),
+        Message::Relay { to: Recipient::Node(3), message: vec![1, 2] },
+        Message::Relay { to: Recipient::Leader(Group::Meta), message: vec![1, 2] },
         Message::Recover(ToRecover { shard: ShardId(5), accept_loss: true, by: "me".to_owned() }),
         Message::Reached(vec![(11, Reach { term: 2, last: Some(AT) })]),
         Message::Learn(vec![(ShardId(5), MARK)]),
-        Message::Backup(ToBackup::Hold { backup: 7 }),
-        Message::Backup(ToBackup::Cut { backup: 7, group: GROUP }),
-        Message::Backup(ToBackup::Fetch { backup: 7, group: GROUP, from: 2 }),
-        Message::Meta(ToMeta::Grants),
-        Message::Doctor(ToDoctor::Condition),
-        Message::Doctor(ToDoctor::Mark { group: GROUP }),
-        Message::Doctor(ToDoctor::Hash { group: GROUP, mark: AT }),
+        Message::Leader(Group::Meta, ToLeader::Hold { backup: 7 }),
+        Message::Leader(GROUP, ToLeader::Cut { backup: 7 }),
+        Message::Leader(GROUP, ToLeader::Mark),
+        Message::Node(ToNode::Condition),
+        Message::Node(ToNode::Hash { group: GROUP, mark: AT }),
+        Message::Node(ToNode::Fetch { backup: 7, group: GROUP, from: 2 }),
+        Message::Node(ToNode::Survey(GROUP)),
     ]
 }
 
@@ -245,7 +244,6 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Barred(_) => "barred",
             Answer::Operated(_) => "operated",
             Answer::Granted(_) => "granted",
-            Answer::Passed(_) => "passed",
             Answer::ReplicaSurvey(_) => "remains",
             Answer::Customers(..) => "customers",
             Answer::Learned(..) => "learned",
@@ -256,7 +254,7 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Erasures(..) => "erasures",
             Answer::ProfileTransfer(_) => "luggage",
             Answer::Arriving(_) => "arriving",
-            Answer::Cut(_) => "cut",
+            Answer::Cut { .. } => "cut",
             Answer::Pieces(..) => "pieces",
             Answer::Condition(_) => "condition",
             Answer::Marked(_) => "marked",
@@ -321,7 +319,6 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Barred(why())),
         Ok(Answer::Operated(why())),
         Ok(Answer::Granted(grant)),
-        Ok(Answer::Passed(vec![1, 2])),
         Ok(Answer::ReplicaSurvey(Some(remains))),
         Ok(Answer::Customers(vec![CustomerId::new("c")], Some(8))),
         Ok(Answer::Learned(vec![counted()], true)),
@@ -332,7 +329,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
         Ok(Answer::ProfileTransfer(Box::default())),
         Ok(Answer::Arriving(Some(Arriving::Received))),
-        Ok(Answer::Cut(AT)),
+        Ok(Answer::Cut { node: 3, position: AT }),
         Ok(Answer::Pieces(vec![vec![1, 2]], 3)),
         Ok(Answer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
         Ok(Answer::Marked(AT)),
@@ -409,21 +406,22 @@ undrain 02070103
 remove 0207020301
 transfer 020703010503
 rebalance 020704
-renew 02080302070a0001
+renew 02080302070a00
 in force 0209030207
 everywhere 020a07
-pass 0303020102
-remains 040105
+granted 020b
+relay to node 030003020102
+relay to leader 030100020102
 recover 050501026d65
 reached 06010b0201020304
 learn 0701050109
-hold 080007
-cut 0801070105
-fetch 080207010502
-granted 020b
-how 0900
-mark 09010105
-compare 09020105020304
+hold 08000007
+cut 0801050107
+mark 08010502
+condition 0400
+hash 04010105020304
+fetch 040207010502
+survey 04030105
 ";
 
 const ANSWERS: &str = "\
@@ -437,23 +435,22 @@ enrolled 0006030b
 barred 0007026e6f
 operated 0008026e6f
 granted 0009010201fa
-passed 000a020102
-remains 000b010b010203040201020b0c01
-customers 000c0101630108
-learned 000d0105010901017407020106070201080301010104060306020100010906fb010305010201
-experiment 000e09010303080101030308
-attributes 00170103616765010202
-names 00180103616765
-usage 001900000000000000
-erasures 001a01090200
-luggage 000f0000000000000000
-arriving 00100101
-cut 0011020304
-pieces 00120102010203
-condition 00130101010901026e6f
-marked 0014020304
-hash 001505
-grants 001601050701010203050902
+remains 000a010b010203040201020b0c01
+customers 000b0101630108
+learned 000c0105010901017407020106070201080301010104060306020100010906fb010305010201
+experiment 000d09010303080101030308
+attributes 00160103616765010202
+names 00170103616765
+usage 001800000000000000
+erasures 001901090200
+luggage 000e0000000000000000
+arriving 000f0101
+cut 001003020304
+pieces 00110102010203
+condition 00120101010901026e6f
+marked 0013020304
+hash 001405
+grants 001501050701010203050902
 partial 0101030501040409
 refused 01000002026e6f
 unknown tenant 010001026e6f

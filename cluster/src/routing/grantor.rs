@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Answer, LeaderClient, Message, ToMeta};
+use super::{Answer, LeaderClient, Message, Recipient, ToMeta};
 use crate::lease::{Grant, Grantor, Renew, Report};
 use crate::ports::propose::Pending;
+use crate::requests::LeaderLocation;
 use crate::types::group::Group;
 use crate::types::limits::LEASE_ANSWER_MS;
 use crate::types::task;
@@ -26,6 +27,19 @@ impl NearestGrantor {
         NearestGrantor { leader_client, relays: AtomicUsize::new(0) }
     }
 
+    /// Returns the next peer to relay a renewal, unless this node leads or has a link to the leader. A node without a lease may not know who leads.
+    fn relay(&self) -> Option<u64> {
+        let peers = self.leader_client.ways.load_full()?;
+        match self.leader_client.locate(Group::Meta).ok()? {
+            LeaderLocation::Here => None,
+            LeaderLocation::At(leader) if peers.is_up(leader) => None,
+            LeaderLocation::At(_) | LeaderLocation::Nowhere => {
+                let linked: Vec<u64> = peers.nodes().into_iter().filter(|node| peers.is_up(*node)).collect();
+                Some(linked[self.relays.fetch_add(1, Ordering::Relaxed).checked_rem(linked.len())?])
+            }
+        }
+    }
+
     fn soon() -> Instant {
         Instant::now() + Duration::from_millis(LEASE_ANSWER_MS)
     }
@@ -34,21 +48,13 @@ impl NearestGrantor {
 impl Grantor for NearestGrantor {
     fn renew(&self, renew: Renew) -> Pending<'_, Option<Grant>> {
         Box::pin(async move {
-            let (leader_client, deadline) = (&self.leader_client, Self::soon());
-            let answer = if leader_client.local.meta.is_up() {
-                leader_client.local.meta(ToMeta::Renew { renew, relayed: true }, deadline).await
-            } else {
-                let message = Message::Meta(ToMeta::Renew { renew, relayed: false });
-                let leader = leader_client.leader_elsewhere(Group::Meta);
-                let peers = leader_client.ways.load_full()?;
-                let direct = leader.filter(|node| peers.is_up(*node));
-                let relay = || {
-                    let up: Vec<u64> = peers.nodes().into_iter().filter(|node| peers.is_up(*node)).collect();
-                    let turn = self.relays.fetch_add(1, Ordering::Relaxed).checked_rem(up.len())?;
-                    Some(up[turn])
-                };
-                // Who cannot reach the leader, or does not know it, asks somebody who may.
-                leader_client.ask_directly(direct.or_else(relay)?, &message, deadline).await
+            let (client, request) = (&self.leader_client, ToMeta::Renew(renew));
+            let answer = match self.relay() {
+                None => client.call(Group::Meta, &request, Self::soon()).await,
+                Some(relay) => {
+                    let (to, message) = (Recipient::Leader(Group::Meta), Message::Meta(request));
+                    client.ask_through(relay, to, &message, Self::soon()).await
+                }
             };
             let Ok(Answer::Granted(grant)) = answer else { return None };
             Some(grant)
@@ -59,7 +65,7 @@ impl Grantor for NearestGrantor {
         let leader_client = self.leader_client.clone();
         task::spawn(async move {
             // The next renewal says it again.
-            let _ = leader_client.meta_once(ToMeta::InForce(report), Self::soon()).await;
+            let _ = leader_client.call(Group::Meta, &ToMeta::InForce(report), Self::soon()).await;
         });
     }
 }

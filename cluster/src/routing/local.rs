@@ -11,7 +11,7 @@ use proffer_engine::profile::state::Profile;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::message::{Answer, ToMeta, ToShard};
+use super::{Answer, LeaderClient, Message, Request, Retry, ToMeta, ToShard};
 use crate::catalogue::roster::Roster;
 use crate::inbox::local_grantor::LocalGrantor;
 use crate::inbox::meta::MetaInbox;
@@ -25,6 +25,7 @@ use crate::ports::offload::{self, Offload};
 use crate::raft::groups::Groups;
 use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::types::error::Error;
+use crate::types::group::Group;
 use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
 use crate::types::memory::Memory;
 
@@ -49,6 +50,14 @@ impl Local {
     pub(crate) fn inbox(&self, shard: ShardId) -> Result<&Arc<ShardInbox>, Error> {
         let inbox = self.shards.get(usize::from(shard.0));
         inbox.ok_or_else(|| Error::NotFound(format!("shard {}", shard.0)))
+    }
+
+    /// Returns true if this node's inbox of the group takes requests.
+    pub(crate) fn leads(&self, group: Group) -> Result<bool, Error> {
+        match group {
+            Group::Meta => Ok(self.meta.is_up()),
+            Group::Shard(shard) => Ok(self.inbox(shard)?.is_up()),
+        }
     }
 
     /// Asks a shard that is led here.
@@ -251,7 +260,7 @@ impl Local {
                     Err(reason) => Answer::Barred(reason),
                 })
             }
-            ToMeta::Renew { renew, .. } => {
+            ToMeta::Renew(renew) => {
                 if !self.meta.is_up() {
                     return Err(super::not_led("the catalogue"));
                 }
@@ -273,6 +282,61 @@ impl Local {
                 answered(deadline, answer).await.map(Answer::Grants)
             }
         }
+    }
+}
+
+impl Request for ToShard {
+    type Group = ShardId;
+    type Answer = Answer;
+
+    fn retry(&self) -> Retry {
+        match self {
+            ToShard::Notice { .. } => Retry::Never,
+            ToShard::Order(_) | ToShard::Write { .. } | ToShard::Seal { .. } => Retry::IfNotApplied,
+            ToShard::Held { .. }
+            | ToShard::History { .. }
+            | ToShard::Customers { .. }
+            | ToShard::Experiment { .. }
+            | ToShard::Arrival { .. }
+            | ToShard::Attributes { .. }
+            | ToShard::KnownNames { .. }
+            | ToShard::Usage { .. }
+            | ToShard::Erasures { .. } => Retry::Read,
+        }
+    }
+
+    fn waits_for_room(&self) -> bool {
+        matches!(self, ToShard::Write { .. } | ToShard::Experiment { .. })
+    }
+
+    async fn serve(&self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<Answer, Error> {
+        client.local.shard(shard, self.clone(), deadline).await
+    }
+
+    fn message(&self, shard: ShardId) -> Message {
+        Message::Shard(shard, self.clone())
+    }
+}
+
+impl Request for ToMeta {
+    type Group = Group;
+    type Answer = Answer;
+
+    fn retry(&self) -> Retry {
+        match self {
+            ToMeta::Report { .. } | ToMeta::Configured(_) | ToMeta::Renew(_) | ToMeta::InForce(_) => Retry::Never,
+            ToMeta::Change(_) | ToMeta::Replace { .. } | ToMeta::Operate(_) => Retry::IfNotApplied,
+            ToMeta::Enroll(_) | ToMeta::Able { .. } => Retry::Idempotent,
+            ToMeta::Budget { .. } | ToMeta::Everywhere(_) | ToMeta::Grants => Retry::Read,
+        }
+    }
+
+    async fn serve(&self, client: &LeaderClient, _: Group, deadline: Instant) -> Result<Answer, Error> {
+        client.local.meta(self.clone(), deadline).await
+    }
+
+    fn message(&self, _: Group) -> Message {
+        Message::Meta(self.clone())
     }
 }
 

@@ -18,7 +18,6 @@ use proffer_engine::profile::experiment_tally::ExperimentTally;
 use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::profile::usage::Usage;
-use tokio::time::Instant;
 
 use super::failure::Failure;
 use crate::catalogue::roster::{Configured, NodeInfo};
@@ -28,9 +27,8 @@ use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
 use crate::requests::{Changed, Operation};
-use crate::routing::consistent_snapshot::ToBackup;
 use crate::routing::directory::LeadershipGossip;
-use crate::routing::{Local, NodeRequest};
+use crate::routing::{ToLeader, ToNode};
 use crate::storage::identity::Reach;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -44,21 +42,27 @@ pub(crate) enum Message {
     Shard(ShardId, ToShard),
     /// A request to the meta group's leader.
     Meta(ToMeta),
-    /// An encoded message to relay to a node that the sender cannot reach. The inner message is never of this kind. A relay that cannot reach the
-    /// node either says so: a message passes through one relay at most.
-    Pass { to: u64, message: Vec<u8> },
-    /// Asks what remains of a group on the receiving node.
-    ReplicaSurvey(Group),
+    /// An encoded message to pass on, from a sender that has no link to its recipient. A message passes through one relay at most.
+    Relay { to: Recipient, message: Vec<u8> },
+    /// A request to the receiving node itself.
+    Node(ToNode),
     /// Asks the meta group's leader to re-create a shard by forced recovery.
     Recover(ToRecover),
     /// The durable progress of the sender's replicas. Safe to lose.
     Reached(Vec<(u64, Reach)>),
     /// Asks for shard counts that are newer than these marks.
     Learn(Vec<(ShardId, Mark)>),
-    /// A request for a part of a backup.
-    Backup(ToBackup),
-    /// A request that is part of a cluster health check.
-    Doctor(ToDoctor),
+    /// A request to the leader of any group.
+    Leader(Group, ToLeader),
+}
+
+/// The recipient of a relayed message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum Recipient {
+    /// This node.
+    Node(u64),
+    /// The node that the relay knows as the group's leader.
+    Leader(Group),
 }
 
 /// An operator's request to re-create a shard by forced recovery.
@@ -121,8 +125,8 @@ pub(crate) enum ToMeta {
     Configured(Configured),
     /// An operator's request.
     Operate(Operation),
-    /// A node asks to renew its catalogue lease. A receiver that is not the leader relays the request, once.
-    Renew { renew: Renew, relayed: bool },
+    /// A node asks to renew its catalogue lease.
+    Renew(Renew),
     /// A report of what has come into force on a node. Safe to lose.
     InForce(Report),
     /// Answer when a revision is in force on every node that may decide.
@@ -154,8 +158,6 @@ pub(crate) enum Answer {
     Operated(String),
     /// The lease is renewed.
     Granted(Grant),
-    /// The other node's answer, encoded.
-    Passed(Vec<u8>),
     /// The survey of the node's replica, if it has one.
     ReplicaSurvey(Option<ReplicaSurvey>),
     /// Some customers, and the part of the shard to go on with.
@@ -168,8 +170,8 @@ pub(crate) enum Answer {
     ProfileTransfer(Box<ProfileTransfer>),
     /// The progress of the merge; `None` if the merge is unknown.
     Arriving(Option<Arriving>),
-    /// The group's state is kept as it stood at this entry.
-    Cut(Position),
+    /// This node keeps the group's state as it stood at this entry.
+    Cut { node: u64, position: Position },
     /// Pieces of that state, and how many come after them.
     Pieces(Vec<Vec<u8>>, u64),
     /// The node's health.
@@ -216,42 +218,4 @@ pub struct Condition {
     pub free_bytes: Option<u64>,
     /// The problems that keep the node from doing its work, if any.
     pub trouble: Vec<String>,
-}
-
-/// A diagnostic request to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum ToDoctor {
-    /// Report the node's health.
-    Condition,
-    /// To who leads a group: write a mark into its log.
-    Mark { group: Group },
-    /// Return the hash of the replica's state after the mark.
-    Hash { group: Group, mark: Position },
-}
-
-impl NodeRequest for ToDoctor {
-    fn message(self) -> Message {
-        Message::Doctor(self)
-    }
-
-    async fn run(self, local: &Local, deadline: Instant) -> Result<Answer, Error> {
-        match self {
-            ToDoctor::Condition => {
-                let lease = (!local.lease_holder.is_held()).then(|| local.lease_holder.refusal().to_string());
-                Ok(Answer::Condition(Condition {
-                    clock_ahead_ms: local.lease_holder.clock().own_ahead(),
-                    free_bytes: local.disk.free_bytes(),
-                    trouble: local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble()).collect(),
-                }))
-            }
-            ToDoctor::Mark { group } => {
-                let mark = local.groups.mark(group).await;
-                mark.map(Answer::Marked).ok_or_else(|| Error::NotLed { reason: group.to_string() })
-            }
-            ToDoctor::Hash { group, mark } => {
-                let hash = local.groups.hash_at(group, mark, deadline).await;
-                hash.map(Answer::Hash).ok_or(Error::Expired)
-            }
-        }
-    }
 }

@@ -1,12 +1,14 @@
 //! Routes the cluster's own requests to the node that leads a group, or to a given node. Raft's messages only pass through.
 //!
+//! * `call` is the one loop that finds a leader and retries.
 //! * `message` holds the requests and answers between nodes, and `failure` their errors.
 //! * `directory` knows who leads each group, and `leadership_gossip` announces what this node leads.
-//! * `local` serves requests for the groups that this node leads, and `node_request` those that any node serves.
+//! * `local` serves requests for the groups that this node leads, and `node_request` those of backups, health checks and recoveries.
 //! * `undelivered` forwards what waits in a local inbox for a remote leader.
 //! * `carrier` carries Raft's messages, `grantor` fetches this node's lease, and `learning` fetches tallies.
 //! * `consistent_snapshot` keeps a group's state until a backup has fetched it.
 
+mod call;
 mod carrier;
 pub(crate) mod consistent_snapshot;
 pub(crate) mod directory;
@@ -28,11 +30,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use proffer_engine::codec;
-use proffer_engine::keys::ShardId;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::requests::Forwarded;
-use crate::routing::consistent_snapshot::ToBackup;
 use crate::routing::directory::Directory;
 use crate::transport::{Class, Lane, Peers, Unreached};
 use crate::types::error::Error;
@@ -40,13 +40,14 @@ use crate::types::group::Group;
 use crate::types::limits::PLACE_LOOK_MS;
 use crate::types::task;
 
+pub(crate) use call::{Request, Retry};
 pub(crate) use carrier::PeerCarrier;
 pub(crate) use grantor::NearestGrantor;
 pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
-pub(crate) use message::{Answer, Message, ToMeta, ToRecover, ToShard};
-pub(crate) use node_request::NodeRequest;
+pub(crate) use message::{Answer, Message, Recipient, ToMeta, ToRecover, ToShard};
+pub(crate) use node_request::{ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
 /// The ways to the other nodes, once there are any.
@@ -141,95 +142,30 @@ impl LeaderClient {
         (is_linked || self.directory.is_fresh(node)).then_some(node)
     }
 
-    /// Asks a shard, wherever it is led, until the deadline.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub(crate) async fn shard(&self, shard: ShardId, request: ToShard, deadline: Instant) -> Result<Answer, Error> {
-        self.local.inbox(shard)?;
-        loop {
-            let mut changes = self.directory.watch();
-            let answer = self.shard_once(shard, request.clone(), deadline).await;
-            if !self.is_worth_another(&answer, &mut changes, deadline).await {
-                return answer;
-            }
-        }
+    /// Returns a group's leader and term, unless it belongs to a lost generation.
+    pub(crate) fn leader(&self, group: Group) -> Option<(u64, u64)> {
+        let Group::Shard(shard) = group else { return self.directory.leader(group) };
+        let inbox = self.local.inbox(shard).ok()?;
+        self.directory.leader(group).filter(|(_, term)| *term > inbox.term_floor() || inbox.term_floor() == 0)
     }
 
-    /// Asks a shard once, where it seems to be led.
-    pub(crate) async fn shard_once(
+    /// Sends a message to another node, through a relay if there is no link to it.
+    async fn ask(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
+        if let Some(relay) = self.ways.load_full().and_then(|peers| self.go_between(&peers, node)) {
+            return self.ask_through(relay, Recipient::Node(node), message, deadline).await;
+        }
+        self.send(node, lane_of(message), message, deadline).await
+    }
+
+    /// Asks `relay` to pass a message on.
+    async fn ask_through(
         &self,
-        shard: ShardId,
-        request: ToShard,
+        relay: u64,
+        to: Recipient,
+        message: &Message,
         deadline: Instant,
     ) -> Result<Answer, Error> {
-        if self.local.inbox(shard)?.is_up() {
-            return self.local.shard(shard, request, deadline).await;
-        }
-        match self.leader_elsewhere(Group::Shard(shard)) {
-            Some(node) => self.ask(node, &Message::Shard(shard, request), deadline).await,
-            None => Err(not_led("the shard")),
-        }
-    }
-
-    /// Asks the meta group, wherever it is led, until the deadline.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub(crate) async fn meta(&self, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
-        loop {
-            let mut changes = self.directory.watch();
-            let answer = self.meta_once(request.clone(), deadline).await;
-            if !self.is_worth_another(&answer, &mut changes, deadline).await {
-                return answer;
-            }
-        }
-    }
-
-    /// Asks the meta group once, where it seems to be led.
-    pub(crate) async fn meta_once(&self, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
-        if self.local.meta.is_up() {
-            return self.local.meta(request, deadline).await;
-        }
-        match self.leader_elsewhere(Group::Meta) {
-            Some(node) => self.ask(node, &Message::Meta(request), deadline).await,
-            None => Err(not_led("the catalogue")),
-        }
-    }
-
-    /// Waits a little for another leader if nobody that leads was found: nothing was done then.
-    pub(crate) async fn is_worth_another(
-        &self,
-        answer: &Result<Answer, Error>,
-        changes: &mut tokio::sync::watch::Receiver<u64>,
-        deadline: Instant,
-    ) -> bool {
-        if !matches!(answer, Err(Error::NotLed { .. })) {
-            return false;
-        }
-        let look = Instant::now() + Duration::from_millis(PLACE_LOOK_MS);
-        if look >= deadline {
-            return false;
-        }
-        // Inboxes open and close without a word to the directory: it is looked again in any case.
-        let _ = timeout_at(look, changes.changed()).await;
-        true
-    }
-
-    /// Asks another node; through a third one if there is no way to it.
-    pub(crate) async fn ask(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
-        let third = self.ways.load_full().and_then(|peers| self.go_between(&peers, node));
-        let Some(third) = third else { return self.ask_directly(node, message, deadline).await };
-        let body = codec::encode(message);
-        let lane = lane_of(message, body.len());
-        let passed = self.send(third, lane, &Message::Pass { to: node, message: body }, deadline).await?;
-        let Answer::Passed(answer) = passed else { return Err(Error::Unknown) };
-        message::decode_answer(&answer)
-    }
-
-    /// Asks another node, if there is a way to it.
-    pub(crate) async fn ask_directly(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
-        self.send(node, lane_of(message, codec::encode(message).len()), message, deadline).await
+        self.send(relay, lane_of(message), &Message::Relay { to, message: codec::encode(message) }, deadline).await
     }
 
     async fn send(&self, node: u64, lane: Lane, message: &Message, deadline: Instant) -> Result<Answer, Error> {
@@ -246,7 +182,7 @@ impl LeaderClient {
         deadline: Instant,
     ) -> Result<Vec<u8>, Error> {
         let Some(peers) = self.ways.load_full() else { return Err(not_led("this node knows no others")) };
-        // Between two lanes' largest, what is said around it counts.
+        // A large message takes the bulk lane, whatever its kind.
         let lane = lane.max(Lane::of(body.len()));
         let answer = peers.ask_on(node, lane, Class::Own, body, left(deadline)?).await;
         answer.map_err(|unreached| failed(unreached, "the request"))
@@ -267,22 +203,21 @@ impl LeaderClient {
 }
 
 /// Chooses a message's lane. Messages that move a lot of data take the bulk lane, so that they do not delay calls.
-fn lane_of(message: &Message, bytes: usize) -> Lane {
+fn lane_of(message: &Message) -> Lane {
     match message {
         // What a profile holds does not fit between heartbeats.
         Message::Shard(_, ToShard::Write { .. } | ToShard::Seal { .. })
         | Message::Meta(ToMeta::Change(_) | ToMeta::Budget { .. } | ToMeta::Grants)
-        | Message::Backup(ToBackup::Fetch { .. }) => Lane::Bulk,
+        | Message::Node(ToNode::Fetch { .. }) => Lane::Bulk,
         Message::Shard(_, _)
         | Message::Meta(_)
         | Message::Leading(_)
-        | Message::Pass { .. }
-        | Message::ReplicaSurvey(_)
+        | Message::Relay { .. }
         | Message::Recover(_)
         | Message::Reached(_)
-        | Message::Backup(ToBackup::Hold { .. } | ToBackup::Cut { .. })
-        | Message::Doctor(_)
-        | Message::Learn(_) => Lane::of(bytes),
+        | Message::Leader(..)
+        | Message::Node(_)
+        | Message::Learn(_) => Lane::Control,
     }
 }
 

@@ -1,54 +1,106 @@
-//! Requests that any node serves, the sender included.
+//! The requests of backups, health checks and recoveries. They concern a node or its replicas, so they pass no inbox.
 
-use std::time::Duration;
+use bincode::{Decode, Encode};
+use proffer_engine::profile::command::Position;
+use tokio::time::Instant;
 
-use tokio::time::{Instant, sleep};
-
-use super::{Answer, LeaderClient, Local, Message};
+use super::message::Condition;
+use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::PLACE_LOOK_MS;
+use crate::types::limits::RETRY_AFTER_START_MS;
 
-/// A request that a node executes for any caller.
-pub(crate) trait NodeRequest: Copy + Send + Sync {
-    /// Returns the message that sends this request to another node.
-    fn message(self) -> Message;
+/// A request to the leader of any group. A random number identifies a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum ToLeader {
+    /// Book nothing that shards return until the meta group is cut. Only the meta leader serves this.
+    Hold { backup: u64 },
+    /// Keep the group's state as it is now.
+    Cut { backup: u64 },
+    /// Write a mark into the group's log.
+    Mark,
+}
 
-    /// Does it here.
-    fn run(self, local: &Local, deadline: Instant) -> impl Future<Output = Result<Answer, Error>> + Send;
+/// A request to a given node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum ToNode {
+    /// Report the node's health.
+    Condition,
+    /// Return the hash of the replica's state after the mark.
+    Hash { group: Group, mark: Position },
+    /// Return the pieces of a state that was cut, from this one on.
+    Fetch { backup: u64, group: Group, from: u64 },
+    /// Report what remains of a group on the node.
+    Survey(Group),
+}
+
+impl Request for ToLeader {
+    type Group = Group;
+    type Answer = Answer;
+
+    fn retry(&self) -> Retry {
+        Retry::IfNotApplied
+    }
+
+    async fn serve(&self, client: &LeaderClient, group: Group, _deadline: Instant) -> Result<Answer, Error> {
+        let (local, not_led) = (&client.local, || not_led(&group.in_words()));
+        if !local.leads(group)? {
+            return Err(not_led());
+        }
+        match *self {
+            ToLeader::Hold { backup } => {
+                local.meta.hold_reports(backup, local.groups.term(Group::Meta).ok_or_else(not_led)?);
+                Ok(Answer::Heard)
+            }
+            ToLeader::Cut { backup } => {
+                let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(not_led)?;
+                // Reports are booked again only after the ledger was cut.
+                if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
+                    let reason = "the backup took too long, or the catalogue's leader changed".to_owned();
+                    return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
+                }
+                local.snapshots.keep(backup, group, cut.pieces);
+                Ok(Answer::Cut { node: client.directory.own(), position: cut.position })
+            }
+            ToLeader::Mark => local.groups.mark(group).await.map(Answer::Marked).ok_or_else(not_led),
+        }
+    }
+
+    fn message(&self, group: Group) -> Message {
+        Message::Leader(group, *self)
+    }
+}
+
+impl ToNode {
+    /// Serves the request on this node.
+    pub(crate) async fn serve(self, local: &Local, deadline: Instant) -> Result<Answer, Error> {
+        match self {
+            ToNode::Condition => {
+                let lease = (!local.lease_holder.is_held()).then(|| local.lease_holder.refusal().to_string());
+                Ok(Answer::Condition(Condition {
+                    clock_ahead_ms: local.lease_holder.clock().own_ahead(),
+                    free_bytes: local.disk.free_bytes(),
+                    trouble: local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble()).collect(),
+                }))
+            }
+            ToNode::Hash { group, mark } => {
+                local.groups.hash_at(group, mark, deadline).await.map(Answer::Hash).ok_or(Error::Expired)
+            }
+            ToNode::Fetch { backup, group, from } => {
+                let (pieces, left) = local.snapshots.fetch(&*local.offload, (backup, group), from).await?;
+                Ok(Answer::Pieces(pieces, left))
+            }
+            ToNode::Survey(group) => Ok(Answer::ReplicaSurvey(local.groups.survey_replica(group))),
+        }
+    }
 }
 
 impl LeaderClient {
-    /// Has a node do it.
-    pub(crate) async fn send_on(
-        &self,
-        node: u64,
-        request: impl NodeRequest,
-        deadline: Instant,
-    ) -> Result<Answer, Error> {
+    /// Sends a request to a node, which may be this one. Makes one attempt.
+    pub(crate) async fn call_node(&self, node: u64, request: ToNode, deadline: Instant) -> Result<Answer, Error> {
         if node == self.directory.own() {
-            return request.run(&self.local, deadline).await;
+            return request.serve(&self.local, deadline).await;
         }
-        self.ask(node, &request.message(), deadline).await
-    }
-
-    /// Sends the request to the group's leader, as soon as there is one. Returns the leader's node with the answer.
-    pub(crate) async fn send_to_leader(
-        &self,
-        group: Group,
-        request: impl NodeRequest,
-        deadline: Instant,
-    ) -> Result<(u64, Answer), Error> {
-        loop {
-            let answer = match self.leader(group) {
-                Some((node, _)) => self.send_on(node, request, deadline).await.map(|answer| (node, answer)),
-                None => Err(Error::NotLed { reason: group.to_string() }),
-            };
-            let look = Instant::now() + Duration::from_millis(PLACE_LOOK_MS);
-            if !matches!(answer, Err(Error::NotLed { .. })) || look >= deadline {
-                return answer;
-            }
-            sleep(Duration::from_millis(PLACE_LOOK_MS)).await;
-        }
+        self.ask(node, &Message::Node(request), deadline).await
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{Answer, LeaderClient, ToMeta, ToShard};
 use crate::inbox::shard_request::{Notice, ShardRequest, WriteRequest};
 use crate::types::error::Error;
+use crate::types::group::Group;
 use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
@@ -35,7 +36,7 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
             let leader_client = leader_client.clone();
             task::spawn(async move {
                 // A shard reports again what it is not told to be booked.
-                let _ = leader_client.meta_once(ToMeta::Report { shard, generation, reports }, soon()).await;
+                let _ = leader_client.call(Group::Meta, &ToMeta::Report { shard, generation, reports }, soon()).await;
             });
         }
     }
@@ -47,10 +48,10 @@ async fn bring(leader_client: LeaderClient, shard: ShardId, request: ShardReques
             let Notice { generation, messages, booked } = notice;
             let told = ToShard::Notice { generation, messages, booked };
             // The ledger tells again what a shard does not confirm.
-            let _ = leader_client.shard_once(shard, told, soon()).await;
+            let _ = leader_client.call(shard, &told, soon()).await;
         }
         ShardRequest::Write(WriteRequest { ops, reply, .. }) => {
-            let done = leader_client.shard_once(shard, ToShard::Order(ops), soon()).await;
+            let done = leader_client.call(shard, &ToShard::Order(ops), soon()).await;
             reply.send(match done {
                 Ok(Answer::Applied(count)) => Ok(usize::try_from(count).unwrap_or(usize::MAX)),
                 Ok(_) => Err(Error::Unknown),

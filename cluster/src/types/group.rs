@@ -24,6 +24,12 @@ impl Group {
     }
 }
 
+impl From<ShardId> for Group {
+    fn from(shard: ShardId) -> Self {
+        Group::Shard(shard)
+    }
+}
+
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -73,7 +73,7 @@ async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize
     let shard = inner.router.shard(&tenant, &source);
     let (customer, into) = (source.clone(), target.clone());
     let seal = ToShard::Seal { tenant: tenant.clone(), customer, into, merge };
-    let Answer::ProfileTransfer(transfer) = inner.leader_client.shard(shard, seal, soon()).await.unwrap() else {
+    let Answer::ProfileTransfer(transfer) = inner.leader_client.call(shard, &seal, soon()).await.unwrap() else {
         panic!("it says")
     };
     let rest = [(&target, MergeStep::Receive(transfer)), (&source, MergeStep::Leave), (&target, MergeStep::Settle)];
@@ -231,7 +231,7 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     let (tenant, from, into) = (tenant(), customer(source), customer(target));
     let inner = &cluster.node(1).inner;
     let seal = ToShard::Seal { tenant: tenant.clone(), customer: from.clone(), into, merge: MergeId(99) };
-    inner.leader_client.shard(inner.router.shard(&tenant, &from), seal, soon()).await.unwrap();
+    inner.leader_client.call(inner.router.shard(&tenant, &from), &seal, soon()).await.unwrap();
     let begun = Instant::now();
     while shown(&cluster, 1, source).await != Ok(2) {
         assert!(begun.elapsed() < Duration::from_secs(10), "it is opened again");

@@ -10,8 +10,7 @@ use tokio::time::Instant;
 
 use super::archive::{GroupHead, Manifest, Writer};
 use crate::client::handle::Handle;
-use crate::routing::consistent_snapshot::ToBackup;
-use crate::routing::{Answer, LeaderClient};
+use crate::routing::{Answer, LeaderClient, ToLeader, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_HOLD_MS};
@@ -51,11 +50,10 @@ impl Handle {
         let (leader_client, number) = (self.inner.leader_client.clone(), self.inner.entropy.u64());
         let (writer, first) = Writer::begin(&Manifest::V1 { founding: self.inner.founding, taken_at: self.time()? });
         let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);
-        leader_client.send_to_leader(Group::Meta, ToBackup::Hold { backup: number }, deadline).await?;
+        leader_client.call(Group::Meta, &ToLeader::Hold { backup: number }, deadline).await?;
         let cut = async |group| {
-            let (node, answer) =
-                leader_client.send_to_leader(group, ToBackup::Cut { backup: number, group }, deadline).await?;
-            let Answer::Cut(position) = answer else { return Err(Error::Unknown) };
+            let answer = leader_client.call(group, &ToLeader::Cut { backup: number }, deadline).await?;
+            let Answer::Cut { node, position } = answer else { return Err(Error::Unknown) };
             Ok(Part { group, node, position, fetched: 0 })
         };
         // The ledger after everything that was granted out of it.
@@ -78,8 +76,8 @@ impl Backup {
         let Some(part) = self.parts.front_mut() else { return Ok(self.writer.take().map(Writer::finish)) };
         let Part { group, node, position, fetched } = *part;
         let deadline = Instant::now() + Duration::from_millis(BACKUP_BATCH_MS);
-        let fetch = ToBackup::Fetch { backup: self.number, group, from: fetched };
-        let Answer::Pieces(pieces, left) = self.leader_client.send_on(node, fetch, deadline).await? else {
+        let fetch = ToNode::Fetch { backup: self.number, group, from: fetched };
+        let Answer::Pieces(pieces, left) = self.leader_client.call_node(node, fetch, deadline).await? else {
             return Err(Error::Unknown);
         };
         part.fetched += pieces.len() as u64;

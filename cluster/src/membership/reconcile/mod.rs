@@ -90,7 +90,7 @@ impl Reconcile {
 /// Takes a report to the meta group's leader. One that is lost is told again while the roster does not say so.
 async fn tell(leader_client: LeaderClient, report: Configured) {
     let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
-    if let Err(error) = leader_client.meta_once(ToMeta::Configured(report), deadline).await {
+    if let Err(error) = leader_client.call(Group::Meta, &ToMeta::Configured(report), deadline).await {
         tracing::debug!(%error, "a report of a group's members was lost");
     }
 }

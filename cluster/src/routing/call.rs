@@ -1,0 +1,198 @@
+//! The one loop that brings a request to a group's leader. It finds the leader, sends the request, and retries as the request allows.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Answer, LeaderClient, Message, not_led};
+use crate::requests::LeaderLocation;
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::limits::{BULK_WAIT_MS, PLACE_LOOK_MS};
+
+/// A request to the leader of a group.
+///
+/// [`LeaderClient::call`] only borrows a request, because it may have to repeat it. A request on a hot path keeps its body in an `Arc`, so that
+/// [`Request::serve`] copies nothing.
+pub(crate) trait Request: Sync {
+    /// The groups that serve the request: `ShardId` if only shards do.
+    type Group: Copy + Into<Group> + Send;
+    /// The result of the request. A remote leader sends it as an [`Answer`].
+    type Answer: TryFrom<Answer> + Send;
+
+    /// Returns the failures after which the request is sent again.
+    fn retry(&self) -> Retry;
+
+    /// Returns true if the request waits while the leader is overloaded. By default, it fails at once.
+    fn waits_for_room(&self) -> bool {
+        false
+    }
+
+    /// Serves the request on this node, without encoding it. Fails with [`Error::NotLed`] if this node does not lead the group.
+    fn serve(
+        &self,
+        client: &LeaderClient,
+        group: Self::Group,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
+
+    /// Returns the message that carries the request to another node.
+    fn message(&self, group: Self::Group) -> Message;
+}
+
+/// The retry policy of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// One attempt. The sender soon sends a newer request anyway.
+    Never,
+    /// The request waits for a leader. It is never repeated after an unknown outcome, because it could take effect twice.
+    IfNotApplied,
+    /// The request is also repeated after an unknown outcome. The call is then in doubt: a later failure cannot promise that nothing was applied.
+    Idempotent,
+    /// The request is repeated like an idempotent one. It changes nothing, so it is never in doubt.
+    Read,
+}
+
+/// The event that the next attempt waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    Leader,
+    Room,
+}
+
+/// The history of one call, as far as it affects retries.
+struct Attempts {
+    retry: Retry,
+    waits_for_room: bool,
+    /// An earlier attempt may have taken effect.
+    in_doubt: bool,
+}
+
+impl Attempts {
+    /// Records a failed attempt, with `left` until the deadline. Returns what to wait for, or the error that ends the call.
+    fn failed(&mut self, error: Error, left: Duration) -> Result<Wait, Error> {
+        let is_lost = error == Error::Unknown;
+        let may_repeat = match self.retry {
+            Retry::Never => false,
+            Retry::IfNotApplied => matches!(error, Error::NotLed { .. }),
+            Retry::Idempotent | Retry::Read => is_lost || matches!(error, Error::NotLed { .. }),
+        };
+        self.in_doubt |= is_lost && self.retry == Retry::Idempotent;
+        // The call ends a little early, so that its caller still learns that nothing was begun.
+        if may_repeat && left > Duration::from_millis(PLACE_LOOK_MS) {
+            return Ok(Wait::Leader);
+        }
+        let error = match self.waits_for_room && matches!(error, Error::Overloaded { .. }) {
+            true if left.is_zero() => Error::Expired,
+            true => return Ok(Wait::Room),
+            false => error,
+        };
+        // A refusal for good is the leader's last word, also about the earlier attempt.
+        Err(if self.in_doubt && error.retryable() { error.in_doubt() } else { error })
+    }
+}
+
+impl LeaderClient {
+    /// Sends a request to the leader of a group, which may be this node. Retries until the deadline, as [`Request::retry`] allows.
+    ///
+    /// # Errors
+    /// [`Error::NotLed`] if no leader was found in time, [`Error::Unknown`] if an attempt may have taken effect, or the leader's own error.
+    pub(crate) async fn call<R: Request>(
+        &self,
+        group: R::Group,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<R::Answer, Error> {
+        let mut attempts =
+            Attempts { retry: request.retry(), waits_for_room: request.waits_for_room(), in_doubt: false };
+        loop {
+            let leader = self.locate(group.into())?;
+            let result = match leader {
+                LeaderLocation::Here => request.serve(self, group, deadline).await,
+                LeaderLocation::At(node) => {
+                    // Boxed, so that a local call does not carry this future's state.
+                    let answer = Box::pin(self.ask(node, &request.message(group), deadline)).await;
+                    answer.and_then(|answer| answer.try_into().map_err(|_unexpected| Error::Unknown))
+                }
+                LeaderLocation::Nowhere => Err(not_led(&group.into().in_words())),
+            };
+            let error = match result {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            match attempts.failed(error, deadline.saturating_duration_since(Instant::now()))? {
+                Wait::Leader => self.wait_for_other_leader(group.into(), leader).await,
+                Wait::Room => sleep(Duration::from_millis(BULK_WAIT_MS)).await,
+            }
+        }
+    }
+
+    /// Returns the location of a group's leader. This is only a hint, because leaders change. O(nodes).
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if there is no such group.
+    pub(crate) fn locate(&self, group: Group) -> Result<LeaderLocation, Error> {
+        if self.local.leads(group)? {
+            return Ok(LeaderLocation::Here);
+        }
+        Ok(self.leader_elsewhere(group).map_or(LeaderLocation::Nowhere, LeaderLocation::At))
+    }
+
+    /// Waits until the leader is no longer at `was`. The wait is short, because inboxes and links change without notice to the directory.
+    async fn wait_for_other_leader(&self, group: Group, was: LeaderLocation) {
+        let mut changes = self.directory.watch();
+        let until = Instant::now() + Duration::from_millis(PLACE_LOOK_MS);
+        while self.locate(group) == Ok(was) && matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(1);
+    const SHORT: Duration = Duration::from_millis(PLACE_LOOK_MS);
+    const BUSY: Error = Error::Overloaded { retry_after_ms: 7 };
+
+    fn attempts(retry: Retry) -> Attempts {
+        Attempts { retry, waits_for_room: false, in_doubt: false }
+    }
+
+    #[test]
+    fn policy_decides_which_failures_are_retried() {
+        for (retry, if_not_led, if_unknown) in [
+            (Retry::Never, false, false),
+            (Retry::IfNotApplied, true, false),
+            (Retry::Idempotent, true, true),
+            (Retry::Read, true, true),
+        ] {
+            for (error, is_retried) in [(not_led("x"), if_not_led), (Error::Unknown, if_unknown), (BUSY, false)] {
+                let expected = if is_retried { Ok(Wait::Leader) } else { Err(error.clone()) };
+                assert_eq!(attempts(retry).failed(error.clone(), LONG), expected, "{retry:?} after {error:?}");
+                assert_eq!(attempts(retry).failed(error.clone(), SHORT), Err(error), "{retry:?} near the deadline");
+            }
+        }
+    }
+
+    #[test]
+    fn write_stays_in_doubt_after_a_lost_attempt_but_a_read_does_not() {
+        let after_loss = |retry, error| {
+            let mut attempts = attempts(retry);
+            assert_eq!(attempts.failed(Error::Unknown, LONG), Ok(Wait::Leader));
+            assert_eq!(attempts.failed(not_led("x"), LONG), Ok(Wait::Leader));
+            attempts.failed(error, SHORT).unwrap_err()
+        };
+        for error in [not_led("x"), BUSY, Error::Expired] {
+            assert_eq!(after_loss(Retry::Idempotent, error.clone()), Error::Unknown);
+            assert_eq!(after_loss(Retry::Read, error.clone()), error);
+        }
+        assert_eq!(after_loss(Retry::Idempotent, Error::KeyReused), Error::KeyReused);
+    }
+
+    #[test]
+    fn request_that_waits_for_room_expires_at_its_deadline() {
+        let mut attempts = Attempts { waits_for_room: true, ..attempts(Retry::IfNotApplied) };
+        assert_eq!(attempts.failed(BUSY, SHORT), Ok(Wait::Room));
+        assert_eq!(attempts.failed(BUSY, Duration::ZERO), Err(Error::Expired));
+    }
+}
