@@ -84,6 +84,14 @@ groups:
           summary: "{{ $value }} tenants are decided for by an older catalogue on {{ $labels.instance }}"
           runbook: docs/operations/runbooks.md#proffercataloguebroken
 
+      # It stays until the node restarts: a violation is not over when it is no longer counted.
+      - alert: ProfferInvariantViolated
+        expr: proffer_invariant_violations_total > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found the {{ $labels.invariant }} invariant violated"
+          runbook: docs/operations/runbooks.md#profferinvariantviolated
+
       - alert: ProfferDiskFull
         expr: proffer_log_disk_full == 1
         for: 5s

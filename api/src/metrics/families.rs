@@ -7,6 +7,7 @@ use proffer_cluster::inbox::meter::{EMPTY_REASONS, ShardMeter};
 use proffer_cluster::inbox::shard::ShardGauges;
 use proffer_cluster::raft::gauges::ReplicaGauges;
 use proffer_cluster::types::group::Group;
+use proffer_cluster::types::invariants::Invariant;
 use proffer_cluster::types::metrics::{Counter, Spread, Stage};
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::model::quotas::TableUse;
@@ -41,6 +42,8 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     encoder.gauge("proffer_catalog_revision", "Newest catalogue revision in force on the node.", revision)?;
     let help = "Tenants whose newest catalogue cannot be compiled: an older one decides.";
     encoder.gauge("proffer_catalog_broken_tenants", help, gauges.broken as u64)?;
+    let rows = Invariant::ALL.map(|of| ([("invariant", of.name())], app.handle.violations().count(of)));
+    encoder.counters("proffer_invariant_violations", "Violations of invariants that the node has found.", rows)?;
     let help = "Groups (the catalogue, shards) that nobody leads, as far as the node knows.";
     encoder.gauge("proffer_groups_unled", help, gauges.unled as u64)?;
     let help = "How many nodes, whichever they are, the cluster can lose now and go on.";

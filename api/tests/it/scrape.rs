@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use proffer_cluster::types::group::Group;
+use proffer_cluster::types::invariants::{Invariant, Violation};
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 use yaml_rust2::{Yaml, YamlLoader};
@@ -134,6 +136,19 @@ async fn calls_are_counted_by_what_came_of_them_and_where_their_time_went() {
     }
     assert_eq!(scrape.sum("proffer_shard_profiles", &[]), 4.0);
     assert_eq!(scrape.sum("proffer_escrow_actions", &[]), 7.0, "each is in one place");
+}
+
+#[tokio::test]
+async fn violations_are_counted_by_invariant() {
+    let node = Node::start().await;
+    node.handle.violations().record(Violation {
+        invariant: Invariant::Revision,
+        group: Group::Meta,
+        details: String::new(),
+    });
+    let scrape = Scrape::of(&node).await;
+    let count = |name| scrape.sum("proffer_invariant_violations_total", &[("invariant", name)]);
+    assert_eq!(["ledger", "escrow", "revision"].map(count), [0.0, 0.0, 1.0]);
 }
 
 #[tokio::test]

@@ -142,6 +142,7 @@ mod tests {
             clock,
             founding: Founding::new([1; 16], shards),
             whereabouts: Whereabouts::of(NodeInfo::default()),
+            violations: Arc::default(),
             can: Level::NEWEST,
         }
     }

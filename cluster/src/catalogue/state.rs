@@ -1,9 +1,10 @@
 //! The replicated state of the meta group: catalogue and ledger, a pure state machine.
 
+mod reports;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::{Account, AccountState, Ledger, Terms};
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::periods::terms_of;
@@ -18,6 +19,7 @@ use crate::catalogue::command::{Change, MetaCommand, MetaCommandV1, MetaOp, Meta
 use crate::catalogue::roster::{Roster, SurvivingReplica};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
+use crate::types::invariants::Violation;
 
 /// Catalogue and ledger. Two states that applied the same entries encode to the same bytes.
 #[derive(Clone, Debug, Default)]
@@ -125,6 +127,16 @@ impl MetaState {
 
     /// Applies the command that stands at `position`.
     pub fn apply(&mut self, position: Position, command: &MetaCommand) -> MetaOutcome {
+        self.apply_checked(position, command, &mut Vec::new())
+    }
+
+    /// Applies a command like [`MetaState::apply`], and adds the violated invariants that it finds to `violations`.
+    pub(crate) fn apply_checked(
+        &mut self,
+        position: Position,
+        command: &MetaCommand,
+        violations: &mut Vec<Violation>,
+    ) -> MetaOutcome {
         let MetaCommand::V1(MetaCommandV1 { now, leader, op }) = command;
         if *leader != position.leader {
             return MetaOutcome::WrongLeader;
@@ -137,9 +149,9 @@ impl MetaState {
             }
             MetaOp::Change(command) => self.change(Revision(position.index), command),
             MetaOp::Open(accounts) => MetaOutcome::Told(self.open(accounts)),
-            MetaOp::Settle { shard, reports } => MetaOutcome::Told(self.book_reports(0, *shard, reports)),
+            MetaOp::Settle { shard, reports } => MetaOutcome::Told(self.book_reports((*shard, 0), reports, violations)),
             MetaOp::SettleOf { generation, shard, reports } => {
-                MetaOutcome::Told(self.book_reports(*generation, *shard, reports))
+                MetaOutcome::Told(self.book_reports((*shard, *generation), reports, violations))
             }
             MetaOp::Recover(recover) => {
                 let (now, revision) = (self.log_time, Revision(position.index));
@@ -344,55 +356,6 @@ impl MetaState {
         told
     }
 
-    /// Books reports of one generation of a shard; those of another say nothing of what is.
-    fn book_reports(
-        &mut self,
-        generation: u64,
-        shard: ShardId,
-        reports: &[EscrowReport],
-    ) -> Vec<(ShardId, EscrowMessage)> {
-        let mut told = Vec::new();
-        if generation == self.roster.generation(Group::Shard(shard)) {
-            for report in reports {
-                self.book_report(shard, report, &mut told);
-            }
-        }
-        told
-    }
-
-    fn book_report(&mut self, shard: ShardId, report: &EscrowReport, told: &mut Vec<(ShardId, EscrowMessage)>) {
-        let (id, now, active) = (report.account, self.log_time, self.active_shards());
-        let is_closed = |state: &Self| state.ledger.account(id).is_some_and(|of| of.state() == AccountState::Closed);
-        let was_closed = is_closed(self);
-        let is_used_up = |state: &Self| state.ledger.account(id).is_some_and(|of| of.is_soft() && of.is_used_up());
-        let was_used_up = is_used_up(self);
-        if self.ledger.see(shard, *report, now).is_err() {
-            return;
-        }
-        if is_closed(self) && !was_closed {
-            // The last unit is settled: every shard may forget the account.
-            self.tell_holders(id, told);
-            return;
-        }
-        if is_used_up(self) != was_used_up {
-            // A soft cap: it is for every shard to stop, or to go on.
-            self.tell_holders(id, told);
-            return;
-        }
-        if report.wish > 0 {
-            // A refusal leaves the answer below: the totals as they are.
-            let _ = self.ledger.grant(id, shard, report.granted_seen, active, now);
-        }
-        told.extend(self.message(id, shard).map(|message| (shard, message)));
-        self.feed(id, told);
-        // Still somebody without: the others are asked.
-        for holder in self.ledger.recall_plan(id, now) {
-            if holder != shard {
-                told.extend(self.message(id, holder).map(|message| (holder, message)));
-            }
-        }
-    }
-
     /// Grants to those who starve what the pool has.
     fn feed(&mut self, id: AccountId, told: &mut Vec<(ShardId, EscrowMessage)>) {
         let (now, active) = (self.log_time, self.active_shards());
@@ -443,6 +406,7 @@ impl MetaState {
 
 #[cfg(test)]
 mod tests {
+    use proffer_engine::budget::escrow::EscrowReport;
     use proffer_engine::budget::message::Recall;
     use proffer_engine::catalog::{Actor, EntityKind, Op};
     use proffer_engine::profile::command::Leader;

@@ -12,6 +12,8 @@ use tokio::sync::watch;
 
 use crate::catalogue::keyring::{Identity, Keyring};
 use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::invariants::{Invariant, Violation};
 
 /// One tenant's catalogue and its compiled snapshot, both of the same revision.
 #[derive(Debug)]
@@ -156,11 +158,19 @@ impl Views {
         self.revision.subscribe()
     }
 
-    /// Puts `next` in force. Only one task calls it, with revisions that never fall.
-    pub(crate) fn swap(&self, next: InForce) {
-        let revision = next.revision;
+    /// Puts `next` in force. Only one task calls it.
+    ///
+    /// # Errors
+    /// If `next` is older than the views in force. Those stay, because an older catalogue could undo an exclusion or the revocation of a key.
+    pub(crate) fn swap(&self, next: InForce) -> Result<(), Violation> {
+        let (revision, before) = (next.revision, self.load_revision());
+        if revision < before {
+            let details = format!("revision {revision} was compiled after revision {before}");
+            return Err(Violation { invariant: Invariant::Revision, group: Group::Meta, details });
+        }
         self.in_force.store(Arc::new(next));
         self.revision.send_replace(revision);
+        Ok(())
     }
 
     /// A tenant's catalogue of this revision, if it is in force or can be gone back to.
@@ -171,5 +181,19 @@ impl Views {
 
     pub(crate) fn load(&self) -> Arc<InForce> {
         self.in_force.load_full()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn older_revision_is_a_violation_and_does_not_come_into_force() {
+        let views = Views::new();
+        let swap = |revision| views.swap(InForce { revision: Revision(revision), ..InForce::default() });
+        assert_eq!((swap(7), swap(7)), (Ok(()), Ok(())));
+        assert_eq!(swap(6).unwrap_err().invariant, Invariant::Revision);
+        assert_eq!((views.revision(), views.load_revision()), (Revision(7), Revision(7)));
     }
 }

@@ -16,6 +16,7 @@ use crate::inbox::shard::ShardGauges;
 use crate::raft::gauges::ReplicaGauges;
 use crate::requests::Status;
 use crate::storage::log::gauges::LogGauges;
+use crate::types::invariants::Violations;
 use crate::types::limits::HOLDINGS_WAIT_MS;
 
 /// The gauges of a node.
@@ -51,6 +52,11 @@ impl Handle {
     /// Returns this node's call counters for each shard, regardless of which node leads it now.
     pub fn meters(&self) -> impl Iterator<Item = &ShardMeter> {
         self.inner.shards.iter().map(|inbox| &inbox.meter)
+    }
+
+    /// Returns the violations of invariants that this node has found since it started.
+    pub fn violations(&self) -> &Violations {
+        &self.inner.leader_client.local.violations
     }
 
     /// Returns the node's gauges. O(shards); on the catalogue's leader, occasionally O(accounts × shards).

@@ -50,6 +50,7 @@ use crate::types::error::StartError;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
+use crate::types::invariants::Violations;
 use crate::types::limits::{START_IN_TROUBLE_MS, START_UNLED_MS_MAX};
 use crate::types::memory::Memory;
 use crate::types::sharding::Router;
@@ -251,7 +252,7 @@ async fn build(
     let (views, meta) = (Arc::new(Views::new()), Arc::new(MetaInbox::default()));
     let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));
     let learning = Arc::new(Learning::new(founding.shards));
-    let memory = Arc::<Memory>::default();
+    let (memory, violations) = (Arc::<Memory>::default(), Arc::<Violations>::default());
     let background = Arc::new(Background::new(Arc::clone(&ports.offload)));
     let inboxes: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardInbox::new())).collect();
     let context = inboxes.iter().zip((0..).map(ShardId)).map(|(inbox, shard)| ShardContext {
@@ -297,6 +298,7 @@ async fn build(
             inbox: Arc::clone(&meta),
             shards: inboxes.clone(),
             views: Arc::clone(&views),
+            violations: Arc::clone(&violations),
             clock: Arc::clone(&ports.clock),
             lease_holder: Arc::clone(&lease_holder),
             founding,
@@ -324,6 +326,7 @@ async fn build(
         disk: Arc::clone(&ports.disk),
         lease_holder: Arc::clone(&lease_holder),
         memory: Arc::clone(&memory),
+        violations,
     };
     let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
     let (kept, grantor) = (Arc::clone(&lease_holder), Arc::new(NearestGrantor::new(leader_client.clone())));

@@ -26,6 +26,7 @@ use crate::raft::groups::Groups;
 use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::types::error::Error;
 use crate::types::group::Group;
+use crate::types::invariants::Violations;
 use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
 use crate::types::memory::Memory;
 
@@ -44,6 +45,7 @@ pub(crate) struct Local {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) lease_holder: Arc<LeaseHolder>,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) violations: Arc<Violations>,
 }
 
 impl Local {

@@ -216,6 +216,6 @@ pub struct Condition {
     pub clock_ahead_ms: Option<i64>,
     /// Bytes that are left on its disk; `None`: it has none, or cannot tell.
     pub free_bytes: Option<u64>,
-    /// The problems that keep the node from doing its work, if any.
+    /// The problems that keep the node from doing its work, and the violated invariants that it has found.
     pub trouble: Vec<String>,
 }

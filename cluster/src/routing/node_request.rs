@@ -77,10 +77,11 @@ impl ToNode {
         match self {
             ToNode::Condition => {
                 let lease = (!local.lease_holder.is_held()).then(|| local.lease_holder.refusal().to_string());
+                let trouble = local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble());
                 Ok(Answer::Condition(Condition {
                     clock_ahead_ms: local.lease_holder.clock().own_ahead(),
                     free_bytes: local.disk.free_bytes(),
-                    trouble: local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble()).collect(),
+                    trouble: trouble.chain(local.violations.findings()).collect(),
                 }))
             }
             ToNode::Hash { group, mark } => {

@@ -8,6 +8,7 @@ pub mod fault_injection;
 pub(crate) mod format;
 pub mod founding;
 pub mod group;
+pub mod invariants;
 pub mod limits;
 pub(crate) mod memory;
 pub mod metrics;

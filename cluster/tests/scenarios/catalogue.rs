@@ -58,6 +58,7 @@ impl Bench {
             clock,
             founding,
             whereabouts: Whereabouts::of(NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() }),
+            violations: Arc::default(),
             can: Level::NEWEST,
         };
         let mut leader = MetaLeader::new(context, state, founded);

@@ -3,12 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::catalog::Op;
-use tokio::time::Instant;
+use proffer_engine::keys::ShardId;
+use proffer_engine::time::Timestamp;
+use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, put};
 use super::world::*;
+use crate::catalogue::state::MetaState;
 use crate::maintenance::doctor::Comparison;
+use crate::types::group::Group;
+use crate::types::invariants::Invariant;
 
 fn later() -> Instant {
     Instant::now() + Duration::from_secs(60)
@@ -48,4 +54,30 @@ async fn replicas_are_compared_while_calls_go_on_and_a_node_that_is_gone_is_told
     let findings = cluster.node(1).diagnose(later()).await.findings();
     assert!(findings.contains(&format!("n{gone} does not answer")), "{findings:?}");
     assert!(!findings.iter().any(|finding| finding.contains("something else")), "{findings:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn units_that_were_never_granted_are_found_and_leave_the_pool() {
+    let cluster = Cluster::of("audited", 3).await;
+    change(cluster.node(1), command(Op::CreateTenant)).await;
+    change(cluster.node(1), offer("one", 50, vec![global_cap(600)])).await;
+    let leader = cluster.node(cluster.catalogue_leader().await);
+    let meta =
+        async || MetaState::decode_chunks(leader.examine(Group::Meta).await.unwrap().pieces.into_iter()).unwrap();
+    let before = meta().await;
+    let (id, pool) = before.ledger().accounts().map(|(id, account)| (id, account.pool())).next().unwrap();
+    let sound = EscrowAccount::open(&before.message(id, ShardId(1)).unwrap(), Timestamp(0)).report(id, Timestamp(0));
+    let surplus = EscrowReport { granted_seen: sound.granted_seen + 7, free: sound.free + 7, ..sound };
+    leader.inner.meta.report(ShardId(1), 0, vec![surplus]);
+
+    sleep(Duration::from_millis(100)).await;
+    let audited = meta().await.ledger().account(id).unwrap().clone();
+    assert_eq!((audited.pool(), audited.grant_size(3)), (pool - 7, 0));
+    let findings = cluster.node(2).diagnose(later()).await.findings();
+    let found = "the ledger invariant is violated in shard 1: it holds units that the ledger never granted";
+    assert_eq!(findings.iter().map(|finding| finding.contains(found)).collect::<Vec<_>>(), [true; 3], "{findings:?}");
+    assert!(cluster.nodes.iter().all(|node| node.violations().count(Invariant::Ledger) == 1));
+
+    sleep(Duration::from_secs(3)).await;
+    assert!(meta().await.ledger().account(id).unwrap().grant_size(3) > 0, "all shards have reported");
 }

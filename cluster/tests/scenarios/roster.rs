@@ -61,6 +61,7 @@ impl Bench {
             clock,
             founding: Founding::new([1; 16], SHARDS),
             whereabouts,
+            violations: Arc::default(),
             can: Level::NEWEST,
         };
         let mut leader = MetaLeader::new(context, state, Position { leader: LED, index });

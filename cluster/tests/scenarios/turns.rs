@@ -80,7 +80,7 @@ impl Bench {
         let views = Arc::new(Views::new());
         let stale = BTreeMap::from([(tenant(), vec![Touched::Everything])]);
         let compiled = Compile::new(&meta, &views.load(), stale).run();
-        views.swap(compiled.into_in_force(&views.load()));
+        views.swap(compiled.into_in_force(&views.load())).unwrap();
         let inbox = Arc::new(ShardInbox::new());
         inbox.open(1, Arc::new(|| {}));
         let entropy = Arc::new(FailingEntropy(SeededEntropy::new(3), AtomicBool::new(false)));

@@ -1,5 +1,7 @@
 //! The ledger's side of the global accounts: the pool, and what each shard was given and gave back.
 
+mod audit;
+
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
@@ -10,6 +12,8 @@ use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
 use crate::keys::ShardId;
 use crate::limits::STARVING_MS;
 use crate::time::{Span, Timestamp};
+
+pub use audit::Discrepancy;
 
 /// All global accounts. Invariant: for each, `pool + in flight + Σ shards (free + reserved + spent) = limit`; the giver
 /// subtracts before the receiver adds, so a fault can strand units for a while and never make one.
@@ -35,7 +39,7 @@ pub struct Account {
     starving: BTreeMap<ShardId, Timestamp>,
     /// Shards count without units in hand.
     soft: bool,
-    /// Rises with every edit of limit, unit and enforcement.
+    /// Rises with every edit of limit, unit and enforcement, and with every audit.
     version: u32,
 }
 
@@ -72,7 +76,7 @@ struct Given {
     returned_seen: u64,
     minted_seen: u64,
     last: Option<EscrowReport>,
-    /// The shard may count without a unit in hand, until it reports that it no longer does.
+    /// The ledger cannot vouch for the shard's totals, because the cap is or was soft, or is audited. A strict report under the current terms ends that.
     loose: bool,
 }
 
@@ -88,9 +92,9 @@ pub enum LedgerError {
     /// No such account.
     #[error("no such account")]
     Unknown,
-    /// A shard cannot return more than it was granted, nor know of more than was granted.
-    #[error("a shard reports units that it was never granted")]
-    ForeignUnits,
+    /// A shard contradicts the ledger.
+    #[error(transparent)]
+    Discrepancy(#[from] Discrepancy),
 }
 
 /// The distribution of an account's units, as the ledger and the shards see it.
@@ -338,7 +342,7 @@ impl Ledger {
         let account = self.accounts.get_mut(&id).ok_or(LedgerError::Unknown)?;
         let granted = account.shards.entry(shard).or_default().granted;
         if granted_seen > granted {
-            return Err(LedgerError::ForeignUnits);
+            return Err(Discrepancy::NeverGranted.into());
         }
         if granted_seen == granted && !account.ends_by(now) {
             let amount = account.grant_size(active_shards);
@@ -358,16 +362,10 @@ impl Ledger {
     /// Books a shard's report: units returned are in the pool again.
     ///
     /// # Errors
-    /// If there is no such account, or the report speaks of units that were never granted.
+    /// If there is no such account, or the report contradicts it. Nothing is changed then; see [`Ledger::audit`].
     pub fn see(&mut self, shard: ShardId, report: EscrowReport, now: Timestamp) -> Result<(), LedgerError> {
         let account = self.accounts.get_mut(&report.account).ok_or(LedgerError::Unknown)?;
-        let known = account.shards.get(&shard).copied().unwrap_or_default();
-        let is_foreign = report.granted_seen > known.granted
-            || report.minted > known.minted_seen && !known.loose
-            || report.returned > known.granted.saturating_add(report.minted);
-        if is_foreign {
-            return Err(LedgerError::ForeignUnits);
-        }
+        account.check(shard, &report)?;
         let given = account.shards.entry(shard).or_default();
         let fresh = given.last.is_none_or(|last| {
             last.granted_seen <= report.granted_seen

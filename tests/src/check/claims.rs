@@ -20,6 +20,8 @@ struct Claim {
     reads: Vec<(Group, u64)>,
     /// The catalogue under which it decides, if it may.
     decides_under: Option<u64>,
+    /// The violated invariants that it has found itself.
+    violations: Vec<String>,
 }
 
 impl Claims {
@@ -32,11 +34,13 @@ impl Claims {
                 host: host.number,
                 reads: handle.answers_reads(),
                 decides_under: handle.verify_api_key(&[0; 32]).ok().map(|_| handle.revision().0),
+                violations: handle.violations().findings(),
             })
         });
         let claims: Vec<Claim> = claims.collect();
         let mut wrong = two_readers(&claims);
         wrong.extend(late_deciders(&claims, excluded));
+        wrong.extend(own_findings(&claims));
         if self.told {
             wrong.clear();
         }
@@ -72,12 +76,18 @@ fn late_deciders(claims: &[Claim], excluded: u64) -> Vec<String> {
     late.collect()
 }
 
+/// Violations that nodes have counted at run time.
+fn own_findings(claims: &[Claim]) -> Vec<String> {
+    let found = claims.iter().flat_map(|claim| claim.violations.iter().map(|violation| (claim.host, violation)));
+    found.map(|(host, violation)| format!("no node counts a violation: on h{host}, {violation}")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn claim(host: usize, reads: &[(Group, u64)], decides_under: Option<u64>) -> Claim {
-        Claim { host, reads: reads.to_vec(), decides_under }
+        Claim { host, reads: reads.to_vec(), decides_under, violations: Vec::new() }
     }
 
     #[test]
@@ -86,6 +96,12 @@ mod tests {
         assert!(two_readers(&[claim(1, &[(Group::Meta, 3)], None), claim(2, &[(shard, 3)], None)]).is_empty());
         let both = [claim(1, &[(Group::Meta, 3)], None), claim(2, &[(shard, 1), (Group::Meta, 4)], None)];
         assert_eq!(two_readers(&both).len(), 1);
+    }
+
+    #[test]
+    fn violation_that_a_node_has_counted_fails_the_run() {
+        let claims = [claim(1, &[], None), Claim { violations: vec!["x".to_owned()], ..claim(2, &[], None) }];
+        assert_eq!(own_findings(&claims), ["no node counts a violation: on h2, x"]);
     }
 
     #[test]

@@ -36,6 +36,7 @@ use crate::ports::clock::Clock;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
+use crate::types::invariants::Violations;
 use crate::types::limits::LEDGER_ROUND_MS;
 
 /// The node resources that the leader needs.
@@ -44,6 +45,7 @@ pub(crate) struct Context {
     pub(crate) inbox: Arc<MetaInbox>,
     pub(crate) shards: Vec<Arc<ShardInbox>>,
     pub(crate) views: Arc<Views>,
+    pub(crate) violations: Arc<Violations>,
     /// The node's own.
     pub(crate) clock: Arc<dyn Clock>,
     /// The node's lease, and with it cluster time.
@@ -131,15 +133,16 @@ impl MetaLeader {
 
     /// Applies a committed entry.
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<MetaOutcome> {
-        let mut outcomes = Vec::with_capacity(commands.len());
+        let (mut outcomes, mut violations) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
-            let outcome = self.state.apply(position, command);
+            let outcome = self.state.apply_checked(position, command, &mut violations);
             self.note(command, &outcome);
             if self.leader.is_some() {
                 self.unheard.extend(told_of(&outcome).iter().map(|(_, message)| message.account));
             }
             outcomes.push(outcome);
         }
+        violations.into_iter().for_each(|violation| self.context.violations.record(violation));
         // Before it counts as applied anywhere: a lease that names this entry is held by nobody who decides for a lost generation.
         bar_lost_generations(self.state.roster(), &self.context.shards);
         self.coordinator.publish(self.state.roster(), position.index);
@@ -249,7 +252,9 @@ impl MetaLeader {
     /// A compile has ended: what it made is in force. Calls that waited for it are handed out.
     pub(crate) fn compiled(&mut self, compiled: Compiled) {
         self.compiling = false;
-        self.context.views.swap(compiled.into_in_force(&self.context.views.load()));
+        if let Err(violation) = self.context.views.swap(compiled.into_in_force(&self.context.views.load())) {
+            self.context.violations.record(violation);
+        }
     }
 
     /// Returns the fence to send to shards: the newest one, once it is in force here, regardless of who put it in force.
