@@ -1,21 +1,19 @@
 //! A network in memory whose links can be cut, slowed, silenced and refused, by name, on `tokio::time`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 
 use super::network::{Caller, Network, Stream};
+use super::pipe::{Link, Pipe, PipeStream};
 use super::propose::Pending;
 
-/// Bytes under way in one direction of a connection; beyond, writing waits.
-const PIPE_BYTES_MAX: usize = 64 * 1024;
 /// Connections that wait to be accepted; beyond, dialling is refused.
 const BACKLOG_MAX: usize = 128;
 
@@ -45,8 +43,7 @@ struct Fabric {
 struct State {
     hosts: BTreeMap<String, mpsc::Sender<Caller>>,
     ways: BTreeMap<(String, String), Way>,
-    // Every pipe and whose bytes it carries to whom.
-    pipes: Vec<(String, String, Weak<Pipe>)>,
+    pipes: Vec<Weak<Pipe<MemoryLink>>>,
 }
 
 impl Default for MemoryNetwork {
@@ -65,7 +62,7 @@ impl MemoryNetwork {
     /// A host that listens at the address `name`, in place of one that had it before.
     pub fn host(&self, name: &str) -> MemoryHost {
         let (sender, incoming) = mpsc::channel(BACKLOG_MAX);
-        self.fabric.lock().hosts.insert(name.to_owned(), sender);
+        lock(&self.fabric.state).hosts.insert(name.to_owned(), sender);
         MemoryHost {
             name: name.to_owned(),
             fabric: Arc::clone(&self.fabric),
@@ -98,11 +95,8 @@ impl MemoryNetwork {
 
     /// Breaks the connections between two hosts; they may dial again at once.
     pub fn sever(&self, one: &str, other: &str) {
-        for (from, to, pipe) in &self.fabric.lock().pipes {
-            let is_between = (from == one && to == other) || (from == other && to == one);
-            if let Some(pipe) = pipe.upgrade().filter(|_| is_between) {
-                pipe.change(|flow| flow.is_broken = true);
-            }
+        for (from, to) in [(one, other), (other, one)] {
+            self.fabric.pipes(from, to).iter().for_each(|pipe| pipe.reset());
         }
     }
 
@@ -113,29 +107,38 @@ impl MemoryNetwork {
     }
 
     fn set(&self, from: &str, to: &str, change: impl Fn(&mut Way)) {
-        let mut state = self.fabric.lock();
+        let mut state = lock(&self.fabric.state);
         let way = state.ways.entry((from.to_owned(), to.to_owned())).or_default();
         change(way);
         let way = *way;
-        state.pipes.retain(|(_, _, pipe)| pipe.strong_count() > 0);
-        for (one, other, pipe) in &state.pipes {
-            if let Some(pipe) = pipe.upgrade().filter(|_| one == from && other == to) {
-                pipe.change(|flow| flow.way = way);
-            }
-        }
         drop(state);
+        for pipe in self.fabric.pipes(from, to) {
+            *lock(&pipe.link.way) = way;
+            pipe.wake();
+        }
         self.fabric.changed.send_modify(|changes| *changes += 1);
     }
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder panics")
+}
+
 impl Fabric {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder panics")
+    /// Returns the open pipes from one host to another.
+    fn pipes(&self, from: &str, to: &str) -> Vec<Arc<Pipe<MemoryLink>>> {
+        let state = lock(&self.state);
+        state
+            .pipes
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|pipe| pipe.link.from == from && pipe.link.to == to)
+            .collect()
     }
 
     /// The ways there and back.
     fn ways(&self, from: &str, to: &str) -> (Way, Way) {
-        let state = self.lock();
+        let state = lock(&self.state);
         let way = |from: &str, to: &str| state.ways.get(&(from.to_owned(), to.to_owned())).copied().unwrap_or_default();
         (way(from, to), way(to, from))
     }
@@ -155,17 +158,15 @@ impl Fabric {
         if there.refused {
             return Err(refused());
         }
-        let (outgoing, incoming) = (Pipe::new(there), Pipe::new(back));
-        let mut state = self.lock();
+        let (there, back) = (MemoryLink::pipe(from, to, there), MemoryLink::pipe(to, from, back));
+        let mut state = lock(&self.state);
         let host = state.hosts.get(to).cloned().ok_or_else(refused)?;
-        state.pipes.retain(|(_, _, pipe)| pipe.strong_count() > 0);
-        state.pipes.push((from.to_owned(), to.to_owned(), Arc::downgrade(&outgoing)));
-        state.pipes.push((to.to_owned(), from.to_owned(), Arc::downgrade(&incoming)));
+        state.pipes.retain(|pipe| pipe.strong_count() > 0);
+        state.pipes.extend([&there, &back].map(Arc::downgrade));
         drop(state);
-        let theirs = MemoryStream::new(Arc::clone(&outgoing), Arc::clone(&incoming));
-        let caller = Caller { stream: Box::new(theirs), from: from.to_owned(), proof: None };
-        host.try_send(caller).map_err(|_| refused())?;
-        Ok(Box::new(MemoryStream::new(incoming, outgoing)))
+        let (near, far) = PipeStream::pair(there, back);
+        host.try_send(Caller { stream: Box::new(far), from: from.to_owned(), proof: None }).map_err(|_| refused())?;
+        Ok(Box::new(near))
     }
 }
 
@@ -192,138 +193,46 @@ impl Network for MemoryHost {
     }
 }
 
-/// One direction of a connection.
-struct Pipe {
-    flow: Mutex<Flow>,
+/// Carries one pipe with a fixed delay.
+struct MemoryLink {
+    from: String,
+    to: String,
+    way: Mutex<Way>,
+    /// Wakes the reader at the next arrival.
+    timer: Mutex<Pin<Box<Sleep>>>,
 }
 
-#[derive(Default)]
-struct Flow {
-    way: Way,
-    chunks: VecDeque<(Instant, Vec<u8>)>,
-    // Bytes of the first chunk that were read already.
-    read: usize,
-    held: usize,
-    // When the reader sees the end.
-    ends: Option<Instant>,
-    is_unread: bool,
-    is_broken: bool,
-    reader: Option<Waker>,
-    writer: Option<Waker>,
-}
-
-impl Pipe {
-    fn new(way: Way) -> Arc<Pipe> {
-        Arc::new(Pipe { flow: Mutex::new(Flow { way, ..Flow::default() }) })
-    }
-
-    /// Changes something and wakes both sides.
-    fn change(&self, change: impl FnOnce(&mut Flow)) {
-        let mut flow = self.flow.lock().expect("no holder panics");
-        change(&mut flow);
-        let wakers = [flow.reader.take(), flow.writer.take()];
-        drop(flow);
-        wakers.into_iter().flatten().for_each(Waker::wake);
-    }
-
-    fn end(&self) {
-        self.change(|flow| {
-            let ends = Instant::now() + flow.way.delay;
-            flow.ends.get_or_insert(ends);
-        });
+impl MemoryLink {
+    fn pipe(from: &str, to: &str, way: Way) -> Arc<Pipe<Self>> {
+        let timer = Mutex::new(Box::pin(tokio::time::sleep(Duration::ZERO)));
+        Pipe::new(MemoryLink { from: from.to_owned(), to: to.to_owned(), way: Mutex::new(way), timer })
     }
 }
 
-struct MemoryStream {
-    incoming: Arc<Pipe>,
-    outgoing: Arc<Pipe>,
-    // Rings when the first chunk has arrived.
-    arrival: Pin<Box<Sleep>>,
-}
+impl Link for MemoryLink {
+    type Time = Instant;
+    const CAPACITY: usize = 64 * 1024;
 
-impl MemoryStream {
-    fn new(incoming: Arc<Pipe>, outgoing: Arc<Pipe>) -> Self {
-        MemoryStream { incoming, outgoing, arrival: Box::pin(tokio::time::sleep(Duration::ZERO)) }
-    }
-}
-
-impl Drop for MemoryStream {
-    fn drop(&mut self) {
-        self.outgoing.end();
-        self.incoming.change(|flow| {
-            flow.is_unread = true;
-            flow.chunks.clear();
-            flow.held = 0;
-        });
-    }
-}
-
-impl AsyncRead for MemoryStream {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let MemoryStream { incoming, arrival, .. } = self.get_mut();
-        let mut flow = incoming.flow.lock().expect("no holder panics");
-        if flow.is_broken {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
-        }
-        flow.reader = Some(context.waker().clone());
-        if flow.way.silent {
-            return Poll::Pending;
-        }
-        let Some(due) = flow.chunks.front().map(|(due, _)| *due).or(flow.ends) else { return Poll::Pending };
-        if due > Instant::now() {
-            arrival.as_mut().reset(due);
-            if arrival.as_mut().poll(context).is_pending() {
-                return Poll::Pending;
-            }
-        }
-        let start = flow.read;
-        let Some((_, chunk)) = flow.chunks.front() else { return Poll::Ready(Ok(())) };
-        let count = buffer.remaining().min(chunk.len() - start);
-        buffer.put_slice(&chunk[start..start + count]);
-        flow.read += count;
-        flow.held -= count;
-        if flow.chunks.front().is_some_and(|(_, chunk)| chunk.len() == flow.read) {
-            flow.chunks.pop_front();
-            flow.read = 0;
-        }
-        let writer = flow.writer.take();
-        drop(flow);
-        writer.into_iter().for_each(Waker::wake);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for MemoryStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut flow = self.outgoing.flow.lock().expect("no holder panics");
-        if flow.is_broken || flow.ends.is_some() || (flow.is_unread && !flow.way.silent) {
-            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        }
-        let count = bytes.len().min(PIPE_BYTES_MAX - flow.held);
-        if count == 0 && !bytes.is_empty() {
-            flow.writer = Some(context.waker().clone());
-            return Poll::Pending;
-        }
-        if count > 0 {
-            // What is written later never overtakes, also when the way became faster.
-            let earliest = flow.chunks.back().map(|(due, _)| *due);
-            let due = earliest.into_iter().fold(Instant::now() + flow.way.delay, Instant::max);
-            flow.held += count;
-            flow.chunks.push_back((due, bytes[..count].to_vec()));
-        }
-        let reader = flow.reader.take();
-        drop(flow);
-        reader.into_iter().for_each(Waker::wake);
-        Poll::Ready(Ok(count))
+    fn is_cut(&self) -> bool {
+        lock(&self.way).silent
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn arrival(&self) -> Instant {
+        Instant::now() + lock(&self.way).delay
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.outgoing.end();
-        Poll::Ready(Ok(()))
+    fn schedule(pipe: &Pipe<Self>, _: Instant) {
+        // The reader sets the timer itself.
+        pipe.wake();
+    }
+
+    fn poll_due(&self, due: Instant, context: &mut Context<'_>) -> Poll<()> {
+        if due <= Instant::now() {
+            return Poll::Ready(());
+        }
+        let mut timer = lock(&self.timer);
+        timer.as_mut().reset(due);
+        timer.as_mut().poll(context)
     }
 }
 

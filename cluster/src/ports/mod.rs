@@ -15,6 +15,7 @@ pub mod memory_propose;
 pub mod network;
 pub mod network_conformance;
 pub mod offload;
+pub mod pipe;
 pub mod propose;
 pub mod propose_conformance;
 

@@ -7,19 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
 use proffer_cluster::ports::network::{Caller, Network, Stream};
+use proffer_cluster::ports::pipe::{Link, Pipe, PipeStream};
 use proffer_cluster::ports::propose::Pending;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::seed::Draws;
 use super::trace::Trace;
 
-/// Bytes under way in one direction of a connection; beyond, writing waits.
-const PIPE_BYTES_MAX: usize = 256 * 1024;
 /// After this a lost packet is sent again, and each time it is lost again after twice as long.
 const RETRANSMIT_MS: u64 = 200;
 
@@ -60,7 +57,7 @@ struct State {
     addresses: BTreeMap<String, usize>,
     listening: BTreeMap<usize, Listener>,
     ways: BTreeMap<(usize, usize), Way>,
-    pipes: BTreeMap<u64, Weak<Pipe>>,
+    pipes: BTreeMap<u64, Weak<Pipe<SimLink>>>,
     /// The times at which pipes have something for their readers, each with its pipe.
     due: BTreeSet<(u64, u64)>,
     dials: BTreeMap<u64, Dial>,
@@ -121,15 +118,14 @@ impl SimNetwork {
         let (own, others) = std::mem::take(&mut state.dials).into_iter().partition(|(_, dial)| dial.from == number);
         let own: BTreeMap<u64, Dial> = own;
         state.dials = others;
-        let pipes = state.living(|pipe| pipe.from == number || pipe.to == number);
-        let now = state.now_ms;
+        let pipes = state.living(|link| link.from == number || link.to == number);
         drop(state);
         drop((listening, own));
         for pipe in pipes {
-            if pipe.to == number || is_silent {
-                pipe.change(|flow| flow.is_dead = true);
+            if pipe.link.to == number || is_silent {
+                pipe.lose_end();
             } else {
-                self.0.end(&pipe, now, true);
+                pipe.end(true);
             }
         }
     }
@@ -142,7 +138,7 @@ impl SimNetwork {
         while let Some((due, number)) = state.due.first().copied().filter(|(due, _)| *due <= now_ms) {
             state.due.remove(&(due, number));
             if let Some(pipe) = state.pipes.get(&number).and_then(Weak::upgrade) {
-                wakers.extend(pipe.lock().reader.take());
+                wakers.extend(pipe.take_reader());
             } else {
                 state.pipes.remove(&number);
             }
@@ -167,15 +163,10 @@ impl SimNetwork {
         }
         // What waited sets out now.
         let now = state.now_ms;
-        for pipe in state.living(|pipe| pipe.from == from && pipe.to == to) {
-            let mut flow = pipe.lock();
+        for pipe in state.living(|link| link.from == from && link.to == to) {
             let due = now + 1 + self.0.draws.below(way.delay_ms_max);
-            for chunk in &mut flow.chunks {
-                chunk.0 = chunk.0.max(due);
-            }
-            flow.ends = flow.ends.map(|(ends, is_reset)| (ends.max(due), is_reset));
-            drop(flow);
-            state.due.insert((due, pipe.number));
+            pipe.hold_until(due);
+            state.due.insert((due, pipe.link.number));
         }
     }
 
@@ -188,12 +179,10 @@ impl SimNetwork {
     pub fn reset(&self, one: usize, other: usize) {
         let mut state = self.0.lock();
         state.resets += 1;
-        let between = |pipe: &Pipe| (pipe.from, pipe.to) == (one, other) || (pipe.from, pipe.to) == (other, one);
+        let between = |link: &SimLink| (link.from, link.to) == (one, other) || (link.from, link.to) == (other, one);
         let pipes = state.living(between);
         drop(state);
-        for pipe in pipes {
-            pipe.change(|flow| flow.is_broken = true);
-        }
+        pipes.iter().for_each(|pipe| pipe.reset());
     }
 
     /// Returns the statistics so far.
@@ -213,9 +202,9 @@ impl State {
         self.next
     }
 
-    fn living(&mut self, is_meant: impl Fn(&Pipe) -> bool) -> Vec<Arc<Pipe>> {
+    fn living(&mut self, is_meant: impl Fn(&SimLink) -> bool) -> Vec<Arc<Pipe<SimLink>>> {
         self.pipes.retain(|_, pipe| pipe.strong_count() > 0);
-        self.pipes.values().filter_map(Weak::upgrade).filter(|pipe| is_meant(pipe)).collect()
+        self.pipes.values().filter_map(Weak::upgrade).filter(|pipe| is_meant(&pipe.link)).collect()
     }
 }
 
@@ -255,14 +244,12 @@ impl Fabric {
         let result = match listening {
             None => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "nobody listens there")),
             Some(to) => {
-                let there = Pipe::new(state.number(), from, to);
-                let back = Pipe::new(state.number(), to, from);
-                for pipe in [&there, &back] {
-                    state.pipes.insert(pipe.number, Arc::downgrade(pipe));
-                }
-                let near =
-                    SimStream { incoming: Arc::clone(&back), outgoing: Arc::clone(&there), fabric: Arc::clone(self) };
-                let far = SimStream { incoming: there, outgoing: back, fabric: Arc::clone(self) };
+                let [there, back] = [(from, to), (to, from)].map(|(from, to)| {
+                    let pipe = Pipe::new(SimLink { number: state.number(), from, to, fabric: Arc::clone(self) });
+                    state.pipes.insert(pipe.link.number, Arc::downgrade(&pipe));
+                    pipe
+                });
+                let (near, far) = PipeStream::pair(there, back);
                 let listener = state.listening.get_mut(&to).expect("looked up above");
                 listener.waiting.push_back(Caller { stream: Box::new(far), from: format!("h{from}"), proof: None });
                 wakers.extend(listener.waker.take());
@@ -273,19 +260,6 @@ impl Fabric {
         dial.result = Some(result);
         wakers.extend(dial.waker.take());
         wakers
-    }
-
-    /// The writer of a pipe ends it: orderly, or with a reset.
-    fn end(&self, pipe: &Pipe, now: u64, is_reset: bool) {
-        let mut state = self.lock();
-        let way = state.way(pipe.from, pipe.to);
-        let ends = now + self.delay(&mut state, way);
-        let mut flow = pipe.lock();
-        if flow.ends.is_none() {
-            let ends = flow.chunks.back().map_or(ends, |(due, _)| ends.max(*due));
-            flow.ends = Some((ends, is_reset));
-            state.due.insert((ends, pipe.number));
-        }
     }
 }
 
@@ -358,143 +332,47 @@ impl Network for SimHost {
     }
 }
 
-/// One direction of a connection.
-struct Pipe {
+/// Carries one pipe with drawn delays and resets.
+struct SimLink {
     number: u64,
     from: usize,
     to: usize,
-    flow: Mutex<Flow>,
-}
-
-#[derive(Default)]
-struct Flow {
-    chunks: VecDeque<(u64, Vec<u8>)>,
-    held: usize,
-    /// Time when the reader sees the end of the stream, and whether that end is a reset.
-    ends: Option<(u64, bool)>,
-    /// The reader is gone.
-    is_unread: bool,
-    /// Both sides see it.
-    is_broken: bool,
-    /// A machine at an end of it is gone without a word.
-    is_dead: bool,
-    reader: Option<Waker>,
-    writer: Option<Waker>,
-}
-
-impl Pipe {
-    fn new(number: u64, from: usize, to: usize) -> Arc<Pipe> {
-        Arc::new(Pipe { number, from, to, flow: Mutex::default() })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Flow> {
-        self.flow.lock().expect("no holder panics")
-    }
-
-    /// Changes something and wakes both sides.
-    fn change(&self, change: impl FnOnce(&mut Flow)) {
-        let mut flow = self.lock();
-        change(&mut flow);
-        let wakers = [flow.reader.take(), flow.writer.take()];
-        drop(flow);
-        wakers.into_iter().flatten().for_each(Waker::wake);
-    }
-}
-
-struct SimStream {
-    incoming: Arc<Pipe>,
-    outgoing: Arc<Pipe>,
     fabric: Arc<Fabric>,
 }
 
-impl Drop for SimStream {
-    fn drop(&mut self) {
-        let now = self.fabric.lock().now_ms;
-        self.fabric.end(&self.outgoing, now, false);
-        self.incoming.change(|flow| {
-            flow.is_unread = true;
-            flow.chunks.clear();
-            flow.held = 0;
-        });
-    }
-}
+impl Link for SimLink {
+    type Time = u64;
+    const CAPACITY: usize = 256 * 1024;
 
-impl AsyncRead for SimStream {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (now, is_cut) = {
-            let state = self.fabric.lock();
-            (state.now_ms, state.way(self.incoming.from, self.incoming.to).is_cut)
-        };
-        let mut flow = self.incoming.lock();
-        if flow.is_broken {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
-        }
-        flow.reader = Some(context.waker().clone());
-        let arrived = flow.chunks.front().is_some_and(|(due, _)| *due <= now);
-        if is_cut || flow.is_dead && !arrived {
-            return Poll::Pending;
-        }
-        if !arrived {
-            return match flow.ends.filter(|(ends, _)| flow.chunks.is_empty() && *ends <= now) {
-                Some((_, true)) => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-                Some((_, false)) => Poll::Ready(Ok(())),
-                None => Poll::Pending,
-            };
-        }
-        let (due, mut chunk) = flow.chunks.pop_front().expect("it has arrived");
-        let count = buffer.remaining().min(chunk.len());
-        self.fabric.trace.saw(self.incoming.from, self.incoming.to, &chunk[..count]);
-        buffer.put_slice(&chunk[..count]);
-        flow.held -= count;
-        if count < chunk.len() {
-            flow.chunks.push_front((due, chunk.split_off(count)));
-        }
-        let writer = flow.writer.take();
-        drop(flow);
-        self.fabric.lock().delivered += 1;
-        writer.into_iter().for_each(Waker::wake);
-        Poll::Ready(Ok(()))
+    fn is_cut(&self) -> bool {
+        self.fabric.lock().way(self.from, self.to).is_cut
     }
-}
 
-impl AsyncWrite for SimStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn arrival(&self) -> u64 {
         let mut state = self.fabric.lock();
-        let way = state.way(self.outgoing.from, self.outgoing.to);
-        if way.reset > 0 && self.fabric.draws.happens(way.reset) {
-            state.resets += 1;
-            drop(state);
-            self.outgoing.change(|flow| flow.is_broken = true);
-            self.incoming.change(|flow| flow.is_broken = true);
-            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
-        }
-        let mut flow = self.outgoing.lock();
-        if flow.is_broken || flow.ends.is_some() || (flow.is_unread && !way.is_cut) {
-            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        }
-        let count = bytes.len().min(PIPE_BYTES_MAX - flow.held);
-        if count == 0 && !bytes.is_empty() {
-            flow.writer = Some(context.waker().clone());
-            return Poll::Pending;
-        }
-        if count > 0 {
-            // What is written later never overtakes.
-            let due = state.now_ms + self.fabric.delay(&mut state, way);
-            let due = flow.chunks.back().map_or(due, |(before, _)| due.max(*before));
-            flow.held += count;
-            flow.chunks.push_back((due, bytes[..count].to_vec()));
-            state.due.insert((due, self.outgoing.number));
-        }
-        Poll::Ready(Ok(count))
+        let way = state.way(self.from, self.to);
+        state.now_ms + self.fabric.delay(&mut state, way)
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn schedule(pipe: &Pipe<Self>, due: u64) {
+        pipe.link.fabric.lock().due.insert((due, pipe.link.number));
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let now = self.fabric.lock().now_ms;
-        self.fabric.end(&self.outgoing, now, false);
-        Poll::Ready(Ok(()))
+    fn poll_due(&self, due: u64, _: &mut Context<'_>) -> Poll<()> {
+        // `SimNetwork::tick` wakes the reader.
+        if due <= self.fabric.lock().now_ms { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    fn resets(&self) -> bool {
+        let mut state = self.fabric.lock();
+        let rate = state.way(self.from, self.to).reset;
+        let resets = rate > 0 && self.fabric.draws.happens(rate);
+        state.resets += u64::from(resets);
+        resets
+    }
+
+    fn delivered(&self, bytes: &[u8]) {
+        self.fabric.trace.saw(self.from, self.to, bytes);
+        self.fabric.lock().delivered += 1;
     }
 }
