@@ -4,43 +4,20 @@ use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::net::{TcpListener, TcpSocket};
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use proffer_launcher::{Entrance, Process, ReservedPort, cluster_node, log_tail};
+use rustix::process::Signal;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
 
 use crate::limits::{LOOK_PAUSE, NODES_MAX, START_MAX, STOP_MAX};
 use crate::proxy::{Links, Proxy};
 
 /// The key that `--dev` sets.
 pub const DEV_KEY: &str = "proffer-dev-key";
-
-/// A loopback port that stays free for a node, also while that node is down.
-///
-/// It is bound with `SO_REUSEADDR` and does not listen. Linux lets the node bind it by number, and gives it to nobody who asks for any port.
-#[derive(Debug)]
-pub struct ReservedPort {
-    /// The address for the node.
-    pub address: SocketAddr,
-    _socket: Option<TcpSocket>,
-}
-
-impl ReservedPort {
-    /// Reserves a free port until it is dropped. Other systems than Linux would refuse the node, so there it is only chosen.
-    ///
-    /// # Errors
-    /// When no port is free.
-    pub fn new() -> std::io::Result<Self> {
-        let socket = TcpSocket::new_v4()?;
-        socket.set_reuseaddr(true)?;
-        socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-        Ok(ReservedPort { address: socket.local_addr()?, _socket: cfg!(target_os = "linux").then_some(socket) })
-    }
-}
 
 /// Nodes are numbered from 0; the first has founded the cluster.
 #[derive(Debug)]
@@ -70,8 +47,8 @@ enum Standing {
     Absent,
     /// Killed or stopped.
     Down,
-    Running(Child),
-    Paused(Child),
+    Running(Process),
+    Paused(Process),
 }
 
 /// The result of starting a node.
@@ -180,8 +157,8 @@ impl Cluster {
 
     /// Returns the process id of a running node.
     pub fn pid(&self, number: usize) -> Option<u32> {
-        let Standing::Running(child) = &self.nodes[number].standing else { return None };
-        child.id()
+        let Standing::Running(process) = &self.nodes[number].standing else { return None };
+        Some(process.pid())
     }
 
     /// Like [`Cluster::start`], with more options of `proffer serve`.
@@ -191,22 +168,16 @@ impl Cluster {
     pub fn start_with(&mut self, number: usize, options: &[&str]) -> anyhow::Result<()> {
         let others: Vec<&str> =
             self.members().into_iter().filter(|other| *other != number).map(|other| &*self.advertised[other]).collect();
-        let log = self.log(number);
-        let mut said = OpenOptions::new().create(true).append(true).open(&log)?;
-        writeln!(said, "--- started")?;
-        let node = &mut self.nodes[number];
-        let mut command = Command::new(&self.binary);
-        command.args(["serve", "--dev", "--listen", &node.http.to_string(), "--peer", &node.peer.to_string()]);
-        command.args(["--advertise-peer", &self.advertised[number], "--data"]);
-        command.arg(self.directory.join(format!("node-{number}"))).args(options);
-        if others.is_empty() {
-            command.args(["--shards", &self.shards.to_string()]);
+        let entrance = if others.is_empty() {
+            Entrance::Founds { shards: self.shards }
         } else {
-            command.args(["--join", &others.join(",")]);
-        }
-        command.env_remove("PROFFER_ADMIN_KEY_FILE").stdin(Stdio::null()).stdout(Stdio::null()).stderr(said);
-        let child = command.kill_on_drop(true).spawn();
-        node.standing = Standing::Running(child.with_context(|| format!("cannot run {}", self.binary.display()))?);
+            Entrance::Joins(others.join(","))
+        };
+        let Node { http, peer, .. } = self.nodes[number];
+        let mut command = cluster_node(&self.binary, [http, peer], &self.data(number), &entrance);
+        command.args(["--advertise-peer", &self.advertised[number]]).args(options).env_remove("PROFFER_ADMIN_KEY_FILE");
+        self.note(number, "started")?;
+        self.nodes[number].standing = Standing::Running(Process::spawn(command, Some(&self.log(number)))?);
         Ok(())
     }
 
@@ -220,7 +191,7 @@ impl Cluster {
         let url = format!("http://{}/readyz", self.nodes[number].http);
         while Instant::now() < deadline {
             if self.ended(number)?.is_some() {
-                return Ok(Started::Refused(last_words(&self.log(number))));
+                return Ok(Started::Refused(log_tail(&self.log(number))));
             }
             if let Ok(answer) = http.get(&url).send().await
                 && answer.status().is_success()
@@ -229,14 +200,14 @@ impl Cluster {
             }
             sleep(LOOK_PAUSE).await;
         }
-        bail!("node {number} did not serve within {START_MAX:?}; it said:\n{}", last_words(&self.log(number)));
+        bail!("node {number} did not serve within {START_MAX:?}; it said:\n{}", log_tail(&self.log(number)));
     }
 
     /// Whether a node that runs has ended, and how. One that has is down.
     fn ended(&mut self, number: usize) -> anyhow::Result<Option<ExitStatus>> {
         let node = &mut self.nodes[number];
-        let Standing::Running(child) = &mut node.standing else { return Ok(None) };
-        let status = child.try_wait()?;
+        let Standing::Running(process) = &mut node.standing else { return Ok(None) };
+        let status = process.ended()?;
         if status.is_some() {
             node.standing = Standing::Down;
         }
@@ -250,7 +221,7 @@ impl Cluster {
     pub fn look(&mut self) -> anyhow::Result<()> {
         for number in self.running() {
             if let Some(status) = self.ended(number)? {
-                self.deaths.push(format!("node {number}: {status}; it said last:\n{}", last_words(&self.log(number))));
+                self.deaths.push(format!("node {number}: {status}; it said last:\n{}", log_tail(&self.log(number))));
             }
         }
         Ok(())
@@ -272,7 +243,7 @@ impl Cluster {
     /// When the system does not let us.
     pub async fn kill(&mut self, number: usize) -> anyhow::Result<()> {
         match std::mem::replace(&mut self.nodes[number].standing, Standing::Down) {
-            Standing::Running(mut child) | Standing::Paused(mut child) => Ok(child.kill().await?),
+            Standing::Running(process) | Standing::Paused(process) => process.kill().await,
             Standing::Absent | Standing::Down => Ok(()),
         }
     }
@@ -283,15 +254,9 @@ impl Cluster {
     /// When the system does not let us.
     pub async fn terminate(&mut self, number: usize) -> anyhow::Result<bool> {
         match std::mem::replace(&mut self.nodes[number].standing, Standing::Down) {
-            Standing::Running(mut child) | Standing::Paused(mut child) => {
-                signal(&child, Signal::TERM)?;
-                match timeout(STOP_MAX, child.wait()).await {
-                    Ok(status) => Ok(status?.success()),
-                    Err(_) => {
-                        child.kill().await?;
-                        Ok(false)
-                    }
-                }
+            Standing::Running(mut process) | Standing::Paused(mut process) => {
+                process.signal(Signal::TERM)?;
+                process.wait(STOP_MAX).await
             }
             Standing::Absent | Standing::Down => Ok(true),
         }
@@ -304,9 +269,9 @@ impl Cluster {
     pub fn pause(&mut self, number: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[number];
         node.standing = match std::mem::replace(&mut node.standing, Standing::Down) {
-            Standing::Running(child) => {
-                signal(&child, Signal::STOP)?;
-                Standing::Paused(child)
+            Standing::Running(mut process) => {
+                process.signal(Signal::STOP)?;
+                Standing::Paused(process)
             }
             other @ (Standing::Absent | Standing::Down | Standing::Paused(_)) => other,
         };
@@ -320,9 +285,9 @@ impl Cluster {
     pub fn resume(&mut self, number: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[number];
         node.standing = match std::mem::replace(&mut node.standing, Standing::Down) {
-            Standing::Paused(child) => {
-                signal(&child, Signal::CONT)?;
-                Standing::Running(child)
+            Standing::Paused(mut process) => {
+                process.signal(Signal::CONT)?;
+                Standing::Running(process)
             }
             other @ (Standing::Absent | Standing::Down | Standing::Running(_)) => other,
         };
@@ -359,22 +324,6 @@ impl Cluster {
     }
 }
 
-fn signal(child: &Child, signal: Signal) -> anyhow::Result<()> {
-    let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-    // It may have ended this moment.
-    Ok(pid.map_or(Ok(()), |pid| kill_process(pid, signal))?)
-}
-
-/// Lines of a log that are told.
-const TOLD_LINES: usize = 12;
-
-/// The end of a log.
-pub fn last_words(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<_> = text.lines().collect();
-    lines[lines.len().saturating_sub(TOLD_LINES)..].join("\n")
-}
-
 /// Lines in which a log tells of a panic.
 pub fn panics(log: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(log).unwrap_or_default();
@@ -386,12 +335,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn panics_are_found_in_a_log_and_its_end_is_told() {
+    fn panics_are_found_in_a_log() {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let lines: Vec<_> = (0..30).map(|line| format!("line {line}")).collect();
-        std::fs::write(log.path(), format!("thread 'x' panicked at a.rs:1:2:\n{}\n", lines.join("\n"))).unwrap();
+        std::fs::write(log.path(), "before\nthread 'x' panicked at a.rs:1:2:\nafter\n").unwrap();
         assert_eq!(panics(log.path()), ["thread 'x' panicked at a.rs:1:2:"]);
-        assert!(last_words(log.path()).starts_with("line 18\n") && last_words(log.path()).ends_with("line 29"));
-        assert_eq!(last_words(Path::new("/not/there")), "");
     }
 }

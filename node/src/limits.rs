@@ -55,8 +55,6 @@ pub const CLUSTER_LOOK_PAUSE: Duration = Duration::from_millis(100);
 pub const LOAD_PATIENCE: Duration = Duration::from_secs(15);
 /// Pause before it asks again.
 pub const LOAD_PAUSE: Duration = Duration::from_millis(100);
-/// Lines that are shown of what a node said before it ended.
-pub const LOG_TAIL_LINES: usize = 5;
 /// Requests a second that `bench` can be asked for.
 pub const BENCH_RATE_MAX: u64 = 1_000_000;
 /// Offers of a node that it starts.

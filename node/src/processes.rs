@@ -1,142 +1,67 @@
 //! A cluster of real processes of this binary on loopback, for trying Proffer out.
 
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use hyper::Method;
-use rustix::process::{Pid, Signal, kill_process};
+use proffer_launcher::{Entrance, Process, cluster_node};
+use rustix::process::Signal;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpListener;
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::cli::config::without_variables;
 use crate::client::{Client, Target};
-use crate::limits::{CLUSTER_LOOK_PAUSE, CLUSTER_READY_MAX, CLUSTER_STOP_MAX, LOG_TAIL_LINES};
-
-/// The way a node enters its cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Entrance {
-    /// It founds one.
-    Founds {
-        /// With so many shards, for ever.
-        shards: u16,
-    },
-    /// It is let in by the node with this peer address, or comes back.
-    Joins(SocketAddr),
-}
+use crate::limits::{CLUSTER_LOOK_PAUSE, CLUSTER_READY_MAX, CLUSTER_STOP_MAX};
 
 /// A node in a process of its own.
 #[derive(Debug)]
 pub struct NodeProcess {
-    child: Child,
-    url: String,
-    log: PathBuf,
+    /// Its process.
+    pub process: Process,
+    /// A client of it.
+    pub client: Client,
 }
 
 impl NodeProcess {
-    /// Starts the `number`th node: it listens at `listen` and, for other nodes, at `peer`. Its data and what it says on standard error lie in
-    /// `directory`.
+    /// Starts the `number`th node at its addresses for clients and for peers. Its data and its log lie in `directory`.
     ///
     /// # Errors
     /// When it does not start.
     pub async fn start(
         number: u16,
-        [listen, peer]: [SocketAddr; 2],
-        entrance: Entrance,
+        addresses: [SocketAddr; 2],
+        entrance: &Entrance,
         directory: &Path,
     ) -> anyhow::Result<NodeProcess> {
-        let log = directory.join(format!("node-{number}.log"));
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["serve", "--dev", "--listen", &listen.to_string(), "--peer", &peer.to_string(), "--data"]);
-        command.arg(directory.join(format!("node-{number}")));
-        match entrance {
-            Entrance::Founds { shards } => command.args(["--shards", &shards.to_string()]),
-            Entrance::Joins(peer) => command.args(["--join", &peer.to_string()]),
-        };
+        let data = directory.join(format!("node-{number}"));
+        let mut command = cluster_node(std::env::current_exe()?, addresses, &data, entrance);
         without_variables(&mut command);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-        let stderr = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
-        let mut child = command.stderr(stderr).spawn()?;
-        let mut lines = BufReader::new(child.stdout.take().context("stdout is piped")?).lines();
-        let announced = timeout(CLUSTER_READY_MAX, lines.next_line()).await;
-        let line = announced.ok().and_then(Result::ok).flatten();
-        let url = line.as_deref().and_then(|line| line.strip_prefix("listening on ")).map(str::to_owned);
-        let Some(url) = url else {
-            // It is gone when the child is dropped.
-            bail!("the node at {listen} did not start; it said:\n{}", tail(&log));
-        };
-        Ok(NodeProcess { child, url, log })
-    }
-
-    /// A client of it.
-    ///
-    /// # Errors
-    /// As [`Client::new`].
-    pub fn client(&self) -> anyhow::Result<Client> {
-        Client::new(Target::dev(self.url.clone()))
+        let process = Process::spawn(command, Some(&data.with_extension("log")))?;
+        let url = process.listening(CLUSTER_READY_MAX).await.with_context(|| format!("at {}", addresses[0]))?;
+        Ok(NodeProcess { process, client: Client::new(Target::dev(url))? })
     }
 
     /// Returns the URL at which the node listens.
     pub fn url(&self) -> &str {
-        &self.url
-    }
-
-    /// Returns the id of its process, until that has been waited for.
-    pub fn pid(&self) -> Option<u32> {
-        self.child.id()
-    }
-
-    /// Whether it has ended, and how.
-    ///
-    /// # Errors
-    /// When the system does not say.
-    pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
-        Ok(self.child.try_wait()?)
-    }
-
-    /// The last lines that it said on standard error.
-    pub fn last_words(&self) -> String {
-        tail(&self.log)
-    }
-
-    /// Asks it to stop.
-    pub fn terminate(&self) {
-        if let Some(pid) = self.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
-            // It may have ended this moment.
-            let _ = kill_process(pid, Signal::TERM);
-        }
-    }
-
-    /// Ends it at once, whatever it does.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub async fn kill(mut self) -> anyhow::Result<()> {
-        Ok(self.child.kill().await?)
-    }
-
-    /// Waits until it has ended, and ends it if that takes too long.
-    ///
-    /// # Errors
-    /// When the system does not say.
-    pub async fn wait(mut self) -> anyhow::Result<()> {
-        if timeout(CLUSTER_STOP_MAX, self.child.wait()).await.is_err() {
-            self.child.kill().await?;
-        }
-        Ok(())
+        &self.client.target().url
     }
 }
 
-fn tail(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<_> = text.lines().collect();
-    lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
+/// Asks all nodes to stop, and kills those that take too long.
+///
+/// # Errors
+/// When the system refuses.
+pub async fn stop_all(mut nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
+    for node in &mut nodes {
+        node.process.signal(Signal::TERM)?;
+    }
+    for node in nodes {
+        node.process.wait(CLUSTER_STOP_MAX).await?;
+    }
+    Ok(())
 }
 
 /// Addresses on loopback for clients and for other nodes, `count` each: from `first` up and a hundred above, or any free ones if it is 0.

@@ -25,12 +25,12 @@ use hyper::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
 use proffer_api::admission::connections::Connections;
 use proffer_cluster::types::limits::SHARDS_MAX;
+use proffer_launcher::{Process, single_node};
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::process::Child;
 use tokio::time::Instant;
 
 use crate::cli::config::without_variables;
@@ -39,7 +39,9 @@ use crate::cli::{bench_cluster, bench_overload};
 use crate::client::{Client, Target};
 use crate::compose::DEFAULT_SHARDS;
 use crate::demo::generated;
-use crate::limits::{BENCH_CLIENTS_MAX, BENCH_OFFERS_MAX, BENCH_RATE_MAX, BENCH_SECONDS_MAX, CONNECTIONS_MAX};
+use crate::limits::{
+    BENCH_CLIENTS_MAX, BENCH_OFFERS_MAX, BENCH_RATE_MAX, BENCH_SECONDS_MAX, CLUSTER_READY_MAX, CONNECTIONS_MAX,
+};
 use crate::listen::{self, Server};
 
 /// Arguments of `proffer bench`.
@@ -223,20 +225,16 @@ impl fmt::Display for Runs {
 
 /// A node in a process of its own, with a generated catalogue.
 pub(super) struct OwnNode {
-    process: Child,
+    process: Process,
     pub(super) target: Target,
 }
 
 impl OwnNode {
     pub(super) async fn start(offers: usize) -> anyhow::Result<Self> {
-        let mut command = tokio::process::Command::new(std::env::current_exe()?);
+        let mut command = single_node(std::env::current_exe()?, None);
         without_variables(&mut command);
-        command.args(["serve", "--dev", "--ephemeral", "--listen", "127.0.0.1:0"]);
-        let mut process = command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn()?;
-        let stdout = process.stdout.take().context("stdout is piped")?;
-        let line = BufReader::new(stdout).lines().next_line().await?.context("the node did not start")?;
-        let url = line.strip_prefix("listening on ").context("the node says where it listens")?.to_owned();
-        let target = Target::dev(url);
+        let process = Process::spawn(command, None)?;
+        let target = Target::dev(process.listening(CLUSTER_READY_MAX).await?);
         let client = Client::new(target.clone())?;
         let begin = Instant::now();
         generated::load(&client, offers).await?;
@@ -247,12 +245,11 @@ impl OwnNode {
     /// Pins the node to the first processor, and the client to the other processors.
     pub(super) fn keep_apart(&self) -> anyhow::Result<()> {
         let threads = |process: u32| std::fs::read_dir(format!("/proc/{process}/task"));
-        let node = self.process.id().context("the node has ended")?;
         let [mut first, mut others] = [CpuSet::new(), sched_getaffinity(None)?];
         first.set(0);
         others.unset(0);
         ensure!(others.count() > 0, "this needs a second processor");
-        for (process, processors) in [(node, first), (std::process::id(), others)] {
+        for (process, processors) in [(self.process.pid(), first), (std::process::id(), others)] {
             for thread in threads(process)? {
                 let id = thread?.file_name().to_string_lossy().parse().ok().and_then(Pid::from_raw);
                 sched_setaffinity(id, &processors)?;
@@ -261,8 +258,8 @@ impl OwnNode {
         Ok(())
     }
 
-    pub(super) async fn stop(mut self) -> anyhow::Result<()> {
-        Ok(self.process.kill().await?)
+    pub(super) async fn stop(self) -> anyhow::Result<()> {
+        self.process.kill().await
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hdrhistogram::Histogram;
 use hyper::Method;
+use proffer_launcher::Entrance;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -24,7 +25,7 @@ use crate::cli::demo_cluster::Directory;
 use crate::client::{Client, Target};
 use crate::demo::generated;
 use crate::limits::CLUSTER_READY_MAX;
-use crate::processes::{Entrance, NodeProcess, addresses, wait_whole};
+use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 
 const NODES: u16 = 3;
 const CLIENTS: usize = 64;
@@ -82,13 +83,11 @@ pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Res
     let addresses = addresses(0, NODES).await?;
     let mut entrance = Entrance::Founds { shards };
     for (number, pair) in (1..).zip(&addresses) {
-        nodes.push(NodeProcess::start(number, *pair, entrance, directory.path()).await?);
-        entrance = Entrance::Joins(addresses[0][1]);
+        nodes.push(NodeProcess::start(number, *pair, &entrance, directory.path()).await?);
+        entrance = Entrance::Joins(addresses[0][1].to_string());
     }
-    let targets: Vec<Target> =
-        nodes.iter().map(|node| Ok(node.client()?.target().clone())).collect::<anyhow::Result<_>>()?;
-    let targets: Arc<[Target]> = targets.into();
-    let client = nodes.first().context("there are three")?.client()?;
+    let targets: Arc<[Target]> = nodes.iter().map(|node| node.client.target().clone()).collect();
+    let client = nodes.first().context("there are three")?.client.clone();
     wait_whole(&client, usize::from(NODES), CLUSTER_READY_MAX).await?;
     let begun = Instant::now();
     generated::load(&client, offers).await?;
@@ -120,13 +119,7 @@ pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Res
     writeln!(out, "{}", last_units(&client, &targets).await?)?;
     writeln!(out, "{}", failovers(&mut nodes, &addresses, directory.path()).await?)?;
     out.flush()?;
-    for node in &nodes {
-        node.terminate();
-    }
-    for node in nodes {
-        node.wait().await?;
-    }
-    Ok(())
+    stop_all(nodes).await
 }
 
 /// Measures how long the disk under `directory` takes to make 4 KiB durable.
@@ -280,14 +273,14 @@ async fn failovers(
     let mut latency_us = histogram();
     for round in 0..FAILOVERS {
         let customer = format!("taker-{round}");
-        let client = nodes.first().context("there are three")?.client()?;
+        let client = nodes.first().context("there are three")?.client.clone();
         let path = format!("/cluster/locate?customerId={customer}");
         let there = client.call(Method::GET, &path, &Value::Null).await?;
         let leads = |pair: &[SocketAddr; 2]| there["httpAddress"] == pair[0].to_string();
         let leader = addresses.iter().position(leads).context("a node of this cluster leads")?;
-        let other = nodes[(leader + 1) % nodes.len()].client()?;
+        let other = nodes[(leader + 1) % nodes.len()].client.clone();
         let begun = Instant::now();
-        nodes.remove(leader).kill().await?;
+        nodes.remove(leader).process.kill().await?;
         let write = json!({"attributes": {"age": round}});
         while let Err(error) = other.put(&format!("/profiles/{customer}"), &write).await {
             ensure!(begun.elapsed() < CLUSTER_READY_MAX, "customer {customer} is not served: {error:#}");
@@ -296,7 +289,10 @@ async fn failovers(
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);
         let [_, peer] = addresses[(leader + 1) % addresses.len()];
         let number = u16::try_from(leader + 1)?;
-        nodes.insert(leader, NodeProcess::start(number, addresses[leader], Entrance::Joins(peer), directory).await?);
+        nodes.insert(
+            leader,
+            NodeProcess::start(number, addresses[leader], &Entrance::Joins(peer.to_string()), directory).await?,
+        );
         wait_whole(&other, usize::from(NODES), CLUSTER_READY_MAX).await?;
     }
     let ms = |us: u64| us as f64 / 1e3;

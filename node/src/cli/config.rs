@@ -180,7 +180,7 @@ pub fn variables() -> Vec<String> {
 }
 
 /// Has a node that is started here go by its arguments alone.
-pub fn without_variables(command: &mut tokio::process::Command) {
+pub fn without_variables(command: &mut std::process::Command) {
     for variable in variables() {
         command.env_remove(variable);
     }

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use proffer_launcher::Entrance;
 use tokio::time::sleep;
 
 use crate::bind;
@@ -12,7 +13,7 @@ use crate::compose::DEFAULT_SHARDS;
 use crate::demo::coffee;
 use crate::first_key::DEV_KEY;
 use crate::limits::{CLUSTER_LOOK_PAUSE, CLUSTER_NODES_MAX, CLUSTER_READY_MAX};
-use crate::processes::{Entrance, NodeProcess, addresses, wait_whole};
+use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 
 /// Arguments of `proffer demo-cluster`.
 #[derive(Debug, clap::Args)]
@@ -47,12 +48,7 @@ pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
             Err(error) => Err(error),
         },
     };
-    for node in &nodes {
-        node.terminate();
-    }
-    for node in nodes {
-        node.wait().await?;
-    }
+    stop_all(nodes).await?;
     shown
 }
 
@@ -65,11 +61,11 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     }
     let mut entrance = Entrance::Founds { shards: DEFAULT_SHARDS };
     for (number, pair) in (1..).zip(&addresses) {
-        nodes.push(NodeProcess::start(number, *pair, entrance, directory).await?);
-        entrance = Entrance::Joins(addresses[0][1]);
+        nodes.push(NodeProcess::start(number, *pair, &entrance, directory).await?);
+        entrance = Entrance::Joins(addresses[0][1].to_string());
     }
     let last = nodes.last().context("there is at least one node")?;
-    let client = last.client()?;
+    let client = last.client.clone();
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;
     let members: Vec<_> = (0..coffee::DEMO_MEMBERS).map(|number| coffee::member(SEED, number)).collect();
     coffee::load(&client, &members).await?;
@@ -93,7 +89,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     }
     writeln!(out, "\nKill a node and ask another:\n")?;
     for node in &*nodes {
-        writeln!(out, "  kill -9 {}    # {}", node.pid().context("the node has ended")?, node.url())?;
+        writeln!(out, "  kill -9 {}    # {}", node.process.pid(), node.url())?;
     }
     writeln!(
         out,
@@ -109,11 +105,11 @@ async fn watch(nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
     while !nodes.is_empty() {
         let mut left = Vec::new();
         for mut node in nodes.drain(..) {
-            match node.ended()? {
+            match node.process.ended()? {
                 Some(status) => eprintln!(
                     "the node at {} has ended: {status}. Its log ends with:\n{}",
                     node.url(),
-                    node.last_words()
+                    node.process.log_tail()
                 ),
                 None => left.push(node),
             }

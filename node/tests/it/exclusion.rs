@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proffer_node::client::Client;
 use reqwest::Method;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -170,7 +171,7 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
     let clients = nodes.running().into_iter().filter(|number| *number != victim).map(|number| nodes.client(number));
     let clients: Vec<_> = clients.collect();
     match fault {
-        Fault::FollowerStopped | Fault::LeaderStopped => nodes.pause(victim),
+        Fault::FollowerStopped | Fault::LeaderStopped => nodes.signal(victim, Signal::STOP),
         Fault::LeaderKilled => nodes.kill(victim),
         Fault::LeaderStoppedAfter(_)
         | Fault::FollowerStoppedAfter(_)
@@ -181,7 +182,7 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
     match fault {
         Fault::LeaderStoppedAfter(ms) | Fault::FollowerStoppedAfter(ms) => {
             sleep(Duration::from_millis(ms)).await;
-            nodes.pause(victim);
+            nodes.signal(victim, Signal::STOP);
         }
         Fault::LeaderKilledAfter(ms) => {
             sleep(Duration::from_millis(ms)).await;
@@ -218,7 +219,7 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
         })
         .collect();
     sleep(if victim == leader { LEADER_STOPPED } else { FOLLOWER_STOPPED }).await;
-    nodes.resume(victim);
+    nodes.signal(victim, Signal::CONT);
     let mut answered = 0;
     for request in sent {
         answered += usize::from(request.await.expect("no answer has the offer"));

@@ -1,12 +1,12 @@
 //! Tokens of an identity provider at a real node, while the provider changes its keys.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use jsonwebtoken::jwk::{Jwk, JwkSet};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use proffer_cluster::ports::clock::Clock;
+use proffer_launcher::single_node;
 use proffer_node::adapters::clock::SystemClock;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::json;
@@ -41,8 +41,8 @@ async fn a_provider_changes_its_keys_while_the_node_runs() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("jwks.json");
     let serve = || {
-        let mut command = Command::new(BINARY);
-        command.args(["serve", "--dev", "--ephemeral", "--listen", "127.0.0.1:0", "--jwt-audience", "proffer"]);
+        let mut command = single_node(BINARY, None);
+        command.args(["--jwt-audience", "proffer"]);
         command.args(["--jwt-issuer", "https://login.example.com", "--jwks"]).arg(&file);
         command
     };

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use proffer_chaos::supervisor::ReservedPort;
+use proffer_launcher::ReservedPort;
 
 use crate::process::{BINARY, Node};
 

@@ -57,7 +57,7 @@ fn send(address: &str, bytes: &[u8]) {
 }
 
 fn memory_kb(node: &Node) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid().as_raw_nonzero())).expect("it runs");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.pid())).expect("it runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("Linux tells it");
     line.trim().trim_end_matches(" kB").parse().expect("it is a number")
 }

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use proffer_chaos::supervisor::ReservedPort;
+use proffer_launcher::{Entrance, Process, ReservedPort, cluster_node};
 use proffer_node::client::{Client, Problem, Target};
 use proffer_node::processes::wait_whole;
 use reqwest::Method;
-use rustix::process::{Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
-use crate::process::{BINARY, Node, Starting};
+use crate::process::{BINARY, Node};
 
 /// Longest time for a cluster to become whole, or to answer, on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
@@ -72,15 +72,16 @@ impl Nodes {
 
     /// Starts a node that was killed, on what its disk holds.
     pub fn start_again(&mut self, number: usize) {
-        self.running[number] = Some(self.begin(number).listening());
+        self.running[number] = Some(Node::spawn(self.command(number)));
     }
 
     /// Starts all nodes that were killed, side by side: one of them alone may have to wait for the others.
     pub fn start_all(&mut self) {
         let gone: Vec<_> = (0..self.running.len()).filter(|number| self.running[*number].is_none()).collect();
-        let starting: Vec<_> = gone.iter().map(|number| self.begin(*number)).collect();
+        let starting: Vec<_> =
+            gone.iter().map(|number| Process::spawn(self.command(*number), None).expect("the binary runs")).collect();
         for (number, starting) in gone.into_iter().zip(starting) {
-            self.running[number] = Some(starting.listening());
+            self.running[number] = Some(Node::listening(starting));
         }
     }
 
@@ -99,21 +100,14 @@ impl Nodes {
         remarks.iter().map(|remark| remark.as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    fn begin(&self, number: usize) -> Starting {
-        Starting::spawn(self.command(number))
-    }
-
     /// What starts a node.
     pub fn command(&self, number: usize) -> Command {
-        let [listen, peer] = self.addresses[number];
-        let mut command = Command::new(BINARY);
-        command.args(["serve", "--dev", "--listen", &listen.to_string(), "--peer", &peer.to_string(), "--data"]);
-        command.arg(self.data(number)).args(self.options);
-        if number == 0 {
-            command.args(["--shards", &self.shards.to_string()]);
-        } else {
-            command.args(["--join", &self.addresses[0][1].to_string()]);
-        }
+        let entrance = match number {
+            0 => Entrance::Founds { shards: self.shards },
+            _ => Entrance::Joins(self.addresses[0][1].to_string()),
+        };
+        let mut command = cluster_node(BINARY, self.addresses[number], &self.data(number), &entrance);
+        command.args(self.options);
         command
     }
 
@@ -137,18 +131,9 @@ impl Nodes {
         self.running[number].take().expect("it runs").terminate()
     }
 
-    /// SIGSTOP.
-    pub fn pause(&self, number: usize) {
-        kill_process(self.node(number).pid(), Signal::STOP).expect("it runs");
-    }
-
-    /// SIGCONT.
-    pub fn resume(&self, number: usize) {
-        kill_process(self.node(number).pid(), Signal::CONT).expect("it is stopped");
-    }
-
-    fn node(&self, number: usize) -> &Node {
-        self.running[number].as_ref().expect("it runs")
+    /// Sends a signal to a running node.
+    pub fn signal(&mut self, number: usize, signal: Signal) {
+        self.running[number].as_mut().expect("it runs").process.signal(signal).expect("it is ours");
     }
 
     /// A client of a node, whether it runs or not.

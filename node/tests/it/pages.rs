@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use proffer_launcher::single_node;
+
 use crate::process::{BINARY, Node};
 
 /// The address that the pages give for a node.
@@ -52,8 +54,8 @@ pub fn run_examples(page: &str) -> Result<(), String> {
     if examples.is_empty() {
         return Ok(());
     }
-    let mut serve = Command::new(BINARY);
-    serve.args(["serve", "--dev", "--ephemeral", "--shards", "2", "--listen", "127.0.0.1:0"]);
+    let mut serve = single_node(BINARY, None);
+    serve.args(["--shards", "2"]);
     let node = Node::spawn(serve);
 
     let mut script = String::from("exec 2>&1\n");

@@ -102,7 +102,7 @@ fn idle_connections_take_neither_the_files_of_the_log_nor_the_places_of_others()
     let node = Node::spawn(command);
     let address: SocketAddr = node.url.strip_prefix("http://").expect("an http address").parse().expect("an address");
     let idle: Vec<_> = (0..1_100).map(|_| TcpStream::connect(address).expect("it listens")).collect();
-    let files = std::fs::read_dir(format!("/proc/{}/fd", node.pid().as_raw_nonzero())).expect("it runs").count();
+    let files = std::fs::read_dir(format!("/proc/{}/fd", node.process.pid())).expect("it runs").count();
     assert!(files < 700, "{files} files are open");
     let other = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
     let answer = other.block_on(async {

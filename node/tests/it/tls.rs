@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use proffer_chaos::supervisor::ReservedPort;
+use proffer_launcher::ReservedPort;
 use proffer_node::client::{Client, Target};
 use proffer_node::processes::wait_whole;
 
