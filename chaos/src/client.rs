@@ -5,6 +5,7 @@ use std::io::BufWriter;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::Context;
 use reqwest::{Method, StatusCode};
@@ -39,7 +40,11 @@ impl Recorder {
 
     /// Microseconds since the run began.
     pub fn now_us(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
+        self.us_at(Instant::now())
+    }
+
+    fn us_at(&self, instant: Instant) -> u64 {
+        u64::try_from((instant - self.begun).as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Returns the number of calls answered so far.
@@ -76,14 +81,32 @@ pub struct Doors {
     pub open: watch::Receiver<Vec<usize>>,
 }
 
-/// One who makes a call at a time.
+/// A client that calls the nodes in turn, and retries where that is harmless.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct RetryingClient {
     http: reqwest::Client,
     doors: Arc<Doors>,
+    turn: usize,
+    call_max: Duration,
+}
+
+/// An attempt that got no final answer.
+#[derive(Debug)]
+pub struct FailedAttempt {
+    /// The node that was called, if there was one.
+    pub node: Option<usize>,
+    /// The status of its response, if one came.
+    pub status: Option<StatusCode>,
+    /// The reason in words.
+    pub why: String,
+}
+
+/// A client that makes one call at a time, and records each in the history.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    retrying: RetryingClient,
     recorder: Arc<Recorder>,
     client: u64,
-    turn: usize,
 }
 
 /// A call as it goes over the wire.
@@ -122,7 +145,7 @@ pub enum Reached {
     /// It was answered with a success.
     Ok {
         /// Time when the answered request was sent.
-        sent_us: u64,
+        sent: Instant,
         /// `X-Catalog-Revision` of the answer.
         revision: u64,
         /// JSON.
@@ -152,7 +175,7 @@ enum Tried {
     Refused(StatusCode, String),
     /// Without effect; another time it may go.
     NotNow(Option<StatusCode>, String),
-    InDoubt(String),
+    InDoubt(Option<StatusCode>, String),
 }
 
 impl Caller {
@@ -161,8 +184,8 @@ impl Caller {
     /// # Errors
     /// When the HTTP client cannot be built.
     pub fn new(client: u64, doors: Arc<Doors>, recorder: Arc<Recorder>) -> anyhow::Result<Caller> {
-        let http = reqwest::Client::builder().no_proxy().timeout(TRY_MAX).connect_timeout(CONNECT_MAX).build()?;
-        Ok(Caller { http, doors, recorder, client, turn: usize::try_from(client)? })
+        let retrying = RetryingClient::new(doors, usize::try_from(client)?, TRY_MAX, CALL_MAX)?;
+        Ok(Caller { retrying, recorder, client })
     }
 
     /// The clock of the run.
@@ -196,8 +219,11 @@ impl Caller {
         let reached = self.reach(&request).await;
         let at_us = recorder.now_us();
         let (line, answered) = match reached {
-            Reached::Ok { sent_us, revision, body } => match read(revision, &body) {
-                Some(answer) => (Line::Ok { id, at_us, sent_us, answer: answer.clone() }, Some((answer, body))),
+            Reached::Ok { sent, revision, body } => match read(revision, &body) {
+                Some(answer) => (
+                    Line::Ok { id, at_us, sent_us: recorder.us_at(sent), answer: answer.clone() },
+                    Some((answer, body)),
+                ),
                 None => (Line::Unknown { id, at_us, why: format!("cannot be read: {body}") }, None),
             },
             Reached::Fail { status, why } => match status.and_then(refused) {
@@ -213,14 +239,30 @@ impl Caller {
         (id, answered)
     }
 
-    /// Makes a call, again at another node where that is harmless, until it is answered or too old.
+    /// Makes a call without recording it.
     pub async fn reach(&mut self, request: &Request) -> Reached {
-        let deadline = Instant::now() + CALL_MAX;
+        self.retrying.call(request, |_| {}).await
+    }
+}
+
+impl RetryingClient {
+    /// Returns a client that begins after the `turn`th node. It gives up an attempt after `attempt_max`, and begins none after `call_max`.
+    ///
+    /// # Errors
+    /// When the HTTP client cannot be built.
+    pub fn new(doors: Arc<Doors>, turn: usize, attempt_max: Duration, call_max: Duration) -> anyhow::Result<Self> {
+        let http = reqwest::Client::builder().no_proxy().timeout(attempt_max).connect_timeout(CONNECT_MAX).build()?;
+        Ok(RetryingClient { http, doors, turn, call_max })
+    }
+
+    /// Makes a call until it is answered or too old. `on_retry` sees each attempt that may be repeated.
+    pub async fn call(&mut self, request: &Request, mut on_retry: impl FnMut(&FailedAttempt)) -> Reached {
+        let deadline = Instant::now() + self.call_max;
         let mut doubt: Option<String> = None;
         loop {
-            let sent_us = self.recorder.now_us();
-            let (status, why) = match self.attempt(request).await {
-                Tried::Answered { revision, body } => return Reached::Ok { sent_us, revision, body },
+            let (node, sent) = (self.next(), Instant::now());
+            let (status, why) = match self.attempt(node, request).await {
+                Tried::Answered { revision, body } => return Reached::Ok { sent, revision, body },
                 Tried::Refused(status, why) => {
                     return match doubt {
                         Some(doubt) => Reached::Unknown { why: format!("{doubt}; then {why}") },
@@ -228,35 +270,38 @@ impl Caller {
                     };
                 }
                 Tried::NotNow(status, why) => (status, why),
-                Tried::InDoubt(why) if request.may_repeat => {
+                Tried::InDoubt(status, why) if request.may_repeat => {
                     // What only reads leaves no doubt behind.
                     if request.method != Method::GET {
                         doubt = Some(why.clone());
                     }
-                    (None, why)
+                    (status, why)
                 }
-                Tried::InDoubt(why) => return Reached::Unknown { why },
+                Tried::InDoubt(_, why) => return Reached::Unknown { why },
             };
+            let failed = FailedAttempt { node, status, why };
+            on_retry(&failed);
             if Instant::now() + TRY_PAUSE >= deadline {
                 return match doubt {
                     Some(why) => Reached::Unknown { why },
-                    None => Reached::Fail { status, why },
+                    None => Reached::Fail { status, why: failed.why },
                 };
             }
             sleep(TRY_PAUSE).await;
         }
     }
 
-    /// The next node's address: of those that there are, in turn.
-    fn next(&mut self) -> Option<String> {
+    /// Returns the number of the node whose turn it is.
+    fn next(&mut self) -> Option<usize> {
         self.turn = self.turn.wrapping_add(1);
         let open = self.doors.open.borrow();
-        let number = *open.get(self.turn % open.len().max(1))?;
-        self.doors.urls.get(number).cloned()
+        open.get(self.turn % open.len().max(1)).copied()
     }
 
-    async fn attempt(&mut self, request: &Request) -> Tried {
-        let Some(url) = self.next() else { return Tried::NotNow(None, "there is no node".to_owned()) };
+    async fn attempt(&self, node: Option<usize>, request: &Request) -> Tried {
+        let Some(url) = node.and_then(|node| self.doors.urls.get(node)) else {
+            return Tried::NotNow(None, "there is no node".to_owned());
+        };
         let mut asked = self.http.request(request.method.clone(), format!("{url}{}", request.path));
         asked = asked.header("X-API-Key", DEV_KEY);
         if !request.body.is_null() {
@@ -271,13 +316,13 @@ impl Caller {
         let answer = match asked.send().await {
             Ok(answer) => answer,
             Err(error) if error.is_connect() => return Tried::NotNow(None, format!("{url}: {error}")),
-            Err(error) => return Tried::InDoubt(format!("{url}: {error}")),
+            Err(error) => return Tried::InDoubt(None, format!("{url}: {error}")),
         };
         let status = answer.status();
         let revision = answer.headers().get("x-catalog-revision").and_then(|header| header.to_str().ok()?.parse().ok());
         let body: Value = match answer.bytes().await {
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or(Value::Null),
-            Err(error) => return Tried::InDoubt(format!("{url}: {error}")),
+            Err(error) => return Tried::InDoubt(None, format!("{url}: {error}")),
         };
         judge(status, revision.unwrap_or_default(), body)
     }
@@ -292,7 +337,7 @@ fn judge(status: StatusCode, revision: u64, body: Value) -> Tried {
     match (is_later, body["outcome"] == "notApplied") {
         (false, _) => Tried::Refused(status, why),
         (true, true) => Tried::NotNow(Some(status), why),
-        (true, false) => Tried::InDoubt(why),
+        (true, false) => Tried::InDoubt(Some(status), why),
     }
 }
 
@@ -308,7 +353,7 @@ mod tests {
             Tried::Answered { .. } => "answered",
             Tried::Refused(..) => "refused",
             Tried::NotNow(..) => "not now",
-            Tried::InDoubt(_) => "in doubt",
+            Tried::InDoubt(..) => "in doubt",
         };
         assert_eq!(kind(200, json!({})), "answered");
         assert_eq!((kind(400, json!({})), kind(410, json!({"outcome": "notApplied"}))), ("refused", "refused"));

@@ -42,7 +42,7 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
     let begun = Instant::now();
     for _ in 0..2 {
         let number = tokio::task::block_in_place(|| nodes.add());
-        shoppers.hear_of(&nodes, number).await;
+        shoppers.hear_of(number);
     }
     let evenly = even(&nodes).await;
     println!("3 to 5 nodes after {:?}: replicas and leaderships {evenly:?}", begun.elapsed());
@@ -75,10 +75,10 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
         })
         .await;
         // Clients hear of it only once it has gone.
-        shoppers.warn_of(number).await;
+        shoppers.warn_of(number);
         assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "{id} ends well");
         sleep(Duration::from_millis(300)).await;
-        shoppers.forget(number).await;
+        shoppers.forget(number);
     }
     let evenly = even(&nodes).await;
     println!("5 to 3 nodes after {:?}: replicas and leaderships {evenly:?}", begun.elapsed());
@@ -96,11 +96,11 @@ async fn nodes_are_restarted_one_after_the_other_and_no_call_fails() {
     for number in nodes.running() {
         sleep(Duration::from_secs(1)).await;
         let begun = Instant::now();
-        shoppers.warn_of(number).await;
+        shoppers.warn_of(number);
         assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
         tokio::task::block_in_place(|| nodes.start_again(number));
         nodes.whole().await;
-        shoppers.hear_of(&nodes, number).await;
+        shoppers.hear_of(number);
         println!("node {number} was back after {:?}", begun.elapsed());
     }
     sleep(Duration::from_secs(1)).await;
@@ -115,16 +115,16 @@ async fn a_newer_release_takes_the_place_of_an_older_one_node_by_node_and_keeps_
     let mut nodes = Nodes::start(3, SHARDS).await;
     let shoppers = Shoppers::begin(&nodes).await;
     for number in nodes.running() {
-        shoppers.warn_of(number).await;
+        shoppers.warn_of(number);
         nodes.tell(NEWER);
         assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
         tokio::task::block_in_place(|| nodes.start_again(number));
         nodes.whole().await;
-        shoppers.hear_of(&nodes, number).await;
+        shoppers.hear_of(number);
         if number == 0 {
             // The others are older still: it can be gone back.
             nodes.tell(&[]);
-            shoppers.warn_of(number).await;
+            shoppers.warn_of(number);
             assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
             tokio::task::block_in_place(|| nodes.start_again(number));
             nodes.whole().await;
@@ -132,7 +132,7 @@ async fn a_newer_release_takes_the_place_of_an_older_one_node_by_node_and_keeps_
             assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
             tokio::task::block_in_place(|| nodes.start_again(number));
             nodes.whole().await;
-            shoppers.hear_of(&nodes, number).await;
+            shoppers.hear_of(number);
         }
     }
     println!("{}", shoppers.end(&nodes).await);

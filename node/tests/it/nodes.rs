@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_chaos::client::Doors;
 use proffer_launcher::{Entrance, Process, ReservedPort, cluster_node};
 use proffer_node::client::{Client, Problem, Target};
 use proffer_node::processes::wait_whole;
@@ -13,7 +15,7 @@ use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::process::{BINARY, Node};
@@ -92,9 +94,8 @@ impl Nodes {
 
     /// What `/readyz?verbose` of a node remarks.
     pub async fn remarks(&self, number: usize) -> Vec<String> {
-        let request = reqwest::Client::new()
-            .get(format!("http://{}/readyz?verbose", self.addresses[number][0]))
-            .header("X-API-Key", "proffer-dev-key");
+        let request =
+            reqwest::Client::new().get(self.url(number) + "/readyz?verbose").header("X-API-Key", "proffer-dev-key");
         let said: Value = request.send().await.expect("it runs").json().await.expect("it answers in JSON");
         let remarks = said["details"]["remarks"].as_array().cloned().unwrap_or_default();
         remarks.iter().map(|remark| remark.as_str().unwrap_or_default().to_owned()).collect()
@@ -138,9 +139,18 @@ impl Nodes {
 
     /// A client of a node, whether it runs or not.
     pub fn client(&self, number: usize) -> Client {
-        let url = format!("http://{}", self.addresses[number][0]);
-        let target = Target::dev(url);
-        Client::new(target).expect("a client can be built")
+        Client::new(Target::dev(self.url(number))).expect("a client can be built")
+    }
+
+    /// Returns the endpoints for retrying clients, and the list of the nodes that they call: at first those that run.
+    pub fn endpoints(&self) -> (Arc<Doors>, watch::Sender<Vec<usize>>) {
+        let (called, open) = watch::channel(self.running());
+        let urls = (0..self.addresses.len()).map(|number| self.url(number)).collect();
+        (Arc::new(Doors { urls, open }), called)
+    }
+
+    fn url(&self, number: usize) -> String {
+        format!("http://{}", self.addresses[number][0])
     }
 
     /// The numbers of the nodes that run.

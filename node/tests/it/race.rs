@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use proffer_node::client::{Client, Problem};
+use proffer_chaos::client::{Reached, Request, RetryingClient};
+use proffer_node::client::Problem;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::nodes::{self, Nodes};
+use crate::nodes::{self, Nodes, PATIENCE};
 
 const GLOBAL_LIMIT: u64 = 10_000;
 const PROFILE_LIMIT: u64 = 3;
@@ -20,6 +21,8 @@ const CLIENTS: usize = 64;
 const CUSTOMERS: usize = 5_000;
 /// Leaders that are killed; then the rest is sold.
 const KILLS: usize = 7;
+/// A call that fails after this long was never answered.
+const CALL_MAX: Duration = Duration::from_secs(30);
 
 /// What the clients know.
 #[derive(Default)]
@@ -33,35 +36,21 @@ struct Known {
     sold_out: AtomicBool,
 }
 
-/// Calls until it is answered: with the same key, at another node each time.
-async fn insist(clients: &[Client], turn: usize, path: &str, body: &Value, key: &str, known: &Known) -> Option<Value> {
-    for attempt in 0..600 {
-        let client = &clients[(turn + attempt) % clients.len()];
-        let headers = [("Idempotency-Key", key)];
-        let bytes = serde_json::to_vec(body).expect("it is JSON");
-        match client.send(Method::POST, path, "application/json", bytes, &headers).await {
-            Ok(answer) => {
-                known.answered.fetch_add(1, Ordering::Relaxed);
-                return Some(answer);
-            }
-            Err(error) => {
-                known.failed.fetch_add(1, Ordering::Relaxed);
-                if let Some(problem) = error.downcast_ref::<Problem>()
-                    && !problem.status.is_server_error()
-                    && problem.status != 429
-                {
-                    // The reservation has lapsed, or the like: nothing was counted, and the client has its answer.
-                    return None;
-                }
-                sleep(Duration::from_millis(50)).await;
-            }
-        }
-    }
-    panic!("{path} was not answered for half a minute: {body}");
+/// Posts below `/api/v1` until a node answers or refuses for good, for example because the reservation has lapsed.
+async fn insist(client: &mut RetryingClient, path: &str, body: &Value, key: &str, known: &Known) -> Option<Value> {
+    let request = Request::new(Method::POST, format!("/api/v1{path}"), body.clone()).keyed(key);
+    let begun = Instant::now();
+    let reached = client.call(&request, |_| _ = known.failed.fetch_add(1, Ordering::Relaxed)).await;
+    let Reached::Ok { body, .. } = reached else {
+        assert!(begun.elapsed() < CALL_MAX, "{request:?}: {reached:?}");
+        return None;
+    };
+    known.answered.fetch_add(1, Ordering::Relaxed);
+    Some(body)
 }
 
 async fn buy(
-    clients: Arc<Vec<Client>>,
+    mut client: RetryingClient,
     worker: usize,
     stop: Arc<AtomicBool>,
     known: Arc<Known>,
@@ -74,12 +63,12 @@ async fn buy(
         let customer = format!("c{}", (worker * 7_919 + turn * 104_729) % CUSTOMERS);
         let wish = json!({"customerId": customer, "channel": "web"});
         let key = format!("d-{worker}-{turn}");
-        let Some(answer) = insist(&clients, worker + turn, "/recommend", &wish, &key, &known).await else { continue };
+        let Some(answer) = insist(&mut client, "/recommend", &wish, &key, &known).await else { continue };
         let Some(rank) = answer["decisions"][0]["rank"].as_u64() else { continue };
         let body = json!({"customerId": customer, "recommendationId": answer["recommendationId"], "rank": rank,
             "outcome": "impression"});
         let key = format!("r-{worker}-{turn}");
-        let Some(responded) = insist(&clients, worker + turn + 1, "/respond", &body, &key, &known).await else {
+        let Some(responded) = insist(&mut client, "/respond", &body, &key, &known).await else {
             continue;
         };
         if responded["overCap"] == false && responded["late"] == false {
@@ -106,10 +95,11 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
     let offer = json!({"name": "scarce", "status": "active", "caps": caps});
     let offer = first.post("/offers?wait=all", &offer).await.expect("offer")["id"].as_str().expect("id").to_owned();
 
-    let clients = Arc::new((0..3).map(|number| nodes.client(number)).collect::<Vec<_>>());
+    let (endpoints, _called) = nodes.endpoints();
+    let retrying = |turn| RetryingClient::new(Arc::clone(&endpoints), turn, PATIENCE, PATIENCE).expect("a client");
     let (stop, known) = (Arc::new(AtomicBool::new(false)), Arc::new(Known::default()));
     let workers: Vec<_> = (0..CLIENTS)
-        .map(|worker| tokio::spawn(buy(Arc::clone(&clients), worker, Arc::clone(&stop), Arc::clone(&known))))
+        .map(|worker| tokio::spawn(buy(retrying(worker), worker, Arc::clone(&stop), Arc::clone(&known))))
         .collect();
     let mut kills = 0;
     while kills < KILLS {
@@ -161,8 +151,9 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
     let whole = budget["pool"].as_i64().expect("pool") + budget["inFlight"].as_i64().expect("in flight") + held;
     assert_eq!(whole, GLOBAL_LIMIT as i64, "{budget}");
 
-    for (number, (body, key)) in acknowledged.iter().enumerate().step_by(7) {
-        let again = insist(&clients, number, "/respond", body, key, &known).await.expect("it was answered before");
+    let mut client = retrying(0);
+    for (body, key) in acknowledged.iter().step_by(7) {
+        let again = insist(&mut client, "/respond", body, key, &known).await.expect("it was answered before");
         assert_eq!(again["duplicate"], true, "lost: {body}");
     }
     let mut impressions: BTreeMap<&str, u64> = BTreeMap::new();
@@ -170,6 +161,7 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
         *impressions.entry(body["customerId"].as_str().expect("it has one")).or_default() += 1;
     }
     assert!(acknowledged.len() as u64 <= GLOBAL_LIMIT, "{} were acknowledged", acknowledged.len());
+    let clients = [0, 1, 2].map(|number| nodes.client(number));
     for customer in 0..CUSTOMERS {
         match nodes::retry(async || clients[customer % 3].get(&format!("/profiles/c{customer}")).await).await {
             Ok(profile) => {

@@ -1,16 +1,16 @@
 //! Clients that call through all nodes in turn while these come and go, and know afterwards what was acknowledged to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use proffer_node::client::{Client, Problem};
+use proffer_chaos::client::{FailedAttempt, Reached, Request, RetryingClient};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
-use tokio::sync::RwLock;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use crate::nodes::{Nodes, PATIENCE, insist};
 
@@ -20,20 +20,10 @@ const CUSTOMERS: usize = 12;
 /// What a call has to be answered within, all its repetitions included. A debug build on a machine that runs other tests is slower
 /// than its timers.
 const DEADLINE: Duration = if cfg!(debug_assertions) { Duration::from_secs(20) } else { Duration::from_secs(2) };
-/// Between two calls of a client, and before a call is made again.
+/// Between two rounds of a client.
 const PAUSE: Duration = Duration::from_millis(20);
 /// More than can be sold.
 pub const LIMIT: u64 = 10_000_000;
-
-/// A node as its clients see it.
-struct Endpoint {
-    client: Client,
-    /// It was told to stop: connections to it may break.
-    is_leaving: AtomicBool,
-}
-
-/// The nodes that run, as far as clients have heard.
-type Endpoints = Arc<RwLock<BTreeMap<usize, Arc<Endpoint>>>>;
 
 /// What a client has seen.
 #[derive(Default)]
@@ -46,56 +36,40 @@ struct Seen {
     failures: Vec<String>,
 }
 
-/// One who calls through all nodes in turn.
+/// A client that notes each retry, and counts it as a failure unless the cluster may ask for it.
 struct Caller {
-    endpoints: Endpoints,
-    turn: usize,
+    client: RetryingClient,
+    /// The nodes that were told to stop: connections to them may break.
+    leaving: watch::Receiver<BTreeSet<usize>>,
     seen: Seen,
 }
 
 impl Caller {
-    /// The answer, after as many repetitions as the deadline has room for; the last one that was none is a failure.
+    /// Returns the answer to a call below `/api/v1`. A missing or late answer is a failure.
     async fn call(&mut self, method: &Method, path: &str, body: &Value, key: Option<&str>) -> Option<Value> {
-        let begun = Instant::now();
-        let mut refused = String::from("no answer");
-        self.seen.calls += 1;
-        while begun.elapsed() < DEADLINE {
-            let endpoint = self.next().await;
-            let headers: Vec<_> = key.map(|key| ("Idempotency-Key", key)).into_iter().collect();
-            let bytes = if body.is_null() { Vec::new() } else { serde_json::to_vec(body).expect("it is JSON") };
-            let answer = endpoint.client.send(method.clone(), path, "application/json", bytes, &headers);
-            match timeout_at(begun + DEADLINE, answer).await {
-                Ok(Ok(answer)) => {
-                    self.seen.longest = self.seen.longest.max(begun.elapsed());
-                    return Some(answer);
-                }
-                Ok(Err(error)) => {
-                    refused = format!("{error:#}");
-                    let (may_be_repeated, why) = match error.downcast_ref::<Problem>() {
-                        Some(Problem { status, .. }) => {
-                            let later = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS];
-                            (later.contains(status), refused.clone())
-                        }
-                        None => (endpoint.is_leaving.load(Ordering::SeqCst), "its node was stopped".to_owned()),
-                    };
-                    if !may_be_repeated {
-                        break;
-                    }
-                    *self.seen.again.entry(why).or_default() += 1;
-                    sleep(PAUSE).await;
-                }
-                Err(_) => refused = format!("{} did not answer in time", endpoint.client.target().url),
+        let request = Request::new(method.clone(), format!("/api/v1{path}"), body.clone());
+        let request = Request { key: key.map(str::to_owned), may_repeat: true, ..request };
+        let (begun, Caller { client, leaving, seen }) = (Instant::now(), self);
+        seen.calls += 1;
+        let on_retry = |FailedAttempt { node, status, why }: &FailedAttempt| match *status {
+            Some(StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) => {
+                *seen.again.entry(why.clone()).or_default() += 1;
+            }
+            None if node.is_some_and(|node| leaving.borrow().contains(&node)) => {
+                *seen.again.entry("its node was stopped".to_owned()).or_default() += 1;
+            }
+            _ => seen.failures.push(format!("{request:?}: {why}")),
+        };
+        match client.call(&request, on_retry).await {
+            Reached::Ok { body, .. } if begun.elapsed() <= DEADLINE => {
+                seen.longest = seen.longest.max(begun.elapsed());
+                Some(body)
+            }
+            failed @ (Reached::Ok { .. } | Reached::Fail { .. } | Reached::Unknown { .. }) => {
+                seen.failures.push(format!("{request:?}, after {:?}: {failed:?}", begun.elapsed()));
+                None
             }
         }
-        self.seen.failures.push(format!("{method} {path} {body}, after {:?}: {refused}", begun.elapsed()));
-        None
-    }
-
-    async fn next(&mut self) -> Arc<Endpoint> {
-        self.turn += 1;
-        let endpoints = self.endpoints.read().await;
-        let endpoint = endpoints.values().nth(self.turn % endpoints.len()).expect("a node runs");
-        Arc::clone(endpoint)
     }
 }
 
@@ -171,7 +145,8 @@ async fn ask_again(mut caller: Caller, acknowledged: Acknowledged) -> (Seen, usi
 
 /// All clients, and what they buy.
 pub struct Shoppers {
-    endpoints: Endpoints,
+    called: watch::Sender<Vec<usize>>,
+    leaving: watch::Sender<BTreeSet<usize>>,
     stop: Arc<AtomicBool>,
     running: Vec<JoinHandle<(Caller, Acknowledged)>>,
     offer: String,
@@ -188,32 +163,32 @@ impl Shoppers {
         insist(async || first.post("/import?wait=all", &import).await).await;
         let offers = insist(async || first.get("/offers").await).await;
         let offer = offers["items"][0]["id"].as_str().expect("an offer has an id").to_owned();
-        let (endpoints, stop) = (Endpoints::default(), Arc::new(AtomicBool::new(false)));
-        let mut shoppers = Shoppers { endpoints, stop, running: Vec::new(), offer };
-        for number in nodes.running() {
-            shoppers.hear_of(nodes, number).await;
-        }
-        for worker in 0..CLIENTS {
-            let caller = Caller { endpoints: Arc::clone(&shoppers.endpoints), turn: worker, seen: Seen::default() };
-            shoppers.running.push(tokio::spawn(shop(caller, worker, Arc::clone(&shoppers.stop))));
-        }
-        shoppers
+        let (endpoints, called) = nodes.endpoints();
+        let (leaving, stop) = (watch::Sender::new(BTreeSet::new()), Arc::new(AtomicBool::new(false)));
+        let start = |worker| {
+            let client = RetryingClient::new(Arc::clone(&endpoints), worker, DEADLINE, DEADLINE).expect("a client");
+            let caller = Caller { client, leaving: leaving.subscribe(), seen: Seen::default() };
+            tokio::spawn(shop(caller, worker, Arc::clone(&stop)))
+        };
+        Shoppers { running: (0..CLIENTS).map(start).collect(), called, leaving, stop, offer }
     }
 
     /// A node serves, from now on.
-    pub async fn hear_of(&self, nodes: &Nodes, number: usize) {
-        let endpoint = Endpoint { client: nodes.client(number), is_leaving: AtomicBool::new(false) };
-        self.endpoints.write().await.insert(number, Arc::new(endpoint));
+    pub fn hear_of(&self, number: usize) {
+        self.leaving.send_if_modified(|leaving| leaving.remove(&number));
+        if !self.called.borrow().contains(&number) {
+            self.called.send_modify(|called| called.push(number));
+        }
     }
 
     /// A node is about to stop. They go on calling it: connections to it may break from now on.
-    pub async fn warn_of(&self, number: usize) {
-        self.endpoints.read().await[&number].is_leaving.store(true, Ordering::SeqCst);
+    pub fn warn_of(&self, number: usize) {
+        self.leaving.send_if_modified(|leaving| leaving.insert(number));
     }
 
     /// A node has gone for good.
-    pub async fn forget(&self, number: usize) {
-        self.endpoints.write().await.remove(&number);
+    pub fn forget(&self, number: usize) {
+        self.called.send_modify(|called| called.retain(|other| *other != number));
     }
 
     /// Ends them, and asks for everything again: no call may have failed, and nothing may be lost that was acknowledged, or counted twice. What
