@@ -140,7 +140,7 @@ pub struct Responded {
 }
 
 impl Responded {
-    /// Whether it took a unit of the offer's caps.
+    /// Returns true if it took a unit of the offer's caps.
     pub fn counts(&self) -> bool {
         self.recorded && !self.repeat && !self.over_cap
     }
@@ -206,7 +206,7 @@ impl Operation {
         }
     }
 
-    /// Whether it may have had an effect though nobody said so.
+    /// Returns true if it may have had an effect though nobody said so.
     pub fn is_unknown(&self) -> bool {
         matches!(self.outcome, Outcome::Unknown)
     }

@@ -52,7 +52,7 @@ pub struct Felt {
 pub struct Report {
     /// The parameters of the run.
     pub run: Run,
-    /// Whether everything held.
+    /// True if everything held.
     pub passed: bool,
     /// Calls that were answered.
     pub ok: usize,

@@ -203,7 +203,7 @@ impl Cluster {
         bail!("node {number} did not serve within {START_MAX:?}; it said:\n{}", log_tail(&self.log(number)));
     }
 
-    /// Whether a node that runs has ended, and how. One that has is down.
+    /// Returns the exit status of a node that has ended, and marks the node as down.
     fn ended(&mut self, number: usize) -> anyhow::Result<Option<ExitStatus>> {
         let node = &mut self.nodes[number];
         let Standing::Running(process) = &mut node.standing else { return Ok(None) };

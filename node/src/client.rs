@@ -103,12 +103,12 @@ impl Problem {
         Problem { status, problem: serde_json::from_slice(body).unwrap_or(Value::Null) }
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns true if the same call may succeed later.
     pub fn is_retryable(&self) -> bool {
         self.problem["retryable"] == true
     }
 
-    /// Whether the call may have taken effect all the same.
+    /// Returns true if the call may have taken effect all the same.
     pub fn is_in_doubt(&self) -> bool {
         self.problem["outcome"] == "unknown"
     }

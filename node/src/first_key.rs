@@ -33,7 +33,7 @@ pub enum FirstKey {
 pub struct Settling(Option<oneshot::Receiver<anyhow::Error>>);
 
 impl FirstKey {
-    /// Whether everybody is let in with it; `None`: the cluster may be open or not.
+    /// Returns true if everybody is let in with it; `None`: the cluster may be open or not.
     pub fn is_open(&self) -> Option<bool> {
         match self {
             FirstKey::Dev => Some(true),

@@ -45,7 +45,7 @@ impl Pair {
         Ok((chain, key))
     }
 
-    /// Whether what is shown has not expired.
+    /// Checks that the certificate has not expired.
     ///
     /// # Errors
     /// It has, or cannot be read.

@@ -1,4 +1,4 @@
-//! What a collector is told of a call that one node takes and another answers, and nodes whose collector is not there.
+//! The spans that a collector gets for a call that one node takes and another answers, and nodes whose collector is not there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
@@ -25,7 +25,7 @@ mod nodes;
 #[expect(dead_code, reason = "other tests need the rest of it")]
 mod process;
 
-/// What a caller whose trace is `ab…` says, in a span `cd…`.
+/// The header of a caller in trace `ab…` and span `cd…`.
 const TRACEPARENT: (&str, &str) = ("traceparent", "00-abababababababababababababababab-cdcdcdcdcdcdcdcd-01");
 
 /// Takes what it is told of over OTLP/HTTP.

@@ -6,13 +6,13 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace holds this crate")
 }
 
-/// What a page names as `path.rs::test`, in code marks.
+/// Returns the tests that a page names as `path.rs::test`, in code marks.
 fn named(page: &str) -> Vec<(&str, &str)> {
     let codes = page.split('`').skip(1).step_by(2);
     codes.filter_map(|code| code.split_once("::").filter(|(path, _)| path.ends_with(".rs"))).collect()
 }
 
-/// Whether `source` has a test of this name: a function under `#[test]` or `#[tokio::test]`.
+/// Returns true if `source` has a test of this name: a function under `#[test]` or `#[tokio::test]`.
 fn has_test(source: &str, name: &str) -> bool {
     let mut is_test = false;
     for line in source.lines().map(str::trim) {

@@ -283,7 +283,7 @@ impl Run {
         true
     }
 
-    /// Whether every host that can serves, and has nothing to complain of.
+    /// Returns true if every host that can serves, and has nothing to complain of.
     fn is_whole(&self) -> bool {
         let is_sound = |number| !self.faults.harmed.contains(number) && !self.faults.gone.contains(number);
         let mut sound = self.world.hosts.iter().filter(|host| is_sound(&host.number));

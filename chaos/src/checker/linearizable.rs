@@ -1,4 +1,4 @@
-//! Whether calls that overlap could have happened one after the other, each at an instant between its invocation and its answer: the
+//! Checks whether calls that overlap could have happened one after the other, each at an instant between its invocation and its answer: the
 //! search of Wing and Gong, memoised as Lowe does it, over any sequential model.
 //!
 //! Two observations keep it short on long histories, and lose nothing. A read that fits now may stand here: it changes nothing, so
@@ -21,10 +21,10 @@ pub trait Model {
     /// After the call; nothing if it would have been answered otherwise.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// Whether it never changes the state.
+    /// Returns true if it never changes the state.
     fn reads(&self, op: &Self::Op) -> bool;
 
-    /// Whether two calls do the same to every state.
+    /// Returns true if two calls do the same to every state.
     fn same(&self, one: &Self::Op, other: &Self::Op) -> bool;
 }
 

@@ -57,7 +57,7 @@ impl Verdict {
         }
     }
 
-    /// Whether it held, was decided, and had something to be held against.
+    /// Returns true if it held, was decided, and had something to be held against.
     pub fn holds(&self) -> bool {
         self.violations == 0 && self.undecided.is_none() && self.examined > 0
     }

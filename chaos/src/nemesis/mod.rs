@@ -55,7 +55,7 @@ impl Kind {
         }
     }
 
-    /// Whether copies of data are lost: two of these in a row, and what was acknowledged may be gone for good.
+    /// Returns true if copies of data are lost: two of these in a row, and what was acknowledged may be gone for good.
     fn destroys(self) -> bool {
         match self {
             Kind::Wipe | Kind::Corrupt => true,

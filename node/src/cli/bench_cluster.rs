@@ -204,7 +204,7 @@ async fn take(
     Ok(if status.is_success() { Some(serde_json::from_slice(&answer)?) } else { None })
 }
 
-/// Whether an answer proposes the offer of this name.
+/// Returns true if an answer proposes the offer of this name.
 fn is_of(answer: &Value, offer: &str) -> bool {
     answer["decisions"][0]["offerName"] == offer
 }

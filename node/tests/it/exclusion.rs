@@ -22,19 +22,19 @@ const CUSTOMERS: usize = 40;
 /// 2.1 s for a node that has stopped, and an election. A debug build on a machine that runs other tests is slower than its timers.
 const ACKNOWLEDGED_MAX: Duration =
     if cfg!(debug_assertions) { Duration::from_secs(20) } else { Duration::from_secs(5) };
-/// How long the catalogue's leader stays stopped after the acknowledgement.
+/// The time for which the catalogue's leader stays stopped after the acknowledgement.
 const LEADER_STOPPED: Duration = Duration::from_millis(1_000);
-/// How long another node does. If the acknowledgement came too early, the node has its lease and leads its shards when it goes on, and
+/// The same for another node. If the acknowledgement came too early, the node has its lease and leads its shards when it goes on, and
 /// has the requests at hand as soon as it has the exclusion.
 const FOLLOWER_STOPPED: Duration = Duration::from_millis(30);
-/// How long a killed one is missed.
+/// The time for which a killed node stays down.
 const KILLED: Duration = Duration::from_millis(1_500);
-/// What is left of a lease of 2 s at least, in one of two tries.
+/// The least remainder of a lease of 2 s, in one of two tries.
 const LEASE_LEFT_MIN: Duration = Duration::from_millis(1_200);
 /// Requests that a stopped node is sent meanwhile, of each kind.
 const SENT_TO_STOPPED: usize = 40;
 
-/// What is done to the cluster around an exclusion.
+/// A fault that is injected around an exclusion.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     /// A node that does not lead the catalogue is stopped before it.
@@ -53,7 +53,7 @@ enum Fault {
     LeaderKilledOnceAcknowledged,
 }
 
-/// What the clients know.
+/// The state that the clients share.
 #[derive(Default)]
 struct Known {
     /// Offers whose exclusion was acknowledged.

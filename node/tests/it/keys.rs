@@ -16,7 +16,7 @@ fn run(arguments: &[&str], url: &str, key: &str) -> Output {
     command.args(arguments).env("PROFFER_URL", url).env("PROFFER_KEY", key).output().expect("the binary runs")
 }
 
-/// What the command printed; it must have succeeded.
+/// Runs the command, which must succeed, and returns its output.
 fn keys(node: &Node, key: &str, arguments: &[&str]) -> String {
     let output = run(&[&["keys"], arguments].concat(), &node.url, key);
     assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));

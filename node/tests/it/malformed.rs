@@ -1,4 +1,4 @@
-//! What strangers send who mean no good, or whose client is broken.
+//! Requests from hostile or broken clients.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

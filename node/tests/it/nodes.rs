@@ -36,7 +36,7 @@ pub struct Nodes {
     running: Vec<Option<Node>>,
     addresses: Vec<[SocketAddr; 2]>,
     shards: u16,
-    /// What all of them are told besides.
+    /// Further options for all nodes.
     options: &'static [&'static str],
     directory: TempDir,
     _ports: Vec<[ReservedPort; 2]>,
@@ -87,12 +87,12 @@ impl Nodes {
         }
     }
 
-    /// Where a node keeps its data.
+    /// Returns the data directory of a node.
     pub fn data(&self, number: usize) -> PathBuf {
         self.directory.path().join(format!("n{number}"))
     }
 
-    /// What `/readyz?verbose` of a node remarks.
+    /// Returns the remarks in a node's `/readyz?verbose`.
     pub async fn remarks(&self, number: usize) -> Vec<String> {
         let request =
             reqwest::Client::new().get(self.url(number) + "/readyz?verbose").header("X-API-Key", "proffer-dev-key");
@@ -101,7 +101,7 @@ impl Nodes {
         remarks.iter().map(|remark| remark.as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// What starts a node.
+    /// Returns the command that starts a node.
     pub fn command(&self, number: usize) -> Command {
         let entrance = match number {
             0 => Entrance::Founds { shards: self.shards },
@@ -174,13 +174,13 @@ impl Nodes {
         status
     }
 
-    /// What `/cluster/…` says through a node.
+    /// Returns a node's answer to `/cluster/…`.
     pub async fn cluster(&self, number: usize, path: &str) -> Value {
         let client = self.client(number);
         insist(async || client.call(Method::GET, path, &Value::Null).await).await
     }
 
-    /// Which node listens at an address.
+    /// Returns the node that listens at an address.
     pub fn at(&self, http_address: &Value) -> Option<usize> {
         self.addresses.iter().position(|[listen, _]| *http_address == listen.to_string())
     }
@@ -191,13 +191,13 @@ impl Nodes {
         self.at(&node["httpAddress"])
     }
 
-    /// Which node leads the customer's shard, as the first one sees it.
+    /// Returns the node that leads the customer's shard, as the first one sees it.
     pub async fn leader(&self, customer: &str) -> usize {
         let path = format!("/cluster/locate?customerId={customer}");
         self.found(&path, |there| self.at(&there["httpAddress"])).await
     }
 
-    /// Which node leads the catalogue, as one that runs sees it.
+    /// Returns the node that leads the catalogue, as one that runs sees it.
     pub async fn meta_leader(&self) -> usize {
         self.found("/cluster/status", |status| self.named(status, &status["metaLeader"])).await
     }

@@ -24,7 +24,7 @@ const KILLS: usize = 7;
 /// A call that fails after this long was never answered.
 const CALL_MAX: Duration = Duration::from_secs(30);
 
-/// What the clients know.
+/// The state that the clients share.
 #[derive(Default)]
 struct Known {
     /// Impressions that were acknowledged and counted.

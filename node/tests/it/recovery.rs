@@ -35,7 +35,7 @@ async fn cluster(url: &str, arguments: &[&str], refused: Option<&str>) -> String
     }
 }
 
-/// How many of so many customers are given the offer.
+/// Asks for each customer, and returns the number who get the offer.
 async fn sell(nodes: &Nodes, customers: std::ops::Range<usize>) -> u64 {
     let mut sold = 0;
     for (customer, turn) in customers.zip(0..) {

@@ -34,7 +34,7 @@ impl Load {
         Load { writers: writers.collect(), stop }
     }
 
-    /// How many profiles each has written, the last of which were acknowledged.
+    /// Ends the writers, and returns the number of acknowledged profiles of each.
     async fn end(self) -> Vec<usize> {
         self.stop.store(true, Ordering::Relaxed);
         let mut written = Vec::new();

@@ -1,4 +1,4 @@
-//! What was acknowledged survives kill −9, and caps are still right after it.
+//! Acknowledged writes survive kill −9, and caps are still right after it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -17,7 +17,7 @@ use crate::nodes::{Nodes, PATIENCE, insist};
 const CLIENTS: usize = 16;
 /// Customers of each client.
 const CUSTOMERS: usize = 12;
-/// What a call has to be answered within, all its repetitions included. A debug build on a machine that runs other tests is slower
+/// The deadline of a call, all its repetitions included. A debug build on a machine that runs other tests is slower
 /// than its timers.
 const DEADLINE: Duration = if cfg!(debug_assertions) { Duration::from_secs(20) } else { Duration::from_secs(2) };
 /// Between two rounds of a client.
@@ -25,14 +25,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// More than can be sold.
 pub const LIMIT: u64 = 10_000_000;
 
-/// What a client has seen.
+/// The observations of a client.
 #[derive(Default)]
 struct Seen {
     calls: usize,
-    /// Why calls were made again: refused with 503 or 429, or by a node that was stopping.
+    /// Retries by reason: refused with 503 or 429, or by a node that was stopping.
     again: BTreeMap<String, usize>,
     longest: Duration,
-    /// What must not happen.
+    /// Failures, of which there must be none.
     failures: Vec<String>,
 }
 
@@ -73,7 +73,7 @@ impl Caller {
     }
 }
 
-/// What was acknowledged to one client.
+/// The writes that were acknowledged to one client.
 #[derive(Default)]
 struct Acknowledged {
     /// Wishes with their keys, and the ids of the answers.

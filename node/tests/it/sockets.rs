@@ -1,4 +1,4 @@
-//! What clients see that write their request to the end before they read the answer, or that ask for nothing.
+//! The answers to clients that write their request to the end before they read the answer, or that ask for nothing.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

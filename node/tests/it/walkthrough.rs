@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use crate::nodes::ALONE;
 use crate::process::BINARY;
 
-/// What ends the nodes that the commands have started, however far they came.
+/// Shell code that ends the nodes that the commands have started, however far they came.
 const BEFORE: &str = "set -euo pipefail; trap 'kill $(jobs -p) || true; wait || true' EXIT\n";
-/// Whether what was made is of use.
+/// Shell code that checks the result of the commands.
 const AFTER: &str = r#"
 test "$(proffer cluster status --output json | grep -o '"isUp": *true' | wc -l)" = 3
 curl -sSf --cacert certs/ca.pem -H "Authorization: Bearer $(cat prometheus.key)" https://localhost:7070/metrics > metrics

@@ -8,12 +8,12 @@ pub struct Choices<'a> {
 }
 
 impl<'a> Choices<'a> {
-    /// What these bytes say.
+    /// Returns the choices that these bytes encode.
     pub fn new(bytes: &'a [u8]) -> Self {
         Choices { left: bytes }
     }
 
-    /// Whether all bytes are used up.
+    /// Returns true if all bytes are used up.
     pub fn is_over(&self) -> bool {
         self.left.is_empty()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-/// How long each target runs, in milliseconds, unless `PROFFER_FUZZ_MS` says otherwise.
+/// The running time of each target, in milliseconds, unless `PROFFER_FUZZ_MS` says otherwise.
 pub const BUDGET_MS: u64 = 200;
 
 /// Longest input.
@@ -52,7 +52,7 @@ pub fn run(path: &str, target: impl Fn(&[u8]) + RefUnwindSafe) {
     eprintln!("{name}: {inputs} inputs");
 }
 
-/// What a test is called where tests are chosen: its path without the crate's name.
+/// Returns the name that selects a test: its path without the crate's name.
 fn name_of(path: &str) -> &str {
     path.split_once("::").map_or(path, |(_, name)| name)
 }

@@ -1,10 +1,10 @@
-//! How far the models are searched: as far as a test run has time for, and further.
+//! The bounds of the search: small ones for a test run, and larger ones.
 
 use clap::ValueEnum;
 
 use crate::{escrow, merges, moves};
 
-/// How far.
+/// The depth of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Depth {
     /// Seconds, without optimisation: what `cargo test` does.

@@ -17,10 +17,10 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 /// where a rule is left out.
 #[derive(Parser)]
 struct Arguments {
-    /// Which models; all of them unless named.
+    /// The models to check; all of them unless named.
     #[arg(long, value_enum)]
     only: Option<Which>,
-    /// How far.
+    /// The depth of the search.
     #[arg(long, value_enum, default_value = "further")]
     depth: Depth,
     /// Threads that search. With one, what is found is found on a shortest way.

@@ -42,7 +42,7 @@ struct Filling {
     empty: Option<EmptyReason>,
 }
 
-/// What an offer's explanation says: the reason of the slot in which it came furthest, the first of those.
+/// The explanation of each offer: the reason of the slot in which it came furthest, the first of those.
 type Reasons = Vec<Option<RemovalReason>>;
 
 pub(super) fn answer(case: &Case<'_>) -> Decision {
@@ -309,7 +309,7 @@ struct Competing {
     scored: Scored,
 }
 
-/// What has been chosen, and what limits it.
+/// The choices so far, and their limits.
 struct Choosing<'a, 'c> {
     case: &'a Case<'a>,
     offers: &'a [Arc<OfferRow>],
@@ -320,7 +320,7 @@ struct Choosing<'a, 'c> {
 }
 
 impl Choosing<'_, '_> {
-    /// Whether the offer was chosen where it may not be beside this slot.
+    /// Returns true if the offer was chosen where it may not be beside this slot.
     fn bars(&self, filling: &Filling, offer: &OfferRow) -> bool {
         let duplicates = self.case.request.duplicates;
         let mut choices = self.chosen.0.iter().filter(|choice| choice.offer == offer.key);
@@ -406,7 +406,7 @@ fn ranked(offers: &[Arc<OfferRow>], standings: &[Standing]) -> Vec<Competing> {
     competing
 }
 
-/// Which of two offers with equal scores comes first.
+/// Orders two offers with equal scores.
 fn tie(left: &OfferRow, right: &OfferRow) -> std::cmp::Ordering {
     let by_priority = right.body.priority.cmp(&left.body.priority);
     let by_value = || right.body.business_value.cmp(&left.body.business_value);
@@ -446,7 +446,7 @@ fn couple(fillings: &mut [Filling]) -> Vec<OfferKey> {
     lost
 }
 
-/// Whether no offer was left for a slot that had room.
+/// Returns true if no offer was left for a slot that had room.
 fn found_nothing(filling: &Filling) -> bool {
     let fell_back = filling.picks.iter().any(|pick| pick.kind == PropositionKind::Fallback);
     fell_back || matches!(filling.empty, Some(EmptyReason::NoCandidate | EmptyReason::FallbackUnavailable))

@@ -32,13 +32,13 @@ pub(super) struct Case<'a> {
     pub(super) calendar: Calendar,
     pub(super) profile: &'a Profile,
     pub(super) escrow: &'a dyn EscrowView,
-    /// What was counted, of all shards together.
+    /// The tallies of all shards together.
     pub(super) tallies: &'a Tallies,
     pub(super) request: &'a Request,
     /// On the customer's calendar.
     pub(super) at: Instant,
     pub(super) tenant_frame: CalendarFrame,
-    /// What random draws derive from.
+    /// The seed of random draws.
     pub(super) seed: u64,
     pub(super) flow: Flow,
     /// With their case folded.
@@ -129,7 +129,7 @@ impl<'a> Case<'a> {
         self.catalog.sub_categories().key_of(&offer.sub_category_id.as_ref()?.0)
     }
 
-    /// What `name` stands for where `offer` is at hand.
+    /// Returns the value of `name` for `offer`.
     pub(super) fn value(&self, name: &Name, offer: &OfferRow) -> Value {
         match name.namespace {
             Namespace::Bare => self.custom_field(&name.path, offer),

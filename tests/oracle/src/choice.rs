@@ -1,4 +1,4 @@
-//! What has been chosen so far for one answer: each choice counts as one impression for the choices after it.
+//! The choices so far for one answer: each choice counts as one impression for the choices after it.
 
 use proffer_engine::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, SubCategoryKey};
 

@@ -1,4 +1,4 @@
-//! Which content an offer would show in a slot.
+//! The choice of an offer's content for a slot.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Case<'_> {
         }
     }
 
-    /// Whether propositions in the slot must have a creative.
+    /// Returns true if propositions in the slot must have a creative.
     pub(super) fn needs_creative(&self, slot: &Slot) -> bool {
         slot.placement != PlacementKey::NONE || self.flow.creatives.require_creative
     }

@@ -1,4 +1,4 @@
-//! Which flow decides, and what it says.
+//! The choice of the flow, and its settings.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use proffer_engine::model::scoring::ExpressionScore;
 use proffer_engine::profile::decision::{FlowChoice, RemovalReason};
 use proffer_engine::value::Value;
 
-/// What the chosen flow says, by subject.
+/// The settings of the chosen flow, by subject.
 pub(super) struct Flow {
     pub(super) choice: FlowChoice,
     /// The flow's own key, the default name of its experiment.
     pub(super) name: String,
     /// With all flows that it calls.
     pub(super) is_active: bool,
-    /// Whether the flow's own status lets it decide.
+    /// True if the flow's own status lets it decide.
     is_active_itself: bool,
-    /// Whether it, or a flow that it calls, has a conditional.
+    /// True if it, or a flow that it calls, has a conditional.
     has_branches: bool,
     /// An offer must be in all of them.
     pub(super) inventories: Vec<Inventory>,
@@ -41,7 +41,7 @@ pub(super) struct Flow {
     pub(super) filters: Vec<(RemovalReason, FilterGroup)>,
     pub(super) score: Score,
     pub(super) most: u32,
-    /// How slots share offers, where the request does not say.
+    /// The way in which slots share offers, where the request does not say.
     pub(super) arbitration: Arbitration,
     /// Computed fields that answers carry; empty = all.
     pub(super) computed: Vec<String>,
@@ -49,7 +49,7 @@ pub(super) struct Flow {
     pub(super) properties: BTreeMap<String, String>,
     /// Scores instead of `score`.
     pub(super) formula: Option<ExpressionScore>,
-    /// What takes the place of the method's score.
+    /// The objectives that replace the method's score.
     pub(super) objectives: Option<Objectives>,
     pub(super) experiment: Option<Experiment>,
 }
@@ -240,7 +240,7 @@ impl Flow {
     }
 }
 
-/// Whether any of the selections takes in the rule or policy with this id.
+/// Returns true if any of the selections takes in the rule or policy with this id.
 pub(super) fn selects(selections: &[Selection], id: &str) -> bool {
     selections.iter().any(|selection| match selection.mode {
         SelectionMode::All => true,

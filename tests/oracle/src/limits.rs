@@ -34,14 +34,14 @@ impl Case<'_> {
             .or_else(|| global().map(|cap| RemovalReason::GlobalCap(cap.cap)))
     }
 
-    /// Whether a profile cap has no unit left for one more proposition.
+    /// Returns true if a profile cap has no unit left for one more proposition.
     fn is_used_up(&self, cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> bool {
         let window = cap_window(cap.per, cap.window, &self.at.frame);
         self.profile.cap_used(cap.cap, window, self.now()) + self.backfill(cap, offer) + taken_by(cap, offer, chosen)
             >= cap.limit
     }
 
-    /// Whether the shard's account of a global cap cannot pay for one more proposition. A strict cap takes units in hand, and
+    /// Returns true if the shard's account of a global cap cannot pay for one more proposition. A strict cap takes units in hand, and
     /// without an account can pay nothing; a soft one needs none in hand: it bars what is known to be used up, and without an
     /// account nothing.
     pub(super) fn is_exhausted(&self, cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> bool {
@@ -54,7 +54,7 @@ impl Case<'_> {
         }
     }
 
-    /// What a proposition of the offer in the slot takes: a unit of each strict cap.
+    /// Returns the units that a proposition of the offer in the slot takes: a unit of each strict cap.
     pub(super) fn takes(&self, offer: &OfferRow, slot: &Slot) -> Vec<CapTake> {
         let caps = self.catalog.caps(offer.key).iter();
         let strict = caps.filter(|cap| cap.enforcement == Enforcement::Strict && counts_in(cap, slot.placement));
@@ -109,7 +109,7 @@ impl Case<'_> {
     }
 }
 
-/// Whether the cap counts propositions in this placement.
+/// Returns true if the cap counts propositions in this placement.
 fn counts_in(cap: &CapDefinition, placement: PlacementKey) -> bool {
     cap.placement.is_none_or(|only| only == placement)
 }

@@ -1,4 +1,4 @@
-//! What a behavioural metric is worth: everything it counted for the group at hand, looked at one by one.
+//! The value of a behavioural metric: everything it counted for the group at hand, looked at one by one.
 
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::Request;

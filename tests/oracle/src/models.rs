@@ -1,4 +1,4 @@
-//! What models say, written out: every feature is evaluated for every offer, whatever it reads.
+//! The estimates of models, written out: every feature is evaluated for every offer, whatever it reads.
 
 use std::sync::Arc;
 
@@ -129,12 +129,12 @@ impl Case<'_> {
             .map_or_else(|| self.learned(offer, None), |model| self.expected_of(model, offer))
     }
 
-    /// What a model expects: of a learner, what came of the offer among customers like this one; of others what they say, until outcomes do.
+    /// Returns a model's expectation. A learner uses the offer's outcomes among similar customers; others use their estimate until outcomes replace it.
     fn expected_of(&self, model: &ModelRow, offer: &OfferRow) -> Propensity {
         self.learned_of_alike(model, offer).unwrap_or_else(|| self.learned(offer, self.estimate(model, offer)))
     }
 
-    /// Whether the offer's own `eligibility` finds it likely enough.
+    /// Returns true if the offer's own `eligibility` finds it likely enough.
     pub(super) fn is_likely_enough(&self, least: f64, offer: &OfferRow) -> bool {
         let named = offer.body.eligibility.model_reference.as_ref().and_then(|key| self.model(key));
         let Some(model) = named else { return self.expected(offer).value >= least };
@@ -145,7 +145,7 @@ impl Case<'_> {
         likely >= least
     }
 
-    /// Whether a P that `offer` was scored or admitted by in `slot` is one that a model should have given, and could not.
+    /// Returns true if a P that `offer` was scored or admitted by in `slot` is one that a model should have given, and could not.
     pub(super) fn rests_on_silence(&self, offer: &OfferRow, slot: &Slot, by_priority: bool) -> bool {
         let unscored = |model: &ModelRow| model.body.status != Status::Active || self.is_silent(model, offer);
         let is_scored_blindly = !by_priority
@@ -160,7 +160,7 @@ impl Case<'_> {
             || self.is_expected_blindly(offer) && self.rules().iter().any(compares)
     }
 
-    /// Whether a threshold removed `offer` for this reason by a P that a model should have given, and could not.
+    /// Returns true if a threshold removed `offer` for this reason by a P that a model should have given, and could not.
     pub(super) fn is_removed_by_silence(&self, offer: &OfferRow, reason: RemovalReason) -> bool {
         if let RemovalReason::Rule(key) = reason {
             let rule = self.catalog.rules().get(key);
@@ -172,7 +172,7 @@ impl Case<'_> {
             && least.is_some_and(|least| !self.is_likely_enough(least, offer))
     }
 
-    /// Whether a model could say nothing of what is expected of `offer`; of those that go by outcomes nobody asks that.
+    /// Returns true if a model could say nothing of what is expected of `offer`; of those that go by outcomes nobody asks that.
     fn is_silent(&self, model: &ModelRow, offer: &OfferRow) -> bool {
         !goes_by_outcomes(model) && self.estimate(model, offer).is_none()
     }
@@ -194,12 +194,12 @@ impl Case<'_> {
         }
     }
 
-    /// Whether a rule compares P with more than 0.
+    /// Returns true if a rule compares P with more than 0.
     fn is_threshold(&self, rule: &RuleRow) -> bool {
         matches!(self.config(rule), RuleConfig::PropensityThreshold(config) if config.min_propensity > 0.0)
     }
 
-    /// What an estimator says of `offer`; `None` if it cannot score.
+    /// Returns an estimator's value for `offer`; `None` if it cannot score.
     fn estimate(&self, model: &ModelRow, offer: &OfferRow) -> Option<f64> {
         if model.body.status != Status::Active {
             return None;
@@ -285,7 +285,7 @@ impl Case<'_> {
         Some(of_request + of_offer)
     }
 
-    /// Whether a feature is one of the offer: by what it reads, not by what it is worth.
+    /// Returns true if a feature is one of the offer: by what it reads, not by what it is worth.
     fn reads_offer(&self, text: &str) -> bool {
         let Ok(ast) = expr::parse(text) else { return false };
         ast.names().any(|name| match name.namespace {
@@ -309,7 +309,7 @@ fn goes_by_outcomes(model: &ModelRow) -> bool {
     )
 }
 
-/// Whether a value is none that bins hold.
+/// Returns true if a value is none that bins hold.
 fn is_none(value: &Value) -> bool {
     matches!(value, Value::Null | Value::List(_) | Value::Map(_))
 }

@@ -20,7 +20,7 @@ use proffer_engine::profile::command::Counted;
 
 type PolicyRow = Arc<Entity<PolicyKey, ContactPolicy>>;
 
-/// What a proposition would be.
+/// A candidate proposition.
 pub(super) struct Proposed<'p> {
     pub(super) offer: &'p OfferRow,
     pub(super) creative: Option<&'p CreativeRow>,
@@ -163,13 +163,13 @@ impl Case<'_> {
         })
     }
 
-    /// Whether an offer that `matches` was shown within the last `lookback_ms`, or chosen for this answer.
+    /// Returns true if an offer that `matches` was shown within the last `lookback_ms`, or chosen for this answer.
     fn saw_or_chose(&self, lookback_ms: i64, chosen: &Choices, matches: impl Fn(OfferKey) -> bool) -> bool {
         let recent = self.profile.exposures.iter().filter(|seen| self.now().since_ms(seen.at()) < lookback_ms);
         recent.map(|seen| seen.offer).chain(chosen.0.iter().map(|choice| choice.offer)).any(matches)
     }
 
-    /// Whether another offer of the category was shown lately or chosen. The category of a past impression is the one it
+    /// Returns true if another offer of the category was shown lately or chosen. The category of a past impression is the one it
     /// was recorded under, else the offer's current one; that of a choice the current one.
     fn category_is_suppressed(
         &self,

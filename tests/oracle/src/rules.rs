@@ -39,7 +39,7 @@ impl Case<'_> {
         self.catalog.rule_config(rule.key).expect("every stored rule has a typed config")
     }
 
-    /// Whether one of the scopes takes in any proposition of `offer` in `slot`, whatever its creative.
+    /// Returns true if one of the scopes takes in any proposition of `offer` in `slot`, whatever its creative.
     pub(super) fn binds(&self, scopes: &[Scope], offer: &OfferRow, slot: &Slot) -> bool {
         scopes.iter().any(|scope| self.binds_one(scope, offer, slot))
     }
@@ -60,14 +60,14 @@ impl Case<'_> {
         }
     }
 
-    /// Whether one of the scopes is this creative.
+    /// Returns true if one of the scopes is this creative.
     pub(super) fn binds_creative(scopes: &[Scope], creative: &CreativeRow) -> bool {
         scopes.iter().any(|scope| {
             scope.scope == ScopeKind::Creative && scope.scope_id.as_ref().is_some_and(|id| id.0 == creative.id)
         })
     }
 
-    /// Whether the customer and request pass a rule about `offer`.
+    /// Returns true if the customer and request pass a rule about `offer`.
     pub(super) fn passes(&self, rule: &RuleRow, offer: &OfferRow) -> bool {
         match self.config(rule) {
             RuleConfig::SegmentRequired(config) => self.is_in_all(&config.required_segments),
@@ -92,12 +92,12 @@ impl Case<'_> {
         found
     }
 
-    /// Whether `offer` meets a guardrail.
+    /// Returns true if `offer` meets a guardrail.
     pub(super) fn meets(&self, guardrail: &Guardrail, offer: &OfferRow) -> bool {
         self.evaluate(&guardrail.expression, offer) == Value::Bool(true)
     }
 
-    /// Whether `offer` meets a filter.
+    /// Returns true if `offer` meets a filter.
     pub(super) fn passes_filter(&self, filter: &FilterGroup, offer: &OfferRow) -> bool {
         let mut terms = filter.conditions.iter().map(|term| match term {
             FilterTerm::Condition(condition) => {
@@ -115,7 +115,7 @@ impl Case<'_> {
         }
     }
 
-    /// Whether the offer's own `eligibility` lets the customer have it.
+    /// Returns true if the offer's own `eligibility` lets the customer have it.
     pub(super) fn is_eligible(&self, offer: &OfferRow) -> bool {
         let Eligibility { propensity_threshold, recency, required_segments, model_reference: _ } =
             &offer.body.eligibility;

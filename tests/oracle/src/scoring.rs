@@ -91,7 +91,7 @@ impl Case<'_> {
         factors(&self.prieu(offer, slot), source, &Modifiers::NONE, [0.0; 5], None)
     }
 
-    /// What is told of where P comes from.
+    /// Returns the source of P, for the explanation.
     fn resting(&self, offer: &OfferRow, slot: &Slot) -> Resting {
         let (model, shadow) = self.told_of_models(offer, slot);
         Resting { source: self.propensity(offer, slot).source, model, shadow }
@@ -110,7 +110,7 @@ impl Case<'_> {
         (method, weights)
     }
 
-    /// Whether P is among what `offer` is scored by in `slot`.
+    /// Returns true if P is among what `offer` is scored by in `slot`.
     pub(super) fn reads_propensity(&self, offer: &OfferRow, slot: &Slot) -> bool {
         let by_method = match (&self.flow.formula, self.method(offer, slot)) {
             (Some(formula), _) => formula.names_propensity(),
@@ -195,7 +195,7 @@ impl Case<'_> {
     }
 }
 
-/// Where a P comes from.
+/// The source of a P.
 #[derive(Clone, Copy)]
 struct Resting {
     source: PropensitySource,

@@ -85,7 +85,7 @@ impl Case<'_> {
         }
     }
 
-    /// Whether a channel (if there is one) is active.
+    /// Returns true if a channel (if there is one) is active.
     fn is_open(&self, channel: ChannelKey) -> bool {
         channel == ChannelKey::NONE
             || self.catalog.channels().get(channel).is_some_and(|channel| channel.body.status == Status::Active)
@@ -93,7 +93,7 @@ impl Case<'_> {
 }
 
 impl Slot {
-    /// Whether the slot's collection, if it has one, holds the offer: `offerIds` if any are given, else all of `allOf` and
+    /// Returns true if the slot's collection, if it has one, holds the offer: `offerIds` if any are given, else all of `allOf` and
     /// one of `anyOf`; all empty = every general offer.
     pub(super) fn admits(&self, offer: &OfferRow) -> bool {
         let Some(collection) = &self.collection else { return self.activity.is_none() };

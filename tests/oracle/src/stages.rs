@@ -15,7 +15,7 @@ use proffer_engine::primitives::schedule::{LocalHours, OpenHours};
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::decision::RemovalReason;
 
-/// What became of an offer in a slot, before anything is chosen.
+/// The standing of an offer in a slot, before anything is chosen.
 pub(super) enum Standing {
     /// It competes with this content and score.
     Competes(Option<CreativeRow>, Scored),
@@ -25,7 +25,7 @@ pub(super) enum Standing {
     Removed(RemovalReason),
 }
 
-/// How far an offer came: the index of the stage that removed it. Rising with the pipeline.
+/// Returns the index of the stage that removed an offer. Rising with the pipeline.
 pub(super) fn depth(reason: &RemovalReason) -> u8 {
     match reason {
         RemovalReason::Status => 0,
@@ -202,7 +202,7 @@ impl Case<'_> {
         self.blocking_policy(&proposed, chosen).map_or(Ok(()), |policy| Err(RemovalReason::Policy(policy)))
     }
 
-    /// Whether a mandatory offer may be prepended in the slot, and with which creative. It skips inventory, rules,
+    /// Checks that a mandatory offer may be prepended in the slot, and picks its creative. It skips inventory, rules,
     /// opt-outs and bypassable policies.
     pub(super) fn admit_mandatory(
         &self,
@@ -239,7 +239,7 @@ impl Case<'_> {
         }
     }
 
-    /// Whether the offer would be one distinct mandatory offer too many today.
+    /// Returns true if the offer would be one distinct mandatory offer too many today.
     fn is_past_mandatory_limit(&self, offer: &OfferRow, chosen: &Choices) -> bool {
         let mut today = self.profile.mandatory_today(self.now()).to_vec();
         today.extend(chosen.0.iter().filter(|choice| choice.mandatory).map(|choice| choice.offer));

@@ -10,7 +10,7 @@ use proffer_engine::model::algorithm::{Learner, ModelConfig};
 use proffer_engine::profile::strata::Stratum;
 
 impl Case<'_> {
-    /// Where the customer counts for uplift, and by which learner.
+    /// Returns the customer's stratum for uplift, and its learner.
     pub(super) fn stratum(&self) -> Option<(Stratum, Learner)> {
         let named = match &self.flow.formula {
             Some(formula) => formula.uplift_model_key.as_deref(),
@@ -32,7 +32,7 @@ impl Case<'_> {
         Some((Stratum { model: Some(row.key), number: number as u8, outcome }, config.learner))
     }
 
-    /// What an offer changes for the customer.
+    /// Returns the uplift of an offer for the customer.
     pub(super) fn tau(&self, offer: OfferKey) -> f64 {
         let Some((Stratum { model, number, .. }, learner)) = self.stratum() else { return 0.0 };
         let strata = self.tallies.strata.iter().filter(|(place, _)| (place.model, place.offer) == (model, offer));

@@ -63,12 +63,12 @@ impl SimDisk {
         self.lies().fails_in = Some(after);
     }
 
-    /// Whether something would be lost with the power.
+    /// Returns true if something would be lost with the power.
     pub fn has_unsynced(&self) -> bool {
         self.files().iter().any(|(name, len)| (self.inner.synced_len(name) as u64) < *len)
     }
 
-    /// Whether a sync has failed since the power was last cut.
+    /// Returns true if a sync has failed since the power was last cut.
     pub fn has_lied(&self) -> bool {
         !self.lies().lost.is_empty()
     }
@@ -80,7 +80,7 @@ impl SimDisk {
         self.lies().is_filled = room.is_some();
     }
 
-    /// Whether it has little room, or none.
+    /// Returns true if it has little room, or none.
     pub fn is_filled(&self) -> bool {
         self.lies().is_filled
     }

@@ -183,12 +183,12 @@ impl Host {
         self.process = Some(Process { runtime, began, lived: Duration::ZERO, stage, fatal });
     }
 
-    /// Whether there is a process.
+    /// Returns true if there is a process.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Whether it is stopped just now.
+    /// Returns true if it is stopped just now.
     pub fn is_paused(&self, now_ms: u64) -> bool {
         self.paused_until_ms > now_ms
     }

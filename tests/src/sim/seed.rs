@@ -28,7 +28,7 @@ impl Draws {
         least + self.below(most - least + 1)
     }
 
-    /// Whether something happens that does so `in_a_million` times in a million.
+    /// Returns true if something happens that does so `in_a_million` times in a million.
     pub fn happens(&self, in_a_million: u64) -> bool {
         self.below(1_000_000) < in_a_million
     }

@@ -107,7 +107,7 @@ impl World {
         self.restarts.insert((at_ms, number));
     }
 
-    /// Whether a host waits to be started again.
+    /// Returns true if a host waits to be started again.
     pub fn is_restarting(&self, number: usize) -> bool {
         self.restarts.iter().any(|(_, waiting)| *waiting == number)
     }

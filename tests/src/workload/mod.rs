@@ -171,7 +171,7 @@ pub struct Workload {
     numbers: u64,
     /// The newest revision with an exclusion that was acknowledged.
     pub excluded_at: u64,
-    /// Whether the next client request is to exclude an offer.
+    /// True if the next client request is to exclude an offer.
     pub is_alarmed: bool,
     /// Offers whose exclusion was asked for.
     excluded: BTreeSet<String>,
@@ -274,7 +274,7 @@ impl Workload {
         self.offers.push(Offer { id, name, role });
     }
 
-    /// Whether nobody waits for anything.
+    /// Returns true if nobody waits for anything.
     pub fn is_quiet(&self) -> bool {
         self.clients.iter().all(|client| client.wish.is_none())
     }

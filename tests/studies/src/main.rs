@@ -8,7 +8,7 @@ use proffer_studies::off_policy::{Estimate, Learner, Log, Matched, World, judge,
 const DRAWS: u32 = 1_000;
 /// The same where hundreds of logs are judged.
 const FEWER_DRAWS: u32 = 200;
-/// What decisions read is renewed after so many rows: a bandit's chances cost 34,000 draws each time. The product knows within a second.
+/// The learned state is renewed after so many rows: a bandit's chances cost 34,000 draws each time. The product knows within a second.
 const RENEWED: usize = 10;
 /// The same where hundreds of logs are judged.
 const RENEWED_SELDOM: usize = 200;

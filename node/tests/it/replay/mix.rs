@@ -1,4 +1,4 @@
-//! What the run is mixed of: the catalogue, what customers ask for, and what an answer shows of how it came about.
+//! The mix of the run: the catalogue, the customers' requests, and the kinds of answer.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const DECISIONS_EACH: u64 = 10;
 const OFFERS: u64 = 16;
 
-/// What a run has to contain, else it would show less than it says.
+/// The kinds of answer that a run has to contain, else it would show less than it says.
 pub const KINDS: [&str; 27] = [
     "treated in an experiment",
     "held out",
@@ -45,7 +45,7 @@ pub fn draw(number: u64, what: &str, of: u64) -> u64 {
     xxh3_64_with_seed(what.as_bytes(), number) % of
 }
 
-/// Whom a decision is about, of a run of so many.
+/// Returns the customer of a decision, in a run of `decisions`.
 pub fn customer(number: u64, decisions: u64) -> String {
     format!("c{}", draw(number, "customer", customers(decisions)))
 }
@@ -175,7 +175,7 @@ fn all_but_one() -> Vec<String> {
     others.chain(["Notice".to_owned()]).collect()
 }
 
-/// What is asked for, by its number: the path, and the body.
+/// Returns the path and the body of the request with this number.
 pub fn wish(number: u64, decisions: u64) -> (&'static str, Value) {
     let mut body = json!({"customerId": customer(number, decisions), "trace": true, "limit": 1 + draw(number, "limit", 4),
         "explain": draw(number, "explain", 3) == 0, "excludeOffers": ["Notice"], "context": {"number": number}});
@@ -210,7 +210,7 @@ pub fn wish(number: u64, decisions: u64) -> (&'static str, Value) {
     (path, body)
 }
 
-/// What an answer shows of how it came about.
+/// Returns the kinds that an answer belongs to.
 pub fn kinds_of(answer: &Value, asked: &Value) -> BTreeSet<String> {
     let meta = &answer["meta"];
     let decisions = || answer["decisions"].as_array().into_iter().flatten();

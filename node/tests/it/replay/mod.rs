@@ -36,16 +36,16 @@ const TOLD: usize = 3;
 
 /// The run: its clients, and where they put what they got.
 struct Run {
-    /// How many are to be made, batches apart.
+    /// The number of decisions to make, without batches.
     decisions: u64,
     clients: Vec<Client>,
     /// The number of the next decision.
     next: AtomicU64,
-    /// Where `traces` lie.
+    /// The file that holds `traces`.
     path: PathBuf,
     /// A line for each trace of this round, on disk: they are more than memory should hold.
     traces: Mutex<BufWriter<File>>,
-    /// How many traces of each kind.
+    /// The number of traces of each kind.
     kinds: Mutex<BTreeMap<String, usize>>,
     /// The ids of offers by name.
     offers: BTreeMap<String, String>,
@@ -80,7 +80,7 @@ impl Run {
         kinds.into_iter().for_each(|kind| *counts.entry(kind).or_default() += 1);
     }
 
-    /// What one customer does, by its number.
+    /// Makes the calls of the customer with this number.
     async fn step(&self, number: u64) {
         let customer = customer(number, self.decisions);
         let path = format!("/profiles/{customer}");

@@ -18,7 +18,7 @@ pub use rules::Rule;
 pub use state::State;
 pub use step::Step;
 
-/// How far is searched.
+/// The bounds of the search.
 #[derive(Clone, Debug)]
 pub struct Bounds {
     /// Shards.
@@ -27,24 +27,24 @@ pub struct Bounds {
     pub limits: Vec<u64>,
     /// Decisions that are acknowledged.
     pub takes: u64,
-    /// Whether they may reserve, and what they reserved be let go; else they use a unit at once.
+    /// True if they may reserve units and release them; else they use a unit at once.
     pub reservations: bool,
     /// Units that the ledger grants in all: more than the limit, and some went forth and back.
     pub granted: u64,
-    /// How often the majority of a shard is lost for good.
+    /// The number of times that a shard loses its majority for good.
     pub losses: u64,
     /// Messages that are on their way at a time.
     pub mail: usize,
-    /// Whether every state is healed, to see that all units are found again. That is most of the work.
+    /// True if every state is healed, to see that all units are found again. That is most of the work.
     pub heals: bool,
 }
 
 /// The protocol within bounds.
 #[derive(Clone, Debug)]
 pub struct Escrow {
-    /// How far is searched.
+    /// The bounds of the search.
     pub bounds: Bounds,
-    /// What is left out of the protocol.
+    /// The rule that is left out of the protocol.
     pub left_out: Option<Rule>,
 }
 

@@ -5,9 +5,9 @@ use clap::ValueEnum;
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Rule {
-    /// What the ledger tells a shard is a total; else how much more it grants.
+    /// The ledger sends totals to a shard. Without this rule it sends increments.
     GrantsAreTotals,
-    /// What a shard tells the ledger is a total; else how much more it returned since it last said so.
+    /// A shard reports totals to the ledger. Without this rule it reports increments.
     ReturnsAreTotals,
     /// The ledger tells a shard of a grant once that is committed; else before, and its entry may be lost.
     LedgerCommitsFirst,

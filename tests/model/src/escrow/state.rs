@@ -1,4 +1,4 @@
-//! What there is: the ledger, the shards, those whose majority is lost, and every message that was ever sent.
+//! The state: the ledger, the shards, those whose majority is lost, and every message that was ever sent.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -50,14 +50,14 @@ impl Mail {
 /// One shard as its majority has it.
 #[derive(Clone)]
 pub(super) struct Shard {
-    /// What the log comes after.
+    /// The state before the log.
     base: Arc<ShardState>,
-    /// What was committed since, where it matters what a survivor may know of it.
+    /// The commands committed since, where it matters what a survivor may know of it.
     log: Vec<ShardOp>,
     state: ShardState,
-    /// What was last said to have been returned.
+    /// The total of returned units in the last report.
     told: u64,
-    /// What tells it from others; `None` until it is sealed.
+    /// The bytes that identify it; `None` until it is sealed.
     bytes: Option<Arc<[u8]>>,
 }
 
@@ -103,7 +103,7 @@ impl Shard {
         }
     }
 
-    /// How much more it returned than it last told.
+    /// Returns the units returned since the last report.
     pub(super) fn tell_more(&mut self, returned: u64) -> u64 {
         self.bytes = None;
         returned - std::mem::replace(&mut self.told, returned)
@@ -136,7 +136,7 @@ fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) -> Outcome {
     apply(state, Position { leader: LEADER, index: 1 }, &command)
 }
 
-/// See the module.
+/// One state of the model.
 #[derive(Clone)]
 pub struct State {
     pub(super) meta: Arc<MetaState>,
@@ -144,9 +144,9 @@ pub struct State {
     pub(super) shards: Vec<Option<Arc<Shard>>>,
     /// Lost majorities: they may come back in part, hear what is sent to them, sell what they hold, and say so.
     pub(super) lost: Vec<(ShardId, Arc<Shard>)>,
-    /// Whether the ledger knows of the loss of each.
+    /// For each, true if the ledger knows of its loss.
     pub(super) is_booked: Vec<bool>,
-    /// What was sent and is not lost, by its bytes.
+    /// The messages that were sent and are not lost, by their bytes.
     pub(super) mail: BTreeMap<Vec<u8>, Mail>,
     /// Decisions so far: each is another customer's.
     pub(super) decisions: u64,
@@ -156,10 +156,10 @@ pub struct State {
     pub(super) held: Vec<(ShardId, u64)>,
     /// Time goes by while all heals, and stands before: what was used within the last second is no secret of the protocol.
     pub(super) now: Timestamp,
-    /// How many of the limits were in force.
+    /// The number of limits that have been in force.
     pub(super) limits: usize,
     highest_limit: u64,
-    /// What tells the ledger from others; `None` until it is sealed.
+    /// The bytes that identify the ledger; `None` until it is sealed.
     meta_bytes: Option<Arc<[u8]>>,
 }
 
@@ -208,7 +208,7 @@ impl State {
         self.shards[usize::from(shard.0)].as_mut().map(Arc::make_mut)
     }
 
-    /// Whoever holds something of a shard: the one that has a majority, and those that were lost.
+    /// Returns the holders of a shard's state: the one that has a majority, and those that were lost.
     pub(super) fn holders(&mut self, shard: ShardId) -> impl Iterator<Item = &mut Arc<Shard>> {
         let lost = self.lost.iter_mut().filter(move |(of, _)| *of == shard).map(|(_, lost)| lost);
         self.shards[usize::from(shard.0)].iter_mut().chain(lost)
@@ -259,7 +259,7 @@ impl State {
         std::mem::take(&mut self.mail).into_values().collect()
     }
 
-    /// What the ledger and a shard have told each other, as the ledger knows it.
+    /// Returns the ledger's totals for a shard.
     pub(super) fn given(&self, shard: ShardId) -> Totals {
         self.meta.ledger().given(ACCOUNT, shard).expect("the account is open")
     }

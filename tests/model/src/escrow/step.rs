@@ -1,4 +1,4 @@
-//! What can happen next, and what it does.
+//! The possible steps and their effects.
 
 use std::sync::Arc;
 
@@ -26,9 +26,9 @@ const FAR: Timestamp = Timestamp(1 << 50);
 /// Something that can happen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Whoever has something of the shard tells the ledger how it stands, and whether it wants more.
+    /// A holder of the shard's state reports its totals to the ledger, and whether it wants more.
     Report {
-        /// Which shard.
+        /// The shard.
         shard: ShardId,
         /// It wants more.
         wish: bool,
@@ -45,7 +45,7 @@ pub enum Step {
     Sell(ShardId),
     /// A decision holds a unit.
     Reserve(ShardId),
-    /// What a decision holds is let go.
+    /// A decision's reservation is released.
     LetGo(ShardId, u64),
     /// A lost majority comes back in part, and decides.
     SellLost(usize),
@@ -59,7 +59,7 @@ pub enum Step {
     Book(usize),
     /// A survivor that knows so many of the entries goes on.
     Begin {
-        /// Which loss.
+        /// The index of the loss.
         loss: usize,
         /// Entries.
         entries: usize,
@@ -215,7 +215,7 @@ impl Escrow {
         }
     }
 
-    /// What the ledger tells, if it does not tell totals: how much more it granted than `before`.
+    /// Returns the ledger's message with increments over `before` in place of totals.
     fn as_told(&self, mail: Mail, before: &[u64]) -> Mail {
         match mail {
             Mail::ToShard(shard, generation, message) if !self.keeps(Rule::GrantsAreTotals) => {
@@ -230,7 +230,7 @@ impl Escrow {
         (0..self.bounds.shards).map(ShardId)
     }
 
-    /// Whether it was taken.
+    /// Returns true if it was taken.
     pub(super) fn decide(&self, state: &mut State, shard: ShardId, count_on: CountEvent) -> bool {
         let is_logged = self.is_logged();
         let (now, take) = (state.now, take(state.decisions, count_on));
@@ -244,7 +244,7 @@ impl Escrow {
         true
     }
 
-    /// What is let go is acknowledged, and counts only if the shard knows of it.
+    /// Releases a reservation. That is acknowledged, and counts only if the shard knows of it.
     fn let_go(&self, state: &mut State, shard: ShardId, decision: u64) {
         let is_logged = self.is_logged();
         state.held.retain(|held| *held != (shard, decision));
@@ -283,7 +283,7 @@ impl Escrow {
         state.shards[usize::from(shard.0)] = Some(Arc::new(Shard::beginning(stored)));
     }
 
-    /// What is sent from here on arrives, and is said again: shards that were lost go on, with all that a survivor may know.
+    /// Heals the system. From here on, messages arrive and are repeated: shards that were lost go on, with all that a survivor may know.
     /// A shard that wishes for more says so as long as it does.
     pub(super) fn heal(&self, state: &mut State, wishing: Option<ShardId>) {
         for loss in 0..state.lost.len() {
@@ -337,7 +337,7 @@ fn as_it_was(state: ShardState, generation: u64) -> ShardState {
     ShardState::decode_chunks(pieces).expect("a shard may be of any generation")
 }
 
-/// What a decision takes: one unit, of which nobody but a customer of its own knows.
+/// Returns the command of a decision that takes one unit, for a customer of its own.
 fn take(decision: u64, count_on: CountEvent) -> ShardOp {
     let account = TakeAccount::Global { account: ACCOUNT, amount: 1 };
     let taken = TakenProposition {

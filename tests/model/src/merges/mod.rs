@@ -14,7 +14,7 @@ use stateright::{Model, Property};
 pub use rules::Rule;
 pub use state::{State, Step};
 
-/// How far is searched.
+/// The bounds of the search.
 #[derive(Clone, Debug)]
 pub struct Bounds {
     /// Merges that are asked for, one after the other: which profile into which.
@@ -28,9 +28,9 @@ pub struct Bounds {
 /// The protocol within bounds.
 #[derive(Clone, Debug)]
 pub struct Merges {
-    /// How far is searched.
+    /// The bounds of the search.
     pub bounds: Bounds,
-    /// What is left out of the protocol.
+    /// The rule that is left out of the protocol.
     pub left_out: Option<Rule>,
 }
 

@@ -1,4 +1,4 @@
-//! What there is, what can happen next, and what it does.
+//! The state, the possible steps and their effects.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,7 +39,7 @@ pub enum Step {
     Begin,
     /// Somebody is shown something, if their profile answers.
     Show(usize),
-    /// Whoever leads a shard goes on with a merge that is open there.
+    /// A shard's leader continues a merge that is open there.
     GoOn(usize, MergeId),
     /// Something that was sent arrives, for the first time or again.
     Deliver(Mail),
@@ -47,17 +47,17 @@ pub enum Step {
     Drop(Mail),
 }
 
-/// See the module.
+/// One state of the model.
 #[derive(Clone)]
 pub struct State {
     /// One for each customer.
     shards: [ShardState; CUSTOMERS],
-    /// What was sent and is not lost, by its bytes.
+    /// The messages that were sent and are not lost, by their bytes.
     mail: BTreeMap<Vec<u8>, Mail>,
     begun: usize,
     shown: u64,
     opened_again: bool,
-    /// What tells the shards from others.
+    /// The bytes that identify the shards.
     bytes: Arc<[u8]>,
 }
 
@@ -146,7 +146,7 @@ impl State {
         self.shown
     }
 
-    /// What counts, or will: of a sealed profile only if nobody has taken it in.
+    /// Returns the uses that count, or will. Those of a sealed profile count only if no other has taken it in.
     pub(super) fn counted(&self) -> u64 {
         let counts = |customer: &usize| {
             let away = self.profile(*customer).and_then(Profile::merges).and_then(Known::away);

@@ -18,12 +18,12 @@ pub use rules::Rule;
 pub use state::State;
 pub use step::Step;
 
-/// How far is searched.
+/// The bounds of the search.
 #[derive(Clone, Debug)]
 pub struct Bounds {
     /// The group's voters at the beginning, by the number of their node: the first alone, or what it was moved to without any fault.
     pub begins: Vec<usize>,
-    /// What the group's members should be then, one after the other: voters and learners by the number of their node, from 0.
+    /// The target memberships of the group, one after the other: voters and learners by the number of their node, from 0.
     pub targets: Vec<(Vec<usize>, Vec<usize>)>,
     /// Nodes.
     pub nodes: usize,
@@ -38,9 +38,9 @@ pub struct Bounds {
 /// The protocol within bounds.
 #[derive(Clone, Debug)]
 pub struct Moves {
-    /// How far is searched.
+    /// The bounds of the search.
     pub bounds: Bounds,
-    /// What is left out of the protocol.
+    /// The rule that is left out of the protocol.
     pub left_out: Option<Rule>,
 }
 

@@ -1,4 +1,4 @@
-//! What there is: the roster as meta has it and as each node knows it, the group's replicas, and the reports that were sent.
+//! The state: the roster as meta has it and as each node knows it, the group's replicas, and the reports that were sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +20,7 @@ use super::Bounds;
 pub(super) const GROUP: Group = Group::Shard(ShardId(0));
 const META: Leader = Leader { term: 1, replica: 1 };
 
-/// Who is a member: one set of voters, or two while they change; and all members, voters among them.
+/// A membership: one set of voters, or two while they change; and all members, voters among them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Configuration {
     pub(super) voters: Vec<BTreeSet<u64>>,
@@ -28,7 +28,7 @@ pub(super) struct Configuration {
 }
 
 impl Configuration {
-    /// Whether these are a majority of each set of voters.
+    /// Returns true if these are a majority of each set of voters.
     pub(super) fn is_quorum(&self, of: impl Fn(&u64) -> bool) -> bool {
         self.voters.iter().all(|voters| 2 * voters.iter().filter(|voter| of(voter)).count() > voters.len())
     }
@@ -38,7 +38,7 @@ impl Configuration {
     }
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Content {
     /// A leader's first.
@@ -54,12 +54,12 @@ pub(super) struct Entry {
     pub(super) content: Content,
 }
 
-/// What lies on a disk, all of it synced.
+/// A replica's data on disk, all of it synced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Replica {
     pub(super) term: u64,
     pub(super) log: Vec<Arc<Entry>>,
-    /// How much of it this replica, as a leader, knows to be committed.
+    /// The length of the log that this replica, as a leader, knows to be committed.
     pub(super) committed: usize,
 }
 
@@ -72,7 +72,7 @@ impl Replica {
         })
     }
 
-    /// Whether its log is as new as another's.
+    /// Returns true if its log is as new as another's.
     pub(super) fn is_as_new_as(&self, other: &Replica) -> bool {
         let last = |of: &Replica| (of.log.last().map_or(0, |entry| entry.term), of.log.len());
         last(self) >= last(other)
@@ -93,7 +93,7 @@ impl Known {
     }
 }
 
-/// See the module.
+/// One state of the model.
 #[derive(Clone)]
 pub struct State {
     pub(super) meta: Arc<MetaState>,
@@ -104,13 +104,13 @@ pub struct State {
     pub(super) known: Vec<Known>,
     pub(super) replicas: BTreeMap<u64, Replica>,
     pub(super) destroyed: BTreeSet<u64>,
-    /// Who leads each term, from 1.
+    /// The leader of each term, from 1.
     pub(super) leaders: Vec<u64>,
     pub(super) reports: Vec<Configured>,
     sent: BTreeSet<Vec<u8>>,
     pub(super) targets: usize,
     pub(super) commands: u64,
-    /// What was ever committed.
+    /// All entries that were ever committed.
     pub(super) history: Vec<Arc<Entry>>,
     /// Something else was committed, or a leader began without some of it.
     pub(super) is_lost: bool,
@@ -171,19 +171,19 @@ impl State {
         self.commit(MetaOp::Retarget { group: GROUP, voters, learners, leader: None, pinned: false });
     }
 
-    /// Whether the group is as it was last meant to be, and its record says so.
+    /// Returns true if the group is as it was last meant to be, and its record says so.
     pub(super) fn is_settled(&self) -> bool {
         let record = self.meta.roster().group(GROUP).expect("it was founded");
         record.target.is_none() && record.heard == record.targets
     }
 
-    /// What was sent does not arrive any more.
+    /// Drops the reports that are in flight.
     pub(super) fn lose_reports(&mut self) {
         self.reports.clear();
         self.sent.clear();
     }
 
-    /// Where a node of the roster is in the bounds.
+    /// Returns the index in the bounds of a node of the roster.
     pub(super) fn place_of(&self, node: u64) -> usize {
         self.nodes.iter().position(|known| *known == node).expect("no node leaves")
     }

@@ -1,4 +1,4 @@
-//! What can happen next, and what it does.
+//! The possible steps and their effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

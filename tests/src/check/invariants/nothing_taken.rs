@@ -25,7 +25,7 @@ pub struct NothingTaken {
 }
 
 impl NothingTaken {
-    /// Whether less and less was reserved of an account behind the fence of its exclusion.
+    /// Checks that less and less was reserved of an account behind the fence of its exclusion.
     fn judge(&self, id: AccountId, group: Group) -> Result<(), String> {
         let (Some(fence), Some(reserved)) = (self.excluded.get(&id), self.reserved.get(&(id, group))) else {
             return Ok(());

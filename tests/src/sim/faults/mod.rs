@@ -202,7 +202,7 @@ impl Faults {
         self.undo.iter().filter(|(_, undo)| matches!(undo, Undo::Wall(_) | Undo::Shown(_))).count()
     }
 
-    /// Whether all hosts run that are not gone for good.
+    /// Returns true if all hosts run that are not gone for good.
     fn runs_all(&self, world: &World) -> bool {
         world.hosts.iter().all(|host| host.runs() || self.gone.contains(&host.number))
     }
@@ -443,7 +443,7 @@ fn node_of(world: &World, number: usize) -> Option<u64> {
     world.host(number).look(|handle| handle.report().node)
 }
 
-/// Whether most of each group that a node votes in are others, as all hosts know: after a removal two may be all there are for a while.
+/// Returns true if most of each group that a node votes in are others, as all hosts know: after a removal two may be all there are for a while.
 fn is_one_of_three(world: &World, node: u64) -> bool {
     let reports = world.hosts.iter().filter_map(|host| host.look(|handle| handle.report()));
     let mut groups = reports.flat_map(|report| report.groups);

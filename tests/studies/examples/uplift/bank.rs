@@ -48,7 +48,7 @@ fn number(number: f64) -> Value {
     Value::Number(number)
 }
 
-/// How offers are ranked.
+/// The method that ranks offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ranking {
     /// By P alone.
@@ -101,7 +101,7 @@ impl EscrowView for NoEscrow {
     }
 }
 
-/// See the module.
+/// A bank that runs the engine for its customers.
 pub struct Bank {
     tenant: TenantId,
     catalog: Catalog,
@@ -405,7 +405,7 @@ impl Bank {
         self.apply(now, ShardOp::Respond(Box::new(planned)));
     }
 
-    /// What every node knows of this shard's customers, within a second.
+    /// Returns this shard's tallies, which every node has within a second.
     pub fn tallies(&self) -> proffer_engine::learn::Tallies {
         self.shard.evidence(&self.tenant).map(proffer_engine::learn::Tallies::of).unwrap_or_default()
     }

@@ -50,7 +50,7 @@ pub struct Product {
     pub column: &'static str,
 }
 
-/// What an offer does to somebody.
+/// The effect of an offer on a customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Persuadable,

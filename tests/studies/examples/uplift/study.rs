@@ -1,4 +1,4 @@
-//! What uplift is worth (docs/studies.md): a month in which all eligible offers are proposed but to a tenth of the customers, then one
+//! The value of uplift (docs/studies.md): a month in which all eligible offers are proposed but to a tenth of the customers, then one
 //! offer for each, ranked in several ways; and how often intervals of τ hold the truth, which the generator knows.
 
 mod bank;
@@ -24,7 +24,7 @@ pub const RANKINGS: [(&str, Ranking, &str); 5] = [
     ("Wu = 0.5, T-learner", Ranking::Strata, "t"),
     ("Wu = 0.5, X-learner", Ranking::Strata, "x"),
 ];
-/// What the others are compared with.
+/// The ranking that the others are compared with.
 pub const BASELINE: usize = 1;
 /// By T- and by X-learner.
 pub const LEARNERS: [usize; 2] = [3, 4];
@@ -53,7 +53,7 @@ impl Coverage {
     }
 }
 
-/// How a way to rank did in the second month.
+/// The result of one ranking in the second month.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Result {
     /// Revenue that there would not have been without offers, expected by the truth, for each 1,000 treated customers.
@@ -71,7 +71,7 @@ pub struct Run {
     pub coverage: [Coverage; 3],
 }
 
-/// What came of a month of which the truth is known.
+/// The results of a month whose truth is known.
 struct Month {
     tallies: Tallies,
     /// Sum of true effects, and how many, by offer and stratum.
@@ -127,7 +127,7 @@ fn with_everybody(mut tallies: Tallies) -> Tallies {
     tallies
 }
 
-/// How often intervals hold the mean of what offers truly do to whoever was asked.
+/// Counts how often intervals cover the true mean effect on the customers who were asked.
 fn cover(month: &Month) -> [Coverage; 3] {
     let mut coverage = [Coverage::default(); 3];
     let strata: Vec<_> = month.tallies.strata.iter().filter(|(place, _)| place.model.is_some()).collect();

@@ -1,4 +1,4 @@
-//! What a policy is worth by a log of another one.
+//! Estimates of a policy's value from the log of another one.
 //!
 //! *Inverse propensity scoring* weighs each row by how much likelier the policy shows its item than the log did, π(a | position) / p, and divides
 //! by the number of rows; *self-normalised*, by the sum of weights (Swaminathan and Joachims, *The Self-Normalized Estimator for
@@ -20,20 +20,20 @@ pub struct Estimate {
     pub interval: Interval,
 }
 
-/// What came of judging a policy by its weights.
+/// The result of judging a policy by its weights.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Judgement {
     /// Inverse propensity scoring.
     pub weighted: Estimate,
     /// The same, self-normalised.
     pub normalised: Estimate,
-    /// How many evenly weighted rows would say as much: (Σw)² / Σw² (Kish, *Survey Sampling*, 1965).
+    /// The effective sample size: (Σw)² / Σw² (Kish, *Survey Sampling*, 1965).
     pub effective_rows: f64,
     /// Clicked rows of any weight.
     pub clicks: usize,
-    /// How much better than the log's policy, by the same rows.
+    /// The gain over the log's policy, by the same rows.
     pub gain: Estimate,
-    /// What the policy is worth on these rows by the rates of [`judge`]'s `truth`.
+    /// The policy's value on these rows by the rates of [`judge`]'s `truth`.
     pub truth: Option<f64>,
 }
 

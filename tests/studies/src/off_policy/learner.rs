@@ -10,7 +10,7 @@ use super::log::{ITEMS, POSITIONS, Row, bernoulli_thompson};
 /// The chance of each item at each position.
 pub type Chances = [[f64; ITEMS]; POSITIONS];
 
-/// How much a model of type `thompson_bandit` trusts the prior, unless its author says otherwise.
+/// The weight of the prior in a model of type `thompson_bandit`, unless its author says otherwise.
 const PRIOR_WEIGHT: f64 = 10.0;
 
 /// A policy.
@@ -22,14 +22,14 @@ pub enum Learner {
     Propensity,
     /// A model of type `thompson_bandit`: the same by a P that each decision draws. Chances are shares of so many draws.
     Thompson {
-        /// How many.
+        /// The number of draws.
         draws: u32,
     },
     /// Learns nothing: shows items as often as the campaign's own Thompson sampling did at each position.
     Frozen,
 }
 
-/// What the product has counted, every item of one category.
+/// The product's tallies, with every item of one category.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memory(Evidence);
 
@@ -43,7 +43,7 @@ impl Memory {
         self.0.observe(&Observation { offer, category, feature_bins, at, shown: true, positive: row.clicked });
     }
 
-    /// What decisions read.
+    /// Returns the learned state that decisions read.
     pub(super) fn learned(&self) -> Learned {
         Learned::new(Tallies::of(&self.0))
     }

@@ -13,11 +13,11 @@ pub const POSITIONS: usize = 3;
 /// One impression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// What was shown, from 0.
+    /// The item that was shown, from 0.
     pub item: usize,
-    /// Where, from 0.
+    /// Its position, from 0.
     pub position: usize,
-    /// Whether it was clicked.
+    /// True if it was clicked.
     pub clicked: bool,
 }
 
@@ -38,7 +38,7 @@ impl Log {
     }
 }
 
-/// What the campaign's other policy, Bernoulli Thompson sampling, showed and earned in 10,000 impressions of its own: how often each item
+/// Returns the results of the campaign's other policy, Bernoulli Thompson sampling, in 10,000 impressions of its own: how often each item
 /// stood at each position, and the share that was clicked.
 pub fn bernoulli_thompson() -> ([[u64; ITEMS]; POSITIONS], f64) {
     static KNOWN: LazyLock<([[u64; ITEMS]; POSITIONS], f64)> = LazyLock::new(count_bernoulli_thompson);

@@ -1,4 +1,4 @@
-//! What a policy would have earned, from a log that another one made.
+//! Off-policy evaluation: a policy's earnings, estimated from a log that another one made.
 //!
 //! The log is the men's campaign of the Open Bandit Dataset (data and licence: `node/data/open-bandit-men`): a page of three positions, 34 items,
 //! each shown at a position by an even draw, clicked or not. Map: `log` reads it, `learner` says which item the product would show there,

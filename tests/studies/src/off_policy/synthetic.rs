@@ -7,7 +7,7 @@ use super::judge::judge;
 use super::learner::{Chances, Learner};
 use super::log::{ITEMS, Log, POSITIONS, Row};
 
-/// How often each item is clicked at each position.
+/// The click rate of each item at each position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct World {
     rates: Chances,
@@ -41,10 +41,10 @@ impl World {
     }
 }
 
-/// What many logs of one world show of a policy.
+/// The estimates of a policy's value from many logs with the same click rates.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Power {
-    /// What it is worth, on average.
+    /// Its true value, on average.
     pub truth: f64,
     /// The same by inverse propensity scoring.
     pub estimated: f64,
