@@ -74,7 +74,7 @@ impl Recorder {
 
 /// The endpoints at which nodes are called.
 #[derive(Debug)]
-pub struct Doors {
+pub struct Endpoints {
     /// Base URLs of all places.
     pub urls: Vec<String>,
     /// At which of them a node is.
@@ -85,7 +85,7 @@ pub struct Doors {
 #[derive(Clone, Debug)]
 pub struct RetryingClient {
     http: reqwest::Client,
-    doors: Arc<Doors>,
+    endpoints: Arc<Endpoints>,
     turn: usize,
     call_max: Duration,
 }
@@ -183,8 +183,8 @@ impl Caller {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn new(client: u64, doors: Arc<Doors>, recorder: Arc<Recorder>) -> anyhow::Result<Caller> {
-        let retrying = RetryingClient::new(doors, usize::try_from(client)?, TRY_MAX, CALL_MAX)?;
+    pub fn new(client: u64, endpoints: Arc<Endpoints>, recorder: Arc<Recorder>) -> anyhow::Result<Caller> {
+        let retrying = RetryingClient::new(endpoints, usize::try_from(client)?, TRY_MAX, CALL_MAX)?;
         Ok(Caller { retrying, recorder, client })
     }
 
@@ -250,9 +250,14 @@ impl RetryingClient {
     ///
     /// # Errors
     /// When the HTTP client cannot be built.
-    pub fn new(doors: Arc<Doors>, turn: usize, attempt_max: Duration, call_max: Duration) -> anyhow::Result<Self> {
+    pub fn new(
+        endpoints: Arc<Endpoints>,
+        turn: usize,
+        attempt_max: Duration,
+        call_max: Duration,
+    ) -> anyhow::Result<Self> {
         let http = reqwest::Client::builder().no_proxy().timeout(attempt_max).connect_timeout(CONNECT_MAX).build()?;
-        Ok(RetryingClient { http, doors, turn, call_max })
+        Ok(RetryingClient { http, endpoints, turn, call_max })
     }
 
     /// Makes a call until it is answered or too old. `on_retry` sees each attempt that may be repeated.
@@ -294,12 +299,12 @@ impl RetryingClient {
     /// Returns the number of the node whose turn it is.
     fn next(&mut self) -> Option<usize> {
         self.turn = self.turn.wrapping_add(1);
-        let open = self.doors.open.borrow();
+        let open = self.endpoints.open.borrow();
         open.get(self.turn % open.len().max(1)).copied()
     }
 
     async fn attempt(&self, node: Option<usize>, request: &Request) -> Tried {
-        let Some(url) = node.and_then(|node| self.doors.urls.get(node)) else {
+        let Some(url) = node.and_then(|node| self.endpoints.urls.get(node)) else {
             return Tried::NotNow(None, "there is no node".to_owned());
         };
         let mut asked = self.http.request(request.method.clone(), format!("{url}{}", request.path));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Violations of one invariant that are told one by one.
-pub const VIOLATIONS_TOLD_MAX: usize = 10;
+pub const VIOLATIONS_LISTED_MAX: usize = 10;
 /// Steps of one search for an order of calls.
 pub const SEARCH_STEPS_MAX: u64 = 5_000_000;
 
@@ -30,7 +30,7 @@ pub const STOP_MAX: Duration = Duration::from_secs(20);
 /// For a node to be emptied and removed.
 pub const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at what is awaited.
-pub const LOOK_PAUSE: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After healing, until nothing may be in flight.
 pub const SETTLE: Duration = Duration::from_secs(5);
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::client::{Caller, Doors, Reached, Recorder, Request};
+use crate::client::{Caller, Endpoints, Reached, Recorder, Request};
 use crate::history::{Answer, Budget, Call, Responded};
 
 /// Each customer may see the scarce offer so often.
@@ -27,7 +27,7 @@ const SETUP_TRIES: usize = 5;
 /// Between two reads of an account, and two edits.
 const SLOW_PAUSE: Duration = Duration::from_millis(60);
 /// Maximum time for re-reading an account while units are in flight. Slightly longer than units may stay in flight.
-const STOCK_MAX: Duration = Duration::from_millis(5_500);
+const FINAL_READ_MAX: Duration = Duration::from_millis(5_500);
 /// An offer is excluded so long after it was made, and the next is made so long after that.
 const BRIEF: Duration = Duration::from_millis(700);
 
@@ -43,7 +43,7 @@ pub struct Acknowledged {
 /// The state that all clients share.
 #[derive(Debug)]
 pub struct Shop {
-    doors: Arc<Doors>,
+    endpoints: Arc<Endpoints>,
     recorder: Arc<Recorder>,
     /// Will be sold out.
     scarce: String,
@@ -63,8 +63,8 @@ impl Shop {
     ///
     /// # Errors
     /// When the cluster does not take them.
-    pub async fn open(doors: Arc<Doors>, recorder: Arc<Recorder>, limit: u64) -> anyhow::Result<Arc<Shop>> {
-        let mut caller = Caller::new(0, Arc::clone(&doors), Arc::clone(&recorder))?;
+    pub async fn open(endpoints: Arc<Endpoints>, recorder: Arc<Recorder>, limit: u64) -> anyhow::Result<Arc<Shop>> {
+        let mut caller = Caller::new(0, Arc::clone(&endpoints), Arc::clone(&recorder))?;
         let channel = Request::new(Method::POST, "/api/v1/channels?wait=all", json!({"name": "web"}));
         match caller.reach(&channel).await {
             Reached::Ok { .. } => {}
@@ -94,7 +94,7 @@ impl Shop {
         let [scarce, counted, edited]: [String; 3] = offers.try_into().expect("three were made");
         let customers = (limit / 2).max(1);
         let (stop, unique, acknowledged) = (AtomicBool::new(false), AtomicU64::new(1), Mutex::new(Vec::new()));
-        Ok(Arc::new(Shop { doors, recorder, scarce, counted, edited, customers, stop, unique, acknowledged }))
+        Ok(Arc::new(Shop { endpoints, recorder, scarce, counted, edited, customers, stop, unique, acknowledged }))
     }
 
     /// Lets so many clients in, and those who read accounts, edit and exclude. All draws come from `seed`.
@@ -119,7 +119,7 @@ impl Shop {
     }
 
     fn client(&self, number: u64, seed: u64) -> anyhow::Result<(Caller, Rng)> {
-        let caller = Caller::new(number, Arc::clone(&self.doors), Arc::clone(&self.recorder))?;
+        let caller = Caller::new(number, Arc::clone(&self.endpoints), Arc::clone(&self.recorder))?;
         Ok((caller, Rng::with_seed(seed ^ number.wrapping_mul(0x9E37_79B9_7F4A_7C15))))
     }
 
@@ -167,14 +167,14 @@ impl Shop {
     ///
     /// # Errors
     /// When a client cannot be built, or an account is not told.
-    pub async fn take_stock(&self) -> anyhow::Result<()> {
+    pub async fn read_final_state(&self) -> anyhow::Result<()> {
         let (mut caller, _) = self.client(2_000, 0)?;
         for offer in [&self.scarce, &self.counted] {
-            let until = Instant::now() + STOCK_MAX;
+            let until = Instant::now() + FINAL_READ_MAX;
             loop {
-                let told = self.read_budget(&mut caller, offer, true).await;
-                let told = told.with_context(|| format!("the account of {offer} is not told"))?;
-                if told.in_flight == 0 || Instant::now() > until {
+                let answer = self.read_budget(&mut caller, offer, true).await;
+                let answer = answer.with_context(|| format!("the account of {offer} is not told"))?;
+                if answer.in_flight == 0 || Instant::now() > until {
                     break;
                 }
                 sleep(SLOW_PAUSE).await;
@@ -379,13 +379,13 @@ mod tests {
 
     #[test]
     fn answers_are_read_whole_or_not_at_all() {
-        let told = json!({"recorded": true, "duplicate": false, "late": true, "repeat": false, "overCap": false});
+        let answer = json!({"recorded": true, "duplicate": false, "late": true, "repeat": false, "overCap": false});
         let expected = Responded { recorded: true, late: true, ..Responded::default() };
-        assert_eq!(responded(&told), Some(Answer::Responded(expected)));
+        assert_eq!(responded(&answer), Some(Answer::Responded(expected)));
         assert_eq!(responded(&json!({"recorded": true})), None);
-        let told = json!({"limit": 9, "pool": -1, "inFlight": 2, "free": 3, "reserved": 4, "spent": 1, "shards": []});
+        let answer = json!({"limit": 9, "pool": -1, "inFlight": 2, "free": 3, "reserved": 4, "spent": 1, "shards": []});
         let expected = Budget { limit: 9, pool: -1, in_flight: 2, free: 3, reserved: 4, spent: 1 };
-        assert_eq!(budget(&told), Some(Answer::Budget(expected)));
+        assert_eq!(budget(&answer), Some(Answer::Budget(expected)));
         assert_eq!(budget(&json!({"offerId": "o", "accounts": []})), None);
         assert_eq!(
             (whole(&json!(7)), whole(&json!(7.0)), whole(&json!(7.5)), whole(&json!("7"))),

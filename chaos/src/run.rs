@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::checker::{Verdict, check};
-use crate::client::{Doors, Recorder};
+use crate::client::{Endpoints, Recorder};
 use crate::history::{Operation, read};
-use crate::limits::{LOOK_PAUSE, OK_MIN, SETTLE};
+use crate::limits::{OK_MIN, POLL_INTERVAL, SETTLE};
 use crate::load::Shop;
 use crate::nemesis::operator::Operator;
 use crate::nemesis::{Fault, Kind, Nemesis};
@@ -76,16 +76,16 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     let history_path = settings.out.join("history.jsonl");
     let recorder = Arc::new(Recorder::start(&history_path)?);
     let (open, members) = watch::channel(cluster.members());
-    let doors = Arc::new(Doors { urls: cluster.urls(), open: members });
+    let endpoints = Arc::new(Endpoints { urls: cluster.urls(), open: members });
     let limit = (settings.faults.as_secs() * SCARCE_PER_SECOND).max(1);
-    let shop = Shop::open(doors, Arc::clone(&recorder), limit).await?;
+    let shop = Shop::open(endpoints, Arc::clone(&recorder), limit).await?;
     let inside = shop.fill(settings.clients, settings.seed)?;
     let mut nemesis = Nemesis::new(cluster, operator, Arc::clone(&recorder), settings.seed, open);
     let (faults, mut recovery) = suffer(&mut nemesis, settings).await;
     if recovery.is_ok() {
         let until = Instant::now() + PATIENCE;
         while recorder.answered() < OK_MIN as u64 && Instant::now() < until {
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     shop.close();
@@ -94,7 +94,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
         sleep(SETTLE).await;
         recovery = examine(&shop).await;
     }
-    nemesis.cluster.look()?;
+    nemesis.cluster.check_processes()?;
     recorder.note("the nodes are told to stop".to_owned());
     for number in nemesis.cluster.members() {
         if !nemesis.cluster.terminate(number).await? {
@@ -147,9 +147,9 @@ async fn leave(mut inside: JoinSet<()>) -> anyhow::Result<()> {
 /// Reads the accounts and repeats acknowledged requests to see whether they are known. Then reads the accounts again, to show that the repeats
 /// changed nothing.
 async fn examine(shop: &Arc<Shop>) -> anyhow::Result<()> {
-    shop.take_stock().await?;
+    shop.read_final_state().await?;
     shop.repeat(REPEATS_MAX, REPEATS_AT_ONCE).await?;
-    shop.take_stock().await
+    shop.read_final_state().await
 }
 
 /// Nodes serve again once they are healed, and none ends or panics by itself.

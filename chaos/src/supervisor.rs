@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{LOOK_PAUSE, NODES_MAX, START_MAX, STOP_MAX};
+use crate::limits::{NODES_MAX, POLL_INTERVAL, START_MAX, STOP_MAX};
 use crate::proxy::{Links, Proxy};
 
 /// The key that `--dev` sets.
@@ -187,7 +187,7 @@ impl Cluster {
     /// When it does neither in time.
     pub async fn started(&mut self, number: usize) -> anyhow::Result<Started> {
         let deadline = Instant::now() + START_MAX;
-        let http = reqwest::Client::builder().no_proxy().timeout(LOOK_PAUSE * 10).build()?;
+        let http = reqwest::Client::builder().no_proxy().timeout(POLL_INTERVAL * 10).build()?;
         let url = format!("http://{}/readyz", self.nodes[number].http);
         while Instant::now() < deadline {
             if self.ended(number)?.is_some() {
@@ -198,7 +198,7 @@ impl Cluster {
             {
                 return Ok(Started::Serving);
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         bail!("node {number} did not serve within {START_MAX:?}; it said:\n{}", log_tail(&self.log(number)));
     }
@@ -218,7 +218,7 @@ impl Cluster {
     ///
     /// # Errors
     /// When the system does not say.
-    pub fn look(&mut self) -> anyhow::Result<()> {
+    pub fn check_processes(&mut self) -> anyhow::Result<()> {
         for number in self.running() {
             if let Some(status) = self.ended(number)? {
                 self.deaths.push(format!("node {number}: {status}; it said last:\n{}", log_tail(&self.log(number))));
@@ -232,7 +232,7 @@ impl Cluster {
         self.deaths.push(format!("node {number}: {what}"));
     }
 
-    /// See [`Cluster::look`].
+    /// See [`Cluster::check_processes`].
     pub fn deaths(&self) -> &[String] {
         &self.deaths
     }

@@ -43,7 +43,7 @@ use crate::adapters::network::TcpNetwork;
 use crate::adapters::offload::Threads;
 use crate::adapters::tls_network::{TlsNetwork, host_of};
 use crate::descriptors::room_for_clients;
-use crate::first_key::{FirstKey, Settling};
+use crate::first_key::{FirstKey, PendingFirstKey};
 use crate::jwks::Jwks;
 use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX};
 use crate::listen::{Answer, Server, serve};
@@ -254,7 +254,7 @@ pub struct Node {
     scheme: &'static str,
     handle: Handle,
     servers: Vec<Server>,
-    settling: Settling,
+    pending_key: PendingFirstKey,
     /// Tasks that end with the node.
     _tasks: JoinSet<()>,
 }
@@ -300,11 +300,11 @@ impl Node {
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
         let memory_limit = composition.memory_limit;
         match recover(composition, addresses[0], connections, &switch, clock, entropy).await {
-            Ok((handle, interface, settling)) => {
+            Ok((handle, interface, pending_key)) => {
                 switch.open(interface);
                 let mut tasks = JoinSet::new();
                 tasks.spawn(memory::watch(handle.clone(), memory_limit));
-                Ok(Node { addresses, scheme, handle, servers, settling, _tasks: tasks })
+                Ok(Node { addresses, scheme, handle, servers, pending_key, _tasks: tasks })
             }
             Err(error) => {
                 servers.iter().for_each(|server| server.ended.abort());
@@ -325,7 +325,7 @@ impl Node {
 
     /// Returns if it turns out that the node must not go on, with why.
     pub async fn refused(&mut self) -> anyhow::Error {
-        self.settling.refused().await
+        self.pending_key.refused().await
     }
 
     /// Hands over what it leads, takes no new connections, finishes the calls under way, then closes the log.
@@ -359,7 +359,7 @@ async fn recover(
     switch: &StartupSwitch<Interface>,
     clock: Arc<SystemClock>,
     entropy: Arc<SystemEntropy>,
-) -> anyhow::Result<(Handle, Interface, Settling)> {
+) -> anyhow::Result<(Handle, Interface, PendingFirstKey)> {
     let peer_host = composition.peer_host();
     let Composition {
         peer,
@@ -441,8 +441,8 @@ async fn recover(
     if timeout(SETTLE_MAX, settled).await.is_err() {
         tracing::warn!(reasons = ?handle.status().reasons, "the node serves what can be served");
     }
-    let settling = Settling::begin(handle.clone(), first_key).await?;
-    Ok((handle, interface, settling))
+    let pending_key = PendingFirstKey::begin(handle.clone(), first_key).await?;
+    Ok((handle, interface, pending_key))
 }
 
 /// Returns the address at which other nodes reach the node that listens for them at `bound`.
@@ -474,14 +474,14 @@ mod tests {
 
     #[test]
     fn others_are_told_an_address_that_leads_here() {
-        for (bound, advertise, told) in [
+        for (bound, advertise, expected) in [
             ("10.0.0.7:7070", None, "10.0.0.7:7070"),
             ("0.0.0.0:7070", None, "127.0.0.1:7070"),
             ("[::]:7070", None, "[::1]:7070"),
             ("0.0.0.0:7070", Some("node-1.internal"), "node-1.internal:7070"),
             ("[::]:7070", Some("fd00::7"), "[fd00::7]:7070"),
         ] {
-            assert_eq!(advertised(bound.parse().unwrap(), advertise), told, "{bound} {advertise:?}");
+            assert_eq!(advertised(bound.parse().unwrap(), advertise), expected, "{bound} {advertise:?}");
         }
     }
 

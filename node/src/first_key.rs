@@ -30,7 +30,7 @@ pub enum FirstKey {
 
 /// A node's [`FirstKey`] on its way into the catalogue.
 #[derive(Debug)]
-pub struct Settling(Option<oneshot::Receiver<anyhow::Error>>);
+pub struct PendingFirstKey(Option<oneshot::Receiver<anyhow::Error>>);
 
 impl FirstKey {
     /// Returns true if everybody is let in with it; `None`: the cluster may be open or not.
@@ -44,7 +44,7 @@ impl FirstKey {
     }
 }
 
-impl Settling {
+impl PendingFirstKey {
     /// Ensures that `first` is accepted, and that [`DEV_KEY`] is rejected if `first` is a different key. While the catalogue cannot be written, the
     /// node keeps running and this step keeps retrying.
     ///
@@ -63,10 +63,10 @@ impl Settling {
         });
         match timeout(ADMIT_MAX, &mut refused).await {
             Ok(Ok(error)) => Err(error),
-            Ok(Err(_)) => Ok(Settling(None)),
+            Ok(Err(_)) => Ok(PendingFirstKey(None)),
             Err(_) => {
                 tracing::warn!("the catalogue cannot be written now: who is let in stays as it is until it can");
-                Ok(Settling(Some(refused)))
+                Ok(PendingFirstKey(Some(refused)))
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// written, and to read any of an answer: so long may a connection be idle.
 pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between two looks at whether certificates, or the keys of an identity provider, have changed.
-pub const CERTIFICATES_LOOK: Duration = Duration::from_secs(10);
+pub const CERTIFICATES_POLL: Duration = Duration::from_secs(10);
 /// Such looks until what is about to expire is said again: a day's.
 pub const CERTIFICATES_REMIND: u32 = 8_640;
 /// Days that a certificate has to last for nothing to be said.
@@ -50,7 +50,7 @@ pub const CLUSTER_READY_MAX: Duration = Duration::from_secs(60);
 /// Longest time for such a node to stop when asked to.
 pub const CLUSTER_STOP_MAX: Duration = Duration::from_secs(15);
 /// Pause between two looks at how it stands.
-pub const CLUSTER_LOOK_PAUSE: Duration = Duration::from_millis(100);
+pub const CLUSTER_POLL: Duration = Duration::from_millis(100);
 /// Longest that sample data waits for a cluster that asks for patience.
 pub const LOAD_PATIENCE: Duration = Duration::from_secs(15);
 /// Pause before it asks again.
@@ -76,7 +76,7 @@ pub const SPANS_LOST_REMIND: Duration = Duration::from_secs(60);
 /// Largest answer of a collector that is read.
 pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Time between two measurements of memory.
-pub const MEMORY_LOOK: Duration = Duration::from_millis(250);
+pub const MEMORY_POLL: Duration = Duration::from_millis(250);
 /// The nice value of background threads. Beside a busy ordinary thread, one gets a tenth of a processor.
 pub const BACKGROUND_NICENESS: i32 = 10;
 /// Bytes of the head of a request. A connection buffers no more before its caller is known.

@@ -35,9 +35,9 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
     if let Command::Serve(args) = &cli.command
         && let Some(collector) = &args.spans.otlp
     {
-        let telling = spans::start(cli.log_format, collector)?;
+        let exporter = spans::start(cli.log_format, collector)?;
         let served = serve::run(args).await;
-        telling.finish().await;
+        exporter.finish().await;
         return served;
     }
     log::start(cli.log_format);

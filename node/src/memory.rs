@@ -5,7 +5,7 @@ use std::path::Path;
 
 use proffer_cluster::Handle;
 
-use crate::limits::MEMORY_LOOK;
+use crate::limits::MEMORY_POLL;
 
 /// Keeps the node's gauge up to date. Without a `limit` in bytes, it is that of the control group or the machine. It ends where there is no `/proc`.
 pub(crate) async fn watch(handle: Handle, limit: Option<u64>) {
@@ -14,7 +14,7 @@ pub(crate) async fn watch(handle: Handle, limit: Option<u64>) {
         if let Some(used) = bytes_in("/proc/self/status", "VmRSS:") {
             handle.memory().set(used, limit);
         }
-        tokio::time::sleep(MEMORY_LOOK).await;
+        tokio::time::sleep(MEMORY_POLL).await;
     }
 }
 

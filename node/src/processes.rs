@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::config::without_variables;
 use crate::client::{Client, Target};
-use crate::limits::{CLUSTER_LOOK_PAUSE, CLUSTER_READY_MAX, CLUSTER_STOP_MAX};
+use crate::limits::{CLUSTER_POLL, CLUSTER_READY_MAX, CLUSTER_STOP_MAX};
 
 /// A node in a process of its own.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> an
                 Err(error) => return Err(error.context(format!("the cluster is not whole after {patience:?}"))),
             }
         }
-        sleep(CLUSTER_LOOK_PAUSE).await;
+        sleep(CLUSTER_POLL).await;
     }
 }
 

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use yasna::tags::{TAG_SEQUENCE, TAG_UTCTIME};
 
 use crate::adapters::clock::SystemClock;
-use crate::limits::{CERTIFICATE_DAYS_MIN, CERTIFICATES_LOOK, CERTIFICATES_REMIND};
+use crate::limits::{CERTIFICATE_DAYS_MIN, CERTIFICATES_POLL, CERTIFICATES_REMIND};
 
 /// PEM files with a certificate, with those between it and its authority after it, and with its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +159,7 @@ pub fn follow<T: Send + Sync + 'static>(
     files: Vec<PathBuf>,
     read: impl Fn() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<Arc<ArcSwap<T>>> {
-    follow_every(CERTIFICATES_LOOK, files, read)
+    follow_every(CERTIFICATES_POLL, files, read)
 }
 
 fn follow_every<T: Send + Sync + 'static>(
@@ -167,7 +167,7 @@ fn follow_every<T: Send + Sync + 'static>(
     files: Vec<PathBuf>,
     read: impl Fn() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<Arc<ArcSwap<T>>> {
-    let (mut seen, mut refused, mut looks) = (contents(&files), None, 0);
+    let (mut seen, mut refused, mut polls) = (contents(&files), None, 0);
     let current = Arc::new(ArcSwap::from_pointee(read()?));
     let followed = Arc::downgrade(&current);
     tokio::spawn(async move {
@@ -175,9 +175,9 @@ fn follow_every<T: Send + Sync + 'static>(
             tokio::time::sleep(pause).await;
             let Some(current) = followed.upgrade() else { return };
             let now = contents(&files);
-            looks += 1;
+            polls += 1;
             if now == seen {
-                if looks % CERTIFICATES_REMIND == 0 {
+                if polls % CERTIFICATES_REMIND == 0 {
                     // Says again what is about to expire.
                     let _ = read();
                 }
@@ -308,13 +308,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["one".to_owned(), "two".to_owned()], 9).unwrap();
         let path = |name: &str| directory.path().join(name);
-        let told = |certificate: &str, key: &str| {
+        let error_of = |certificate: &str, key: &str| {
             let pair = Pair { certificate: path(certificate), key: path(key) };
             format!("{:#}", pair.for_clients().unwrap_err())
         };
-        assert!(told("one.pem", "two-key.pem").contains("one.pem"), "{}", told("one.pem", "two-key.pem"));
-        assert!(told("one.pem", "one.pem").contains("no private key"), "{}", told("one.pem", "one.pem"));
-        assert!(told("none.pem", "one-key.pem").contains("none.pem"));
-        assert!(told("one-key.pem", "one-key.pem").contains("no certificate"));
+        assert!(error_of("one.pem", "two-key.pem").contains("one.pem"), "{}", error_of("one.pem", "two-key.pem"));
+        assert!(error_of("one.pem", "one.pem").contains("no private key"), "{}", error_of("one.pem", "one.pem"));
+        assert!(error_of("none.pem", "one-key.pem").contains("none.pem"));
+        assert!(error_of("one-key.pem", "one-key.pem").contains("no certificate"));
     }
 }

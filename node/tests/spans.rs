@@ -36,8 +36,8 @@ impl Collector {
     /// One that listens, and its URL.
     async fn listen() -> (Collector, String) {
         let collector = Collector::default();
-        let told = collector.clone();
-        let take = async move |body: Bytes| told.0.lock().expect("no holder panics").push(body);
+        let received = collector.clone();
+        let take = async move |body: Bytes| received.0.lock().expect("no holder panics").push(body);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("there are free ports");
         let url = format!("http://{}", listener.local_addr().expect("it is bound"));
         let router = Router::new().route("/v1/traces", post(take));
@@ -46,16 +46,18 @@ impl Collector {
     }
 
     /// All bytes of it.
-    fn told(&self) -> Vec<u8> {
+    fn received(&self) -> Vec<u8> {
         self.0.lock().expect("no holder panics").concat()
     }
 
     /// Spans by their id.
     fn spans(&self) -> BTreeMap<Vec<u8>, Span> {
-        let told = self.0.lock().expect("no holder panics").clone();
-        let told = told.into_iter().map(|body| ExportTraceServiceRequest::decode(body).expect("it is of OTLP"));
-        let spans =
-            told.flat_map(|told| told.resource_spans).flat_map(|told| told.scope_spans).flat_map(|told| told.spans);
+        let received = self.0.lock().expect("no holder panics").clone();
+        let received = received.into_iter().map(|body| ExportTraceServiceRequest::decode(body).expect("it is of OTLP"));
+        let spans = received
+            .flat_map(|received| received.resource_spans)
+            .flat_map(|received| received.scope_spans)
+            .flat_map(|received| received.spans);
         spans.map(|span| (span.span_id.clone(), span)).collect()
     }
 }
@@ -105,7 +107,10 @@ async fn a_call_that_another_node_answers_is_one_trace_with_spans_of_both() {
     let stages = spans.values().filter(|span| span.parent_span_id == answering).map(|span| span.name.as_str());
     assert_eq!(stages.collect::<BTreeSet<_>>(), BTreeSet::from(["commit", "decide", "queue"]));
     for secret in [customer, "proffer-dev-key", "once", "rare"] {
-        assert!(!collector.told().windows(secret.len()).any(|bytes| bytes == secret.as_bytes()), "{secret} is told");
+        assert!(
+            !collector.received().windows(secret.len()).any(|bytes| bytes == secret.as_bytes()),
+            "{secret} is told"
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::sim::faults::Faults;
 use crate::sim::host::{Host, KEY, Slot};
 use crate::sim::seed::Draws;
-use crate::sim::world::World;
+use crate::sim::simulation::Simulation;
 use crate::tell;
 
 /// A removal is looked after so often.
@@ -27,23 +27,23 @@ impl Operator {
     }
 
     /// A millisecond passes for the operator.
-    pub fn tick(&mut self, world: &mut World, faults: &mut Faults) {
-        self.see_to_removal(world, faults);
-        self.give_orders(world, faults);
+    pub fn tick(&mut self, sim: &mut Simulation, faults: &mut Faults) {
+        self.see_to_removal(sim, faults);
+        self.give_orders(sim, faults);
     }
 
-    fn give_orders(&mut self, world: &World, faults: &mut Faults) {
+    fn give_orders(&mut self, sim: &Simulation, faults: &mut Faults) {
         for (path, body) in std::mem::take(&mut faults.orders) {
             // Whoever cannot do it says so; operators try things.
-            if let Some(host) = self.draws.pick(&world.serving()).copied()
-                && let Some(slot) = ask(world, host, "POST", &path, &body)
+            if let Some(host) = self.draws.pick(&sim.serving()).copied()
+                && let Some(slot) = ask(sim, host, "POST", &path, &body)
             {
                 self.calls.push((slot, host));
             }
         }
         self.calls.retain(|(slot, host)| match slot.lock().expect("no holder panics").take() {
             Some(reply) => {
-                tell!(world, "h{host} answers an operator: {} {}", reply.status, reply.body);
+                tell!(sim, "h{host} answers an operator: {} {}", reply.status, reply.body);
                 false
             }
             None => true,
@@ -51,14 +51,14 @@ impl Operator {
     }
 
     /// Drains a node, removes it when it is empty, and takes the machine away when the others do not know it any more.
-    fn see_to_removal(&self, world: &mut World, faults: &mut Faults) {
-        let now = world.now_ms;
+    fn see_to_removal(&self, sim: &mut Simulation, faults: &mut Faults) {
+        let now = sim.now_ms;
         let Some(removal) = faults.removing.as_mut().filter(|removal| removal.next_ms <= now) else { return };
         removal.next_ms = now + REMOVAL_MS;
         let (host, node) = (removal.host, removal.node);
-        let others = world.hosts.iter().filter(|other| other.number != host);
+        let others = sim.hosts.iter().filter(|other| other.number != host);
         let report = |other: &Host| {
-            let report = other.look(|handle| handle.status().ready.then(|| handle.report())).flatten()?;
+            let report = other.inspect(|handle| handle.status().ready.then(|| handle.report())).flatten()?;
             let standing = report.nodes.iter().find(|of| of.node == node).map(|of| of.standing);
             Some((other.number, standing))
         };
@@ -66,10 +66,10 @@ impl Operator {
         removal.knew.extend(standings.iter().filter(|(_, standing)| standing.is_some()).map(|(other, _)| *other));
         let is_known = standings.iter().any(|(_, standing)| standing.is_some());
         if !is_known && standings.iter().any(|(other, _)| removal.knew.contains(other)) {
-            tell!(world, "n{node} is removed, and h{host} switched off for good");
+            tell!(sim, "n{node} is removed, and h{host} switched off for good");
             faults.removing = None;
             faults.gone.insert(host);
-            world.crash(host, false, &self.draws);
+            sim.crash(host, false, &self.draws);
             return;
         }
         match standings.first().and_then(|(_, standing)| *standing) {
@@ -83,11 +83,11 @@ impl Operator {
 }
 
 /// Asks a host something by HTTP; `None` if it does not serve.
-pub fn ask(world: &World, host: usize, method: &str, path: &str, body: &Value) -> Option<Slot> {
+pub fn ask(sim: &Simulation, host: usize, method: &str, path: &str, body: &Value) -> Option<Slot> {
     // The cluster's own routes lie beside the product's.
     let path = if path.starts_with("/cluster") { path.to_owned() } else { format!("/api/v1{path}") };
     let request = Request::builder().method(method).uri(path);
     let request = request.header("x-api-key", KEY).header("content-type", "application/json");
     let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
-    world.host(host).call(request.body(body).expect("it is well-formed"))
+    sim.host(host).call(request.body(body).expect("it is well-formed"))
 }

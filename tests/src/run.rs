@@ -20,21 +20,21 @@ use crate::sim::clock::BEGIN_MS;
 use crate::sim::faults::{Faults, Kind, groups};
 use crate::sim::host::Reply;
 use crate::sim::seed::Draws;
+use crate::sim::simulation::Simulation;
 use crate::sim::trace::Trace;
-use crate::sim::world::World;
 use crate::tell;
 use crate::workload::{Tally, Workload};
 
 /// Maximum time for founding a cluster.
 const FOUNDED_MS_MAX: u64 = 60_000;
 /// States are looked at so often, …
-const LOOK_MS: u64 = 400;
+const EXAMINE_MS: u64 = 400;
 /// … and so often while an exclusion is under way.
-const LOOK_CLOSELY_MS: u64 = 20;
+const EXAMINE_CLOSELY_MS: u64 = 20;
 /// Interval between checks of the nodes' claims.
 const CLAIMS_MS: u64 = 5;
 /// Violations that are told.
-const TOLD_MAX: usize = 8;
+const LISTED_MAX: usize = 8;
 
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub const SOMETIMES: [&str; 11] = [
 pub const SELDOM: &str =
     "an exclusion was acknowledged by another leader than it was sent to, with a node stopped meanwhile";
 
-struct Look {
+struct Examination {
     host: usize,
     start: u64,
     group: Group,
@@ -114,15 +114,15 @@ struct Excluding {
 }
 
 struct Run {
-    world: World,
+    sim: Simulation,
     workload: Workload,
     faults: Faults,
     invariants: Vec<Box<dyn Invariant>>,
     known: Known,
     report: Report,
     groups: Vec<Group>,
-    looks: Vec<Look>,
-    next_look_ms: u64,
+    looks: Vec<Examination>,
+    next_examination_ms: u64,
     metas_turn: bool,
     operator: Operator,
     /// The states observed at the end of the run.
@@ -136,7 +136,7 @@ struct Run {
     excluding: Option<Excluding>,
     initial_hosts: usize,
     /// After so many violations it ends.
-    told_max: usize,
+    listed_max: usize,
 }
 
 /// Runs a plan to its end.
@@ -146,14 +146,14 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
     let nodes = plan.nodes.unwrap_or(drawn_nodes);
     let shards = if draws.below(20) == 0 { 16 } else { u16::try_from(draws.between(1, 4)).unwrap_or(1) };
     let timing = if draws.below(3) == 0 { Timing::Slow } else { Timing::Fast };
-    let mut world = World::new(plan.seed, timing, trace.clone());
+    let mut sim = Simulation::new(plan.seed, timing, trace.clone());
     for _ in 0..nodes {
-        world.add(shards);
+        sim.add(shards);
     }
     let faults = Faults::new(plan.seed, nodes);
-    tell!(world, "{nodes} nodes, {shards} shards, {timing} elections; what may go wrong: {:?}", faults.kinds());
+    tell!(sim, "{nodes} nodes, {shards} shards, {timing} elections; what may go wrong: {:?}", faults.kinds());
     let mut run = Run {
-        world,
+        sim,
         workload: Workload::new(plan.seed),
         faults,
         invariants: check::all(),
@@ -161,7 +161,7 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         report: Report { seed: plan.seed, nodes, shards, ..Report::default() },
         groups: groups(shards),
         looks: Vec::new(),
-        next_look_ms: 0,
+        next_examination_ms: 0,
         metas_turn: false,
         operator: Operator::new(plan.seed),
         at_rest: None,
@@ -172,7 +172,7 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         were_in_flight: false,
         excluding: None,
         initial_hosts: nodes,
-        told_max: if plan.ends_at_first { 1 } else { TOLD_MAX },
+        listed_max: if plan.ends_at_first { 1 } else { LISTED_MAX },
     };
     if run.found() && run.go_wrong(plan.faults_ms) {
         run.come_to_rest();
@@ -183,25 +183,25 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
 
 impl Run {
     fn violated(&mut self, what: String) {
-        tell!(self.world, "VIOLATION: {what}");
+        tell!(self.sim, "VIOLATION: {what}");
         self.report.violations.push(what);
     }
 
     /// A millisecond passes.
     fn step(&mut self) {
-        for (number, reason) in self.world.step() {
+        for (number, reason) in self.sim.step() {
             self.ended(number, &reason);
         }
         self.workload.rest(self.faults.clients_rest_until_ms);
-        let now = self.world.now_ms;
+        let now = self.sim.now_ms;
         self.workload.is_alarmed |= self.faults.excludes_at_ms.take_if(|at| *at <= now).is_some();
-        self.workload.tick(&mut self.world);
+        self.workload.tick(&mut self.sim);
         for what in std::mem::take(&mut self.workload.violations) {
             self.violated(what);
         }
-        self.operator.tick(&mut self.world, &mut self.faults);
+        self.operator.tick(&mut self.sim, &mut self.faults);
         self.hear_claims();
-        self.look();
+        self.examine_replicas();
     }
 
     /// A process has ended itself.
@@ -219,34 +219,34 @@ impl Run {
         let was_doomed = self.faults.doomed.remove(&number);
         if was_doomed {
             // A disk that fails takes the machine with it, and what it had not synced.
-            self.world.crash(number, true, &self.draws);
+            self.sim.crash(number, true, &self.draws);
         }
         // One that ends for what its disk has lost would end again.
         if was_doomed || !self.faults.harmed.contains(&number) {
-            self.world.restart(number, self.world.now_ms + 500);
+            self.sim.restart(number, self.sim.now_ms + 500);
         }
     }
 
     /// Sends to one host; steps until it is answered, elsewhere if need be, or the time is over.
     fn insist(&mut self, method: &str, path: &str, body: &Value, until_ms: u64) -> Option<Reply> {
-        while self.world.now_ms < until_ms {
-            let Some(host) = self.draws.pick(&self.world.serving()).copied() else {
+        while self.sim.now_ms < until_ms {
+            let Some(host) = self.draws.pick(&self.sim.serving()).copied() else {
                 self.step();
                 continue;
             };
-            let slot = ask(&self.world, host, method, path, body);
-            let patience = self.world.now_ms + 3_000;
-            while self.world.now_ms < patience.min(until_ms) {
+            let slot = ask(&self.sim, host, method, path, body);
+            let patience = self.sim.now_ms + 3_000;
+            while self.sim.now_ms < patience.min(until_ms) {
                 self.step();
                 let reply = slot.as_ref().and_then(|slot| slot.lock().expect("no holder panics").take());
                 match reply {
                     Some(reply) if reply.status < 300 => {
-                        tell!(self.world, "{method} {path}: {} {}", reply.status, reply.body);
+                        tell!(self.sim, "{method} {path}: {} {}", reply.status, reply.body);
                         return Some(reply);
                     }
                     Some(reply) if reply.status == 409 && method == "POST" => return Some(reply),
                     Some(reply) => {
-                        tell!(self.world, "{method} {path}: {} {}", reply.status, reply.body);
+                        tell!(self.sim, "{method} {path}: {} {}", reply.status, reply.body);
                         break;
                     }
                     None => {}
@@ -265,7 +265,7 @@ impl Run {
         let until = FOUNDED_MS_MAX;
         while !self.is_whole() {
             self.step();
-            if self.world.now_ms > until {
+            if self.sim.now_ms > until {
                 self.violated("the cluster was not founded within a minute".to_owned());
                 return false;
             }
@@ -277,7 +277,7 @@ impl Run {
             };
             if let (Some(role), Some(id)) = (role, reply.body["id"].as_str()) {
                 let name = body["name"].as_str().unwrap_or_default().to_owned();
-                self.workload.made(self.world.now_ms, id.to_owned(), name, role);
+                self.workload.made(self.sim.now_ms, id.to_owned(), name, role);
             }
         }
         true
@@ -286,97 +286,98 @@ impl Run {
     /// Returns true if every host that can serves, and has nothing to complain of.
     fn is_whole(&self) -> bool {
         let is_sound = |number| !self.faults.harmed.contains(number) && !self.faults.gone.contains(number);
-        let mut sound = self.world.hosts.iter().filter(|host| is_sound(&host.number));
-        sound.all(|host| host.look(|handle| handle.status().ready).unwrap_or(false))
+        let mut sound = self.sim.hosts.iter().filter(|host| is_sound(&host.number));
+        sound.all(|host| host.inspect(|handle| handle.status().ready).unwrap_or(false))
     }
 
     /// `false`: more than enough has been seen.
     fn go_wrong(&mut self, faults_ms: u64) -> bool {
-        tell!(self.world, "clients come");
+        tell!(self.sim, "clients come");
         self.workload.is_over = false;
-        let until = self.world.now_ms + faults_ms;
-        while self.world.now_ms < until && !self.is_enough() {
-            self.faults.tick(&mut self.world);
+        let until = self.sim.now_ms + faults_ms;
+        while self.sim.now_ms < until && !self.is_enough() {
+            self.faults.tick(&mut self.sim);
             self.step();
             self.watch();
         }
-        let hosts = self.world.hosts.len();
+        let hosts = self.sim.hosts.len();
         self.reach("a node joined while things went wrong", hosts > self.initial_hosts);
         self.reach("a node lost what it had acknowledged, and the others went on", !self.faults.harmed.is_empty());
-        if self.told_max == 1 && !self.is_enough() {
+        if self.listed_max == 1 && !self.is_enough() {
             // What clients have seen so far may say it already.
             self.judge();
         }
-        self.faults.heal(&mut self.world);
+        self.faults.heal(&mut self.sim);
         !self.is_enough()
     }
 
     fn is_enough(&self) -> bool {
-        self.report.violations.len() >= self.told_max
+        self.report.violations.len() >= self.listed_max
     }
 
     /// Checks the claims that nodes make about themselves at this instant.
     fn hear_claims(&mut self) {
-        if self.world.now_ms < self.next_claims_ms {
+        if self.sim.now_ms < self.next_claims_ms {
             return;
         }
-        self.next_claims_ms = self.world.now_ms + CLAIMS_MS;
+        self.next_claims_ms = self.sim.now_ms + CLAIMS_MS;
         let excluded = self.workload.excluded_at;
-        for what in self.claims.hear(&self.world, excluded) {
+        for what in self.claims.hear(&self.sim, excluded) {
             self.violated(what);
         }
     }
 
     /// Looks at the states of all replicas: of the shards, and when all have answered, of the meta group.
-    fn look(&mut self) {
-        let now = self.world.now_ms;
+    fn examine_replicas(&mut self) {
+        let now = self.sim.now_ms;
         let looks = std::mem::take(&mut self.looks);
-        for look in looks {
-            let examined = look.slot.lock().expect("no holder panics").take();
+        for examination in looks {
+            let examined = examination.slot.lock().expect("no holder panics").take();
             match examined {
-                Some(Some(examined)) => self.hold(&look, examined),
+                Some(Some(examined)) => self.hold(&examination, examined),
                 Some(None) => {}
                 None => {
-                    let host = self.world.host(look.host);
-                    if host.starts == look.start && host.runs() && now < look.asked_ms + 1_500 {
-                        self.looks.push(look);
+                    let host = self.sim.host(examination.host);
+                    if host.starts == examination.start && host.runs() && now < examination.asked_ms + 1_500 {
+                        self.looks.push(examination);
                     }
                 }
             }
         }
-        if !self.looks.is_empty() || now < self.next_look_ms {
+        if !self.looks.is_empty() || now < self.next_examination_ms {
             return;
         }
         self.metas_turn = !self.metas_turn;
         if !self.metas_turn {
             let is_close = self.workload.excludes().is_some();
-            self.next_look_ms = now + if is_close { LOOK_CLOSELY_MS } else { LOOK_MS };
+            self.next_examination_ms = now + if is_close { EXAMINE_CLOSELY_MS } else { EXAMINE_MS };
         }
         let is_meta = self.metas_turn;
-        for host in self.world.hosts.iter().filter(|host| !host.is_paused(now)) {
+        for host in self.sim.hosts.iter().filter(|host| !host.is_paused(now)) {
             for group in self.groups.iter().copied().filter(|group| (*group == Group::Meta) == is_meta) {
                 if let Some(slot) = host.ask(move |handle| async move { handle.examine(group).await }) {
-                    self.looks.push(Look { host: host.number, start: host.starts, group, slot, asked_ms: now });
+                    self.looks.push(Examination { host: host.number, start: host.starts, group, slot, asked_ms: now });
                 }
             }
         }
     }
 
-    fn hold(&mut self, look: &Look, examined: Examined) {
+    fn hold(&mut self, examination: &Examination, examined: Examined) {
         self.report.looks += 1;
-        let at = Timestamp(BEGIN_MS + i64::try_from(self.world.now_ms).unwrap_or(i64::MAX / 2));
-        let seen = match Seen::read(&mut self.known, at, look.host, look.start, look.group, examined) {
-            Ok(seen) => seen,
-            Err(error) => return self.violated(format!("{} on h{}: {error}", look.group, look.host)),
-        };
+        let at = Timestamp(BEGIN_MS + i64::try_from(self.sim.now_ms).unwrap_or(i64::MAX / 2));
+        let seen =
+            match Seen::read(&mut self.known, at, examination.host, examination.start, examination.group, examined) {
+                Ok(seen) => seen,
+                Err(error) => return self.violated(format!("{} on h{}: {error}", examination.group, examination.host)),
+            };
         let mut wrong = Vec::new();
         for invariant in &mut self.invariants {
-            if let Err(what) = invariant.look(&seen) {
+            if let Err(what) = invariant.check(&seen) {
                 wrong.push(format!("{}: {what}", invariant.sentence()));
             }
         }
         for what in wrong {
-            if self.report.violations.len() < TOLD_MAX {
+            if self.report.violations.len() < LISTED_MAX {
                 self.violated(what);
             }
         }
@@ -392,7 +393,7 @@ impl Run {
         if let Some(term) = seen.leads_in_term {
             let before = self.led.insert(seen.group, (seen.host, term)).unwrap_or((seen.host, term));
             if before.0 != seen.host {
-                tell!(self.world, "{} is led by h{} in term {term}", seen.group, seen.host);
+                tell!(self.sim, "{} is led by h{} in term {term}", seen.group, seen.host);
                 let is_meta = seen.group == Group::Meta;
                 let (in_flight, over) = (self.were_in_flight, self.workload.is_over);
                 self.reach("the catalogue's leader changed while units were in flight", is_meta && in_flight);
@@ -425,7 +426,7 @@ impl Run {
         self.reach("a call was answered elsewhere after an attempt was lost", tally.answered_after_doubt > 0);
         self.reach("a repeated call was known", tally.duplicates > 0);
         let leader = self.led.get(&Group::Meta).map_or(0, |(host, _)| *host);
-        let is_paused = self.world.hosts.iter().any(|host| host.is_paused(self.world.now_ms));
+        let is_paused = self.sim.hosts.iter().any(|host| host.is_paused(self.sim.now_ms));
         match (self.excluding, self.workload.excludes()) {
             (None, Some(operation)) => {
                 self.excluding = Some(Excluding { operation, leader, with_a_pause: is_paused });
@@ -452,7 +453,7 @@ impl Run {
                 self.violated(what);
             }
             if let Some(why) = verdict.undecided {
-                tell!(self.world, "undecided: {}: {why}", verdict.invariant);
+                tell!(self.sim, "undecided: {}: {why}", verdict.invariant);
             }
         }
     }
@@ -460,7 +461,7 @@ impl Run {
     fn verdict(mut self, trace: &Trace) -> Report {
         self.report.struck = self.faults.struck.clone();
         self.report.tally = self.workload.tally;
-        self.report.simulated_ms = self.world.now_ms;
+        self.report.simulated_ms = self.sim.now_ms;
         self.report.hash = trace.hash();
         self.report.events = trace.events();
         self.report

@@ -28,7 +28,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{COUNTED, ok, shown, unknown};
+    use super::super::fixtures::{COUNTED, ok, shown, unknown};
     use super::*;
 
     fn history(repeated: Responded) -> [Operation; 2] {
@@ -46,7 +46,7 @@ mod tests {
     fn an_acknowledgement_that_came_of_a_second_try_is_one() {
         let tried_twice = Responded { duplicate: true, ..COUNTED };
         let [_, again] = history(tried_twice);
-        let first = ok(20, super::super::planted::respond("a"), Answer::Responded(tried_twice));
+        let first = ok(20, super::super::fixtures::respond("a"), Answer::Responded(tried_twice));
         assert!(check(&[first, again]).holds());
     }
 

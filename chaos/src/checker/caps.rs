@@ -69,7 +69,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::planted::{COUNTED, budget, create, fail, ok, respond, shown, spent, unknown};
+    use super::super::fixtures::{COUNTED, budget, create, fail, ok, respond, shown, spent, unknown};
     use super::*;
     use crate::history::{Budget, Responded};
 

@@ -38,7 +38,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{budget, create, respond, shown, spent, unknown};
+    use super::super::fixtures::{budget, create, respond, shown, spent, unknown};
     use super::*;
 
     #[test]

@@ -37,7 +37,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{ok, unknown};
+    use super::super::fixtures::{ok, unknown};
     use super::*;
 
     fn recommend(at: u64, sent_us: u64, offer: &str) -> Operation {

@@ -36,7 +36,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{budget, spent};
+    use super::super::fixtures::{budget, spent};
     use super::*;
     use crate::history::Budget;
 

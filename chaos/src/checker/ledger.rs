@@ -28,7 +28,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::planted::budget;
+    use super::super::fixtures::budget;
     use super::*;
     use crate::history::Budget;
 

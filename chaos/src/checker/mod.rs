@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::history::{Answer, Call, Operation};
-use crate::limits::VIOLATIONS_TOLD_MAX;
+use crate::limits::VIOLATIONS_LISTED_MAX;
 
 /// The result of checking one invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -52,7 +52,7 @@ impl Verdict {
     /// It did not hold here.
     pub fn violated(&mut self, what: String, operations: impl IntoIterator<Item = u64>) {
         self.violations += 1;
-        if self.told.len() < VIOLATIONS_TOLD_MAX {
+        if self.told.len() < VIOLATIONS_LISTED_MAX {
             self.told.push(Violation { what, operations: operations.into_iter().collect() });
         }
     }
@@ -91,7 +91,7 @@ fn limits(history: &[Operation]) -> BTreeMap<&str, (Option<u64>, Option<u64>)> {
 
 /// Histories to plant faults in.
 #[cfg(test)]
-mod planted {
+mod fixtures {
     use crate::history::{Budget, Outcome, Responded};
 
     use super::*;
@@ -143,11 +143,11 @@ mod planted {
         assert!(verdict.holds());
         let undecided = Verdict { undecided: Some("too long".to_owned()), ..verdict.clone() };
         assert!(!undecided.holds());
-        for number in 0..2 * VIOLATIONS_TOLD_MAX {
+        for number in 0..2 * VIOLATIONS_LISTED_MAX {
             verdict.violated("it does not".to_owned(), [number as u64]);
         }
         assert!(!verdict.holds());
-        assert_eq!((verdict.violations, verdict.told.len()), (2 * VIOLATIONS_TOLD_MAX, VIOLATIONS_TOLD_MAX));
+        assert_eq!((verdict.violations, verdict.told.len()), (2 * VIOLATIONS_LISTED_MAX, VIOLATIONS_LISTED_MAX));
     }
 
     #[test]

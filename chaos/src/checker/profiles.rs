@@ -30,7 +30,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{COUNTED, create, ok, respond, shown, unknown};
+    use super::super::fixtures::{COUNTED, create, ok, respond, shown, unknown};
     use super::*;
     use crate::history::Responded;
 

@@ -40,7 +40,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{fail, ok, unknown};
+    use super::super::fixtures::{fail, ok, unknown};
     use super::*;
 
     fn write(value: u64) -> Call {

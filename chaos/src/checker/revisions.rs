@@ -67,7 +67,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::planted::{ok, unknown};
+    use super::super::fixtures::{ok, unknown};
     use super::*;
 
     fn edit(value: u64) -> Call {

@@ -143,7 +143,7 @@ impl Nemesis {
                 }
                 Err(error) => return (faults, Err(error.context(format!("after a {}", kind.as_str())))),
             }
-            if let Err(error) = self.cluster.look() {
+            if let Err(error) = self.cluster.check_processes() {
                 return (faults, Err(error));
             }
         }

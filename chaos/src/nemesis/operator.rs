@@ -5,7 +5,7 @@ use reqwest::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{CONNECT_MAX, DRAIN_MAX, LOOK_PAUSE, TRY_MAX, WHOLE_MAX};
+use crate::limits::{CONNECT_MAX, DRAIN_MAX, POLL_INTERVAL, TRY_MAX, WHOLE_MAX};
 use crate::supervisor::{Cluster, DEV_KEY};
 
 /// A client that sends operator requests through any node that answers.
@@ -83,7 +83,7 @@ impl Operator {
                 Err(error) if Instant::now() > deadline => {
                     return Err(error.context(format!("{path} is not done within {DRAIN_MAX:?}")));
                 }
-                Err(_) => sleep(LOOK_PAUSE).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -129,7 +129,7 @@ impl Operator {
             if Instant::now() > deadline {
                 bail!("not {what} within {DRAIN_MAX:?}: {}", status.unwrap_or_default());
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -153,7 +153,7 @@ impl Operator {
                 Err(error) if Instant::now() > deadline => {
                     return Err(error.context(format!("the cluster is not whole within {WHOLE_MAX:?}")));
                 }
-                Err(_) => sleep(LOOK_PAUSE).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }

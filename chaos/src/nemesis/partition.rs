@@ -8,7 +8,7 @@ use super::Nemesis;
 use crate::proxy::Way;
 
 /// Ways that are cut, and what that is called.
-struct Cut {
+struct Partition {
     ways: BTreeSet<Way>,
     called: String,
 }
@@ -20,11 +20,11 @@ impl Nemesis {
         let mut running = self.cluster.running();
         self.draw.shuffle(&mut running);
         let shape = self.draw.u8(..7);
-        let Cut { ways, called } = cut(shape, victim, &running);
+        let Partition { ways, called } = cut(shape, victim, &running);
         let length = self.millis(400, 8_000);
         self.say(format!("cut {called} for {length:?}"));
         self.cluster.links().cut(ways);
-        let mut told = format!("{called} cut for {} ms", length.as_millis());
+        let mut description = format!("{called} cut for {} ms", length.as_millis());
         if self.draw.u8(..4) == 0 {
             let stopped = running[0];
             sleep(length / 4).await;
@@ -33,16 +33,16 @@ impl Nemesis {
             sleep(length / 2).await;
             self.cluster.resume(stopped)?;
             sleep(length / 4).await;
-            told += &format!(", node {stopped} stopped for half of that");
+            description += &format!(", node {stopped} stopped for half of that");
         } else {
             sleep(length).await;
         }
         self.cluster.links().heal();
-        Ok(told)
+        Ok(description)
     }
 }
 
-fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Cut {
+fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Partition {
     let others = || nodes.iter().copied().filter(move |node| *node != victim);
     let both = |one: usize, other: usize| [(one, other), (other, one)];
     let other = others().next().unwrap_or(victim);
@@ -68,7 +68,7 @@ fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Cut {
             )
         }
     };
-    Cut { ways, called }
+    Partition { ways, called }
 }
 
 #[cfg(test)]

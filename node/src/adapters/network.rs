@@ -112,8 +112,8 @@ mod tests {
         }
         let mut browser = TcpStream::connect(address).await.unwrap();
         browser.write_all(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n").await.unwrap();
-        let mut told = String::new();
-        browser.read_to_string(&mut told).await.unwrap();
-        assert!(told.starts_with("HTTP/1.1 400 "), "{told}");
+        let mut response = String::new();
+        browser.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.1 400 "), "{response}");
     }
 }

@@ -221,9 +221,9 @@ mod tests {
         assert!(error.to_string().contains("certificate"), "{error}");
         let mut plain = TcpStream::connect(&address).await.unwrap();
         tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        let mut told = Vec::new();
-        plain.read_to_end(&mut told).await.unwrap();
-        assert!(!told.starts_with(b"HTTP"), "nobody talks to it");
+        let mut response = Vec::new();
+        plain.read_to_end(&mut response).await.unwrap();
+        assert!(!response.starts_with(b"HTTP"), "nobody talks to it");
         // Whoever trusts this authority and has no certificate of it hears that only when it reads.
         let trusting = crate::tls::trusting(Some(&directory.path().join("ca.pem"))).unwrap();
         let host = ServerName::try_from("localhost").unwrap();

@@ -45,7 +45,7 @@ const SYNCS: usize = 200;
 
 /// The operation that a client repeats on its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Deed {
+enum Operation {
     /// A profile of one attribute.
     Put,
     /// The same profile is read: no log has a part in it.
@@ -106,11 +106,11 @@ pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Res
         sync(0.99)
     )?;
     writeln!(out, "{:52} {:>9} {:>8} {:>8} {:>8} {:>7}", "run", "per s", "p50 ms", "p99 ms", "max ms", "errors")?;
-    drive(&targets, Deed::Put, 1).await?;
-    let put = drive(&targets, Deed::Put, seconds).await?;
-    writeln!(out, "{put}\n{}", drive(&targets, Deed::Get, seconds).await?)?;
-    for deed in [Deed::Take, Deed::TakeAndRespond] {
-        let row = drive(&targets, deed, seconds).await?;
+    drive(&targets, Operation::Put, 1).await?;
+    let put = drive(&targets, Operation::Put, seconds).await?;
+    writeln!(out, "{put}\n{}", drive(&targets, Operation::Get, seconds).await?)?;
+    for operation in [Operation::Take, Operation::TakeAndRespond] {
+        let row = drive(&targets, operation, seconds).await?;
         writeln!(out, "{row}\n    = {:.0} % of the smallest write", 100.0 * row.per_second / put.per_second)?;
     }
     let id = taken["id"].as_str().context("an offer has an id")?;
@@ -136,7 +136,7 @@ fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
 }
 
 /// All clients do the same for some seconds, each at one node, spread over all.
-async fn drive(targets: &Arc<[Target]>, deed: Deed, seconds: u64) -> anyhow::Result<Row> {
+async fn drive(targets: &Arc<[Target]>, operation: Operation, seconds: u64) -> anyhow::Result<Row> {
     let numbers = Arc::new(AtomicU64::new(0));
     let until = Instant::now() + Duration::from_secs(seconds);
     let begun = Instant::now();
@@ -149,7 +149,7 @@ async fn drive(targets: &Arc<[Target]>, deed: Deed, seconds: u64) -> anyhow::Res
             while Instant::now() < until {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
                 let begun = Instant::now();
-                errors += u64::from(!perform(&mut connection, &target, deed, number).await?);
+                errors += u64::from(!perform(&mut connection, &target, operation, number).await?);
                 latency.saturating_record(begun.elapsed().as_micros() as u64);
             }
             anyhow::Ok((latency, errors))
@@ -161,29 +161,34 @@ async fn drive(targets: &Arc<[Target]>, deed: Deed, seconds: u64) -> anyhow::Res
         latency_us.add(latency).context("histograms share bounds")?;
         errors += failed;
     }
-    let what = match deed {
-        Deed::Put => "smallest write: a profile of one attribute",
-        Deed::Get => "its read, which no log has a part in",
-        Deed::Take => "recommend that reserves",
-        Deed::TakeAndRespond => "recommend that reserves + respond (pairs)",
+    let what = match operation {
+        Operation::Put => "smallest write: a profile of one attribute",
+        Operation::Get => "its read, which no log has a part in",
+        Operation::Take => "recommend that reserves",
+        Operation::TakeAndRespond => "recommend that reserves + respond (pairs)",
     };
     let per_second = latency_us.len() as f64 / begun.elapsed().as_secs_f64();
     Ok(Row { what: what.to_owned(), per_second, latency_us, errors })
 }
 
-async fn perform(connection: &mut Connection, target: &Target, deed: Deed, number: u64) -> anyhow::Result<bool> {
-    let customer = format!("taker-{}", number % if deed == Deed::Get { READ } else { CUSTOMERS });
-    if deed == Deed::Put {
+async fn perform(
+    connection: &mut Connection,
+    target: &Target,
+    operation: Operation,
+    number: u64,
+) -> anyhow::Result<bool> {
+    let customer = format!("taker-{}", number % if operation == Operation::Get { READ } else { CUSTOMERS });
+    if operation == Operation::Put {
         let body = json!({"attributes": {"age": number % 90}}).to_string().into_bytes();
         let (status, _) = connection.send(target, Method::PUT, &format!("/profiles/{customer}"), body).await?;
         return Ok(status.is_success());
     }
-    if deed == Deed::Get {
+    if operation == Operation::Get {
         let (status, _) = connection.send(target, Method::GET, &format!("/profiles/{customer}"), Vec::new()).await?;
         return Ok(status.is_success());
     }
     let Some(answer) = take(connection, target, &customer, "taking").await? else { return Ok(false) };
-    if deed == Deed::Take {
+    if operation == Operation::Take {
         return Ok(is_of(&answer, "taken"));
     }
     let body = json!({"customerId": customer, "recommendationId": answer["recommendationId"], "rank": 1,

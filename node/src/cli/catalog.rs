@@ -75,7 +75,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             client
                 .post("/import?replace=true&wait=all", &serde_json::to_value(&catalogue)?)
                 .await
-                .map_err(|error| told(&file, error))?;
+                .map_err(|error| with_line_faults(&file, error))?;
             let flows = changes.iter().filter(|change| publish && change.kind == EntityKind::Flow);
             for Change { id, .. } in flows {
                 let published = client.post("/decision-flows/publish?wait=all", &json!({"id": id})).await;
@@ -148,7 +148,7 @@ struct Change {
 /// Lets the node try the file.
 async fn changes(client: &Client, file: &Path, catalogue: &Catalogue) -> anyhow::Result<Vec<Change>> {
     let tried = client.post("/import?replace=true&dryRun=true", &serde_json::to_value(catalogue)?).await;
-    let tried = tried.map_err(|error| told(file, error))?;
+    let tried = tried.map_err(|error| with_line_faults(file, error))?;
     let mut changes = Vec::new();
     for of in tried["kinds"].as_array().into_iter().flatten() {
         let kind = of["kind"].as_str().and_then(EntityKind::parse).context("the node names an unknown kind")?;
@@ -163,7 +163,7 @@ async fn changes(client: &Client, file: &Path, catalogue: &Catalogue) -> anyhow:
 }
 
 /// The faults of a refused file, each with its place.
-fn told(file: &Path, error: anyhow::Error) -> anyhow::Error {
+fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
     let Some(problem) = error.downcast_ref::<Problem>() else { return error };
     let faults = problem.line_faults();
     if faults.is_empty() {

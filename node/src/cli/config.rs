@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_in_a_file_is_told_with_its_name() {
-        for (file, told) in [
+        for (file, expected) in [
             ("lisen = \"127.0.0.1:1\"", "lisen is no option"),
             ("config = \"other\"", "config is no option"),
             ("listen = 2026-01-01", "listen must be text"),
@@ -250,7 +250,7 @@ mod tests {
             ("data = \"d\"\nephemeral = true", "do not go together"),
         ] {
             let error = parse_with(file, "").unwrap_err();
-            assert!(error.contains(told), "{file}: {error}");
+            assert!(error.contains(expected), "{file}: {error}");
         }
         let missing = parse(["proffer", "serve", "--config", "/none.toml"].map(OsString::from).to_vec()).unwrap_err();
         assert!(missing.to_string().contains("/none.toml"), "{missing}");

@@ -71,8 +71,8 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
 /// The members of a file. Faults name the file and the line.
 fn read_members(file: &Path) -> anyhow::Result<Vec<Value>> {
     let lines = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let told = lines.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
-    let members = told
+    let numbered = lines.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
+    let members = numbered
         .map(|(line, number)| coffee::recorded_member(line).with_context(|| format!("{}:{number}", file.display())));
     let members = members.collect::<anyhow::Result<Vec<_>>>()?;
     ensure!(!members.is_empty(), "{} has no members", file.display());

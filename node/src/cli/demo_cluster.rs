@@ -12,7 +12,7 @@ use crate::cli::{cluster, serve};
 use crate::compose::DEFAULT_SHARDS;
 use crate::demo::coffee;
 use crate::first_key::DEV_KEY;
-use crate::limits::{CLUSTER_LOOK_PAUSE, CLUSTER_NODES_MAX, CLUSTER_READY_MAX};
+use crate::limits::{CLUSTER_NODES_MAX, CLUSTER_POLL, CLUSTER_READY_MAX};
 use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 
 /// Arguments of `proffer demo-cluster`.
@@ -115,7 +115,7 @@ async fn watch(nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
             }
         }
         *nodes = left;
-        sleep(CLUSTER_LOOK_PAUSE).await;
+        sleep(CLUSTER_POLL).await;
     }
     anyhow::bail!("no node is left")
 }

@@ -272,8 +272,8 @@ impl ServeArgs {
     fn composition(&self) -> anyhow::Result<Composition> {
         let peer = self.peer()?;
         self.check_privacy(peer)?;
-        let is_told = self.advertise.is_some() || self.advertise_peer.is_some();
-        if peer.ip().is_unspecified() && !is_told && !self.join.is_empty() {
+        let is_advertised = self.advertise.is_some() || self.advertise_peer.is_some();
+        if peer.ip().is_unspecified() && !is_advertised && !self.join.is_empty() {
             bail!("the cluster cannot reach a node at {peer}: give --advertise HOST");
         }
         let certificate = match (&self.tls_cert, &self.tls_key) {
@@ -460,7 +460,7 @@ mod tests {
 
     #[test]
     fn nothing_is_said_openly_where_others_listen_unless_it_is_asked_for() {
-        let told = |line: &str| {
+        let outcome = |line: &str| {
             parse(line).and_then(|args| args.check_privacy(args.peer()?)).map_err(|error| error.to_string())
         };
         for fine in [
@@ -470,26 +470,26 @@ mod tests {
             "--listen 0.0.0.0:1 --peer 127.0.0.1:2 --tls-cert c --tls-key k",
             "--listen 0.0.0.0:1 --tls-cert c --tls-key k --peer-cert c --peer-key k --peer-ca a",
         ] {
-            assert_eq!(told(fine), Ok(()), "{fine}");
+            assert_eq!(outcome(fine), Ok(()), "{fine}");
         }
-        assert!(told("--listen 10.0.0.1:1 --peer 127.0.0.1:2").unwrap_err().contains("--tls-cert"));
-        assert!(told("--admin 10.0.0.1:1").unwrap_err().contains("--tls-cert"));
-        assert!(told("--peer 10.0.0.1:1").unwrap_err().contains("--peer-cert"));
+        assert!(outcome("--listen 10.0.0.1:1 --peer 127.0.0.1:2").unwrap_err().contains("--tls-cert"));
+        assert!(outcome("--admin 10.0.0.1:1").unwrap_err().contains("--tls-cert"));
+        assert!(outcome("--peer 10.0.0.1:1").unwrap_err().contains("--peer-cert"));
         for part in ["--tls-cert c", "--tls-key k", "--peer-cert c --peer-key k", "--peer-ca a", "--jwks f"] {
-            let told = parse(part).unwrap().composition().unwrap_err().to_string();
-            assert!(told.contains("go together"), "{part}: {told}");
+            let outcome = parse(part).unwrap().composition().unwrap_err().to_string();
+            assert!(outcome.contains("go together"), "{part}: {outcome}");
         }
     }
 
     #[test]
     fn what_others_are_told_has_a_host_and_a_port() {
-        let told = |line: &str| parse(line).map(|args| args.composition().unwrap().advertise_peer);
-        assert_eq!(told("--dev").unwrap(), None);
+        let outcome = |line: &str| parse(line).map(|args| args.composition().unwrap().advertise_peer);
+        assert_eq!(outcome("--dev").unwrap(), None);
         for good in ["node-1.internal:7170", "10.0.0.1:1", "[fd00::7]:7170"] {
-            assert_eq!(told(&format!("--dev --advertise-peer {good}")).unwrap().as_deref(), Some(good));
+            assert_eq!(outcome(&format!("--dev --advertise-peer {good}")).unwrap().as_deref(), Some(good));
         }
         for bad in ["node-1", "node-1:", ":7170", "node-1:0", "node-1:70000", "fd00::7:7170"] {
-            assert!(told(&format!("--dev --advertise-peer {bad}")).is_err(), "{bad}");
+            assert!(outcome(&format!("--dev --advertise-peer {bad}")).is_err(), "{bad}");
         }
     }
 

@@ -47,7 +47,7 @@ fn draw(seed: u64, member: usize, purpose: &str) -> u64 {
 
 /// Member `number` as a profile: one in eight has told neither age nor income.
 pub fn member(seed: u64, number: usize) -> Value {
-    let told = !draw(seed, number, "told").is_multiple_of(8);
+    let is_known = !draw(seed, number, "told").is_multiple_of(8);
     let age = 18 + (draw(seed, number, "age a") % 42) + (draw(seed, number, "age b") % 42);
     let income = 30_000 + (draw(seed, number, "income a") % 46) * 1_000 + (draw(seed, number, "income b") % 46) * 1_000;
     let gender = ["F", "M", "M", "F", "O"][(draw(seed, number, "gender") % 5) as usize];
@@ -56,9 +56,9 @@ pub fn member(seed: u64, number: usize) -> Value {
     json!({
         "customerId": format!("member-{number}"),
         "attributes": {
-            "age": if told { age } else { AGE_UNKNOWN },
-            "income": if told { json!(income) } else { Value::Null },
-            "gender": if told { json!(gender) } else { Value::Null },
+            "age": if is_known { age } else { AGE_UNKNOWN },
+            "income": if is_known { json!(income) } else { Value::Null },
+            "gender": if is_known { json!(gender) } else { Value::Null },
             "memberSince": format!("{year}-{month:02}-{day:02}"),
             "membershipYears": 2019 - year,
         },

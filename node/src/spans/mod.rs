@@ -73,9 +73,9 @@ fn share(text: &str) -> Result<f64, String> {
 /// # Panics
 /// If something logs already.
 pub fn start(format: LogFormat, traces: &Uri) -> anyhow::Result<OtlpExporter> {
-    let (tracer, telling) = exporter::start(traces)?;
+    let (tracer, exporter) = exporter::start(traces)?;
     log::start_with(format, layer(tracer));
-    Ok(telling)
+    Ok(exporter)
 }
 
 /// Makes spans for `tracer`.

@@ -307,8 +307,8 @@ async fn a_catalogue_is_exported_compared_and_brought_to_another_node() {
     std::fs::write(&file, ok(&first, &["export"])).expect("written");
     assert_eq!(ok(&first, &["diff", &file, "--prune"]), "nothing differs\n");
 
-    let told = ok(&second, &["apply", &file, "--publish"]);
-    assert!(told.contains("+ offers \"Card\"") && told.contains("+ sub-categories \"Gold\""), "{told}");
+    let output = ok(&second, &["apply", &file, "--publish"]);
+    assert!(output.contains("+ offers \"Card\"") && output.contains("+ sub-categories \"Gold\""), "{output}");
     assert_eq!(ok(&second, &["export"]), ok(&first, &["export"]));
     let flows = second.client().get("/decision-flows").await.expect("flows");
     let home = flows["items"].as_array().into_iter().flatten().find(|flow| flow["key"] == "home");
@@ -322,8 +322,8 @@ async fn a_catalogue_is_exported_compared_and_brought_to_another_node() {
     let changed =
         changed.replace("\"name\": \"web\"", "\"name\": \"app\"").replace("\"id\": \"chn_", "\"id\": \"chn_x");
     std::fs::write(&file, changed).expect("written");
-    let told = ok(&second, &["diff", &file, "--prune"]);
-    assert!(told.contains("    priority: 40 -> 60\n") && told.contains("- channels \"web\""), "{told}");
+    let output = ok(&second, &["diff", &file, "--prune"]);
+    assert!(output.contains("    priority: 40 -> 60\n") && output.contains("- channels \"web\""), "{output}");
     ok(&second, &["apply", &file, "--prune"]);
     assert_eq!(ok(&second, &["diff", &file, "--prune"]), "nothing differs\n");
 

@@ -229,7 +229,7 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
 
 /// Excludes an offer under each of these faults, under load: how long each acknowledgement took, and in words how it went.
 async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
-    let (mut times, mut told) = (Vec::new(), String::new());
+    let (mut times, mut output) = (Vec::new(), String::new());
     let mut nodes = Nodes::start(NODES, SHARDS).await;
     let first = nodes.client(0);
     insist(async || first.post("/channels?wait=all", &json!({"name": "web"})).await).await;
@@ -247,7 +247,7 @@ async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
         nodes.whole().await;
         let answered = known.answered.load(Ordering::Relaxed) - answered;
         writeln!(
-            told,
+            output,
             "{fault:?}: acknowledged after {took:?}; {answered} answers meanwhile, {by_stopped} by the stopped node once it went on"
         )
         .expect("memory can be written");
@@ -265,7 +265,7 @@ async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
         assert!(given["count"] == 1 && given["decisions"][0]["offerId"] == *always, "{given}");
     }
     let (answered, refused) = (known.answered.load(Ordering::Relaxed), known.refused.load(Ordering::Relaxed));
-    (times, told + &format!("{answered} answered, {refused} refused"))
+    (times, output + &format!("{answered} answered, {refused} refused"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -280,8 +280,8 @@ async fn an_acknowledged_exclusion_binds_nodes_that_are_stopped_and_continued() 
         Fault::LeaderStoppedAfter(0),
         Fault::LeaderStoppedAfter(4),
     ];
-    let (times, told) = exclude_under(&faults).await;
-    println!("{told}");
+    let (times, output) = exclude_under(&faults).await;
+    println!("{output}");
     // A node that has stopped cannot say that it knows: its lease is waited for. It has one, unless the machine is slow beyond measure.
     let of_stopped = times.iter().zip(&faults).filter(|(_, fault)| matches!(fault, Fault::FollowerStopped));
     let longest = of_stopped.map(|(took, _)| *took).max().expect("two were stopped");
@@ -291,7 +291,7 @@ async fn an_acknowledged_exclusion_binds_nodes_that_are_stopped_and_continued() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: ops/test-long runs it"]
 async fn an_acknowledged_exclusion_binds_whoever_leads_the_catalogue_next() {
-    let (_, told) = exclude_under(&[
+    let (_, output) = exclude_under(&[
         Fault::LeaderKilled,
         Fault::LeaderKilledAfter(0),
         Fault::LeaderKilledAfter(3),
@@ -299,5 +299,5 @@ async fn an_acknowledged_exclusion_binds_whoever_leads_the_catalogue_next() {
         Fault::LeaderKilledOnceAcknowledged,
     ])
     .await;
-    println!("{told}");
+    println!("{output}");
 }

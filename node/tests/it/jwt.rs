@@ -47,8 +47,8 @@ async fn a_provider_changes_its_keys_while_the_node_runs() {
         command
     };
     let refused = serve().output().expect("the binary runs");
-    let told = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && told.contains("jwks.json"), "{told}");
+    let output = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && output.contains("jwks.json"), "{output}");
 
     let first = publish(&file, "first");
     let node = Node::spawn(serve());

@@ -90,7 +90,8 @@ fn whoever_would_open_or_close_a_cluster_by_entering_it_does_not_get_in() {
     std::fs::write(place("admin.key"), text(&run(&["keys", "draw"], "", "").stdout)).expect("written");
     let file = place("admin.key").display().to_string();
     let (open, closed) = (&["--dev"][..], &["--bootstrap", "--admin-key-file", &file][..]);
-    for (name, founded, entered, told) in [("a", open, &[][..], "--admin-key-file"), ("b", closed, open, "without it")]
+    for (name, founded, entered, expected) in
+        [("a", open, &[][..], "--admin-key-file"), ("b", closed, open, "without it")]
     {
         let port = ReservedPort::new().expect("there is a port");
         let peer = port.address.to_string();
@@ -98,7 +99,7 @@ fn whoever_would_open_or_close_a_cluster_by_entering_it_does_not_get_in() {
         for number in 0..2 {
             let data = place(&format!("{name}{number}"));
             let refused = serve(&data, &[entered, &["--join", &peer]].concat()).output().expect("the binary runs");
-            assert!(!refused.status.success() && text(&refused.stderr).contains(told), "{refused:?}");
+            assert!(!refused.status.success() && text(&refused.stderr).contains(expected), "{refused:?}");
         }
         let key =
             if founded == open { "proffer-dev-key".to_owned() } else { std::fs::read_to_string(&file).expect("read") };

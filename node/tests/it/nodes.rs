@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_chaos::client::Doors;
+use proffer_chaos::client::Endpoints;
 use proffer_launcher::{Entrance, Process, ReservedPort, cluster_node};
 use proffer_node::client::{Client, Problem, Target};
 use proffer_node::processes::wait_whole;
@@ -143,10 +143,10 @@ impl Nodes {
     }
 
     /// Returns the endpoints for retrying clients, and the list of the nodes that they call: at first those that run.
-    pub fn endpoints(&self) -> (Arc<Doors>, watch::Sender<Vec<usize>>) {
+    pub fn endpoints(&self) -> (Arc<Endpoints>, watch::Sender<Vec<usize>>) {
         let (called, open) = watch::channel(self.running());
         let urls = (0..self.addresses.len()).map(|number| self.url(number)).collect();
-        (Arc::new(Doors { urls, open }), called)
+        (Arc::new(Endpoints { urls, open }), called)
     }
 
     fn url(&self, number: usize) -> String {
@@ -247,7 +247,7 @@ pub async fn even(nodes: &Nodes) -> BTreeMap<String, [usize; 2]> {
     loop {
         let status = nodes.whole().await;
         let shards = nodes.cluster(nodes.running()[0], "/cluster/shards").await;
-        let is_settled = |shard: &Value| {
+        let is_stable = |shard: &Value| {
             let is_meta = shard["shard"] == "meta";
             shard["target"].is_null()
                 && (is_meta || shard["voters"].as_array().is_some_and(|voters| voters.len() == wanted))
@@ -255,7 +255,7 @@ pub async fn even(nodes: &Nodes) -> BTreeMap<String, [usize; 2]> {
         let spread = spread(&status, &shards);
         // Of two nodes, one leads everything.
         let is_spread = wanted == 1 || is_even(&spread);
-        if shards["shards"].as_array().is_some_and(|shards| shards.iter().all(is_settled)) && is_spread {
+        if shards["shards"].as_array().is_some_and(|shards| shards.iter().all(is_stable)) && is_spread {
             return spread;
         }
         assert!(Instant::now() < deadline, "not even: {spread:?} {shards}");

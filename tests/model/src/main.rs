@@ -123,7 +123,7 @@ where
 }
 
 /// Searches a model of which a rule is left out; whether something is amiss.
-fn miss<M>(rule: &dyn Debug, model: M, threads: usize, is_told: bool) -> std::io::Result<bool>
+fn miss<M>(rule: &dyn Debug, model: M, threads: usize, is_verbose: bool) -> std::io::Result<bool>
 where
     M: Model + Send + Sync + 'static,
     M::State: Hash + Clone + PartialEq + Debug + Send + Sync + 'static,
@@ -138,7 +138,7 @@ where
             let steps = path.clone().into_actions();
             let states = checker.unique_state_count();
             writeln!(stdout(), "without {rule:?}: not {name:?}, {} steps, among {states} states", steps.len())?;
-            if is_told {
+            if is_verbose {
                 for step in steps {
                     writeln!(stdout(), "  {step:?}")?;
                 }

@@ -26,7 +26,7 @@ use proffer_engine::value::Value;
 
 pub(super) type OfferRow = Entity<OfferKey, Offer>;
 
-/// One decision's world.
+/// The inputs of one decision.
 pub(super) struct Case<'a> {
     pub(super) catalog: &'a TenantCatalog,
     pub(super) calendar: Calendar,

@@ -50,7 +50,11 @@ impl Case<'_> {
     }
 
     /// The model that scores `offer` in `slot` for this customer, and the one that does for others with its P.
-    pub(super) fn told_of_models(&self, offer: &OfferRow, slot: &Slot) -> (Option<ModelKey>, Option<(ModelKey, f64)>) {
+    pub(super) fn explained_models(
+        &self,
+        offer: &OfferRow,
+        slot: &Slot,
+    ) -> (Option<ModelKey>, Option<(ModelKey, f64)>) {
         let named = self.scoring_key(offer, Some(slot));
         let scores = named.and_then(|key| self.model(key)).map(|row| row.key);
         let split = named.and_then(|key| self.row(key)).and_then(|row| self.split(row));

@@ -11,16 +11,16 @@ impl Case<'_> {
     pub(super) fn learned(&self, offer: &OfferRow, modelled: Option<f64>) -> Propensity {
         let mut found = self.without_own(offer, modelled);
         let of_offer = self.tallies.offers.iter().find(|(key, _)| *key == offer.key);
-        look(&mut found, of_offer.map(|(_, tally)| *tally), 1, PropensitySource::Offer);
+        smooth(&mut found, of_offer.map(|(_, tally)| *tally), 1, PropensitySource::Offer);
         found
     }
 
     /// P of an offer as it would be without a category, or a model.
     pub(super) fn without_category(&self, offer: OfferKey) -> f64 {
         let mut found = Propensity { value: 0.5, source: PropensitySource::Default };
-        look(&mut found, Some(self.tallies.all), 10, PropensitySource::Global);
+        smooth(&mut found, Some(self.tallies.all), 10, PropensitySource::Global);
         let of_offer = self.tallies.offers.iter().find(|(key, _)| *key == offer);
-        look(&mut found, of_offer.map(|(_, tally)| *tally), 1, PropensitySource::Offer);
+        smooth(&mut found, of_offer.map(|(_, tally)| *tally), 1, PropensitySource::Offer);
         found.value
     }
 
@@ -30,16 +30,16 @@ impl Case<'_> {
             Some(value) => Propensity { value, source: PropensitySource::Model },
             None => Propensity { value: 0.5, source: PropensitySource::Default },
         };
-        look(&mut found, Some(self.tallies.all), 10, PropensitySource::Global);
+        smooth(&mut found, Some(self.tallies.all), 10, PropensitySource::Global);
         let category = self.category_of(&offer.body);
         let of_category = self.tallies.categories.iter().find(|(key, _)| Some(*key) == category);
-        look(&mut found, of_category.map(|(_, tally)| *tally), 20, PropensitySource::Category);
+        smooth(&mut found, of_category.map(|(_, tally)| *tally), 20, PropensitySource::Category);
         found
     }
 }
 
 /// Smooths one level by the next, where enough was seen of it.
-fn look(found: &mut Propensity, tally: Option<Tally>, least: u64, source: PropensitySource) {
+fn smooth(found: &mut Propensity, tally: Option<Tally>, least: u64, source: PropensitySource) {
     let Some(Tally { shown, positive }) = tally.filter(|tally| tally.shown >= least) else { return };
     let value = (positive.min(shown) as f64 + 10.0 * found.value) / (shown as f64 + 10.0);
     *found = Propensity { value, source };

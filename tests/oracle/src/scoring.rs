@@ -93,7 +93,7 @@ impl Case<'_> {
 
     /// Returns the source of P, for the explanation.
     fn resting(&self, offer: &OfferRow, slot: &Slot) -> Resting {
-        let (model, shadow) = self.told_of_models(offer, slot);
+        let (model, shadow) = self.explained_models(offer, slot);
         Resting { source: self.propensity(offer, slot).source, model, shadow }
     }
 

@@ -56,17 +56,17 @@ impl AtRest {
                 let mut totals = then.ledger().account(id)?.totals();
                 totals.find_map(|(of, totals)| (of == shard).then_some(totals.granted))
             };
-            for (shard, told) in account.totals() {
+            for (shard, booked) in account.totals() {
                 let Some((was, is)) = self.shard(shard) else { continue };
                 let (Some(was), Some(is)) = (was.account(id), is.account(id)) else { continue };
                 if granted(shard).is_some_and(|granted| granted > is.granted_seen()) {
                     let had = is.granted_seen();
-                    under_way.push(format!("{id:?}: {shard:?} has received {had} of {} granted", told.granted));
+                    under_way.push(format!("{id:?}: {shard:?} has received {had} of {} granted", booked.granted));
                 }
-                if was.returned() > told.returned {
+                if was.returned() > booked.returned {
                     let returned = was.returned();
                     under_way
-                        .push(format!("{id:?}: {} are booked of {returned} that {shard:?} returned", told.returned));
+                        .push(format!("{id:?}: {} are booked of {returned} that {shard:?} returned", booked.returned));
                 }
             }
         }

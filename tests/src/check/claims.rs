@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use proffer_cluster::types::group::Group;
 
-use crate::sim::world::World;
+use crate::sim::simulation::Simulation;
 
 /// The checker that compares the nodes' claims at one instant.
 #[derive(Default)]
 pub struct Claims {
-    told: bool,
+    has_reported: bool,
 }
 
 /// The claims of one node.
@@ -27,10 +27,10 @@ struct Claim {
 impl Claims {
     /// Queries all hosts whose process is currently running. This includes hosts that do not serve yet, because other nodes send them calls.
     /// `excluded` is the newest revision with an acknowledged exclusion. Returns descriptions of the violations, only once.
-    pub fn hear(&mut self, world: &World, excluded: u64) -> Vec<String> {
-        let awake = world.hosts.iter().filter(|host| !host.is_paused(world.now_ms));
+    pub fn hear(&mut self, sim: &Simulation, excluded: u64) -> Vec<String> {
+        let awake = sim.hosts.iter().filter(|host| !host.is_paused(sim.now_ms));
         let claims = awake.filter_map(|host| {
-            host.look_early(|handle| Claim {
+            host.inspect_early(|handle| Claim {
                 host: host.number,
                 reads: handle.answers_reads(),
                 decides_under: handle.verify_api_key(&[0; 32]).ok().map(|_| handle.revision().0),
@@ -41,10 +41,10 @@ impl Claims {
         let mut wrong = two_readers(&claims);
         wrong.extend(late_deciders(&claims, excluded));
         wrong.extend(own_findings(&claims));
-        if self.told {
+        if self.has_reported {
             wrong.clear();
         }
-        self.told |= !wrong.is_empty();
+        self.has_reported |= !wrong.is_empty();
         wrong
     }
 }

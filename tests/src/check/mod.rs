@@ -113,7 +113,7 @@ pub trait Invariant {
     ///
     /// # Errors
     /// If it does not hold, in words.
-    fn look(&mut self, seen: &Seen) -> Result<(), String>;
+    fn check(&mut self, seen: &Seen) -> Result<(), String>;
 }
 
 /// All invariants of states.

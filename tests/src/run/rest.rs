@@ -4,7 +4,7 @@
 use proffer_chaos::history::{Answer, Call};
 use serde_json::{Value, json};
 
-use super::{LOOK_MS, Run};
+use super::{EXAMINE_MS, Run};
 use crate::check::at_rest::AtRest;
 use crate::tell;
 use crate::workload::answers::{budget, responded};
@@ -24,32 +24,32 @@ const RETURNED_MS: u64 = 5_000;
 impl Run {
     /// Mended, the cluster works: all nodes serve, everything is sold, nothing is under way.
     pub(super) fn come_to_rest(&mut self) {
-        let until = self.world.now_ms + AFTERWARDS_MS;
-        while self.world.now_ms < until {
+        let until = self.sim.now_ms + AFTERWARDS_MS;
+        while self.sim.now_ms < until {
             self.step();
         }
         self.workload.is_over = true;
-        let until = self.world.now_ms + SETTLED_MS_MAX;
+        let until = self.sim.now_ms + SETTLED_MS_MAX;
         while !(self.is_whole() && self.faults.removing.is_none() && self.workload.is_quiet()) {
             self.step();
-            if self.world.now_ms > until {
+            if self.sim.now_ms > until {
                 let mut reasons = Vec::new();
-                for host in &self.world.hosts {
-                    let reason = host.look(|handle| handle.status().reasons);
+                for host in &self.sim.hosts {
+                    let reason = host.inspect(|handle| handle.status().reasons);
                     reasons.push(format!("h{}: {reason:?}", host.number));
                 }
                 self.violated(format!("mended, the cluster did not come to rest within 30 s: {}", reasons.join("; ")));
                 return;
             }
         }
-        tell!(self.world, "all nodes serve");
-        let until = self.world.now_ms + LAPSED_MS;
-        while self.world.now_ms < until {
+        tell!(self.sim, "all nodes serve");
+        let until = self.sim.now_ms + LAPSED_MS;
+        while self.sim.now_ms < until {
             self.step();
         }
         self.sell_out();
-        let until = self.world.now_ms + LAPSED_MS + RETURNED_MS;
-        while self.world.now_ms < until {
+        let until = self.sim.now_ms + LAPSED_MS + RETURNED_MS;
+        while self.sim.now_ms < until {
             self.step();
         }
         let is_removed = !self.faults.gone.is_empty();
@@ -61,7 +61,7 @@ impl Run {
     /// The last unit of the scarcest offer is sold.
     fn sell_out(&mut self) {
         let Some(offer) = self.workload.offers.iter().find(|offer| offer.name == "last").cloned() else { return };
-        let until = self.world.now_ms + SOLD_MS_MAX;
+        let until = self.sim.now_ms + SOLD_MS_MAX;
         for turn in 0_u64.. {
             let path = format!("/offers/{}/budget?consistency=linearizable", offer.id);
             let Some(budget) = self.insist("GET", &path, &Value::Null, until) else {
@@ -84,7 +84,7 @@ impl Run {
             let key = format!("late-{turn}");
             let body = json!({"customerId": customer, "recommendationId": decided.body["recommendationId"],
                 "rank": entry["rank"], "outcome": "impression", "idempotencyKey": key});
-            let began = self.world.now_ms;
+            let began = self.sim.now_ms;
             if let Some(reply) = self.insist("POST", "/respond", &body, until) {
                 let call = Call::Respond { customer, offer: offer.id.clone(), key };
                 self.workload.note(began, call, Answer::Responded(responded(&reply)));
@@ -95,7 +95,7 @@ impl Run {
 
     /// Everybody is answered, and the accounts are closed.
     fn read_all(&mut self) {
-        let until = self.world.now_ms + SETTLED_MS_MAX;
+        let until = self.sim.now_ms + SETTLED_MS_MAX;
         for offer in self.workload.offers.clone() {
             if !matches!(offer.role, Role::Scarce { .. }) {
                 continue;
@@ -115,7 +115,7 @@ impl Run {
                 self.violated(format!("{held} units of {} are still reserved: reservations do not lapse", offer.name));
             }
             let call = Call::ReadBudget { offer: offer.id, linearizable: false, settled: true };
-            self.workload.note(self.world.now_ms, call, Answer::Budget(budget));
+            self.workload.note(self.sim.now_ms, call, Answer::Budget(budget));
         }
         for number in 0..CUSTOMERS {
             let wish = json!({"customerId": format!("c{number}"), "channel": "web"});
@@ -127,10 +127,10 @@ impl Run {
 
     /// Replicas of a group that are asked at rest hold the same, and groups know the same of each other.
     fn compare_all(&mut self) {
-        let until = self.world.now_ms + 2 * LOOK_MS + 1_000;
-        self.next_look_ms = 0;
+        let until = self.sim.now_ms + 2 * EXAMINE_MS + 1_000;
+        self.next_examination_ms = 0;
         self.at_rest = Some(AtRest::default());
-        while self.world.now_ms < until {
+        while self.sim.now_ms < until {
             self.step();
         }
         for what in self.at_rest.take().map(|at_rest| at_rest.under_way()).unwrap_or_default() {

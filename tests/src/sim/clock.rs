@@ -49,7 +49,7 @@ pub struct SimClock {
 }
 
 impl SimClock {
-    /// From now on, with the world at `started_at`.
+    /// From now on, with the simulation at `started_at`.
     pub fn new(wall: Arc<Wall>, started_at: Duration) -> Self {
         SimClock { wall, started: Instant::now(), started_at }
     }

@@ -157,7 +157,7 @@ impl Host {
             ..Config::default()
         };
         let is_founder = self.starts == 1 && matches!(self.begin, Begin::Bootstrap { .. });
-        let (told, dying) = (Arc::clone(&stage), Arc::clone(&fatal));
+        let (shared, dying) = (Arc::clone(&stage), Arc::clone(&fatal));
         let began = runtime.block_on(async move {
             let began = Instant::now();
             let ports = Ports {
@@ -169,7 +169,7 @@ impl Host {
                 fatal: dying as Arc<dyn Fatal>,
             };
             tokio::spawn(async move {
-                let tell = |stage| *told.lock().expect("no holder panics") = stage;
+                let tell = |stage| *shared.lock().expect("no holder panics") = stage;
                 let launched = |handle: &Handle| tell(Stage::Settling(handle.clone()));
                 tell(match serve(config, ports, is_founder, launched).await {
                     Ok((handle, interface)) => Stage::Up(handle, interface),
@@ -214,7 +214,7 @@ impl Host {
         self.process = None;
     }
 
-    /// Lets a millisecond of the world pass.
+    /// Lets a millisecond of the simulation pass.
     pub fn step(&mut self, now_ms: u64) -> Stepped {
         let is_paused = self.is_paused(now_ms);
         let Some(process) = &mut self.process else { return Stepped::On };
@@ -265,19 +265,19 @@ impl Host {
     }
 
     /// Looks at the process from inside, if it serves. No time passes.
-    pub fn look<T>(&self, look: impl FnOnce(&Handle) -> T) -> Option<T> {
-        self.look_with(self.handle()?, look)
+    pub fn inspect<T>(&self, read: impl FnOnce(&Handle) -> T) -> Option<T> {
+        self.inspect_with(self.handle()?, read)
     }
 
-    /// As [`Host::look`], from when other nodes can talk to it.
-    pub fn look_early<T>(&self, look: impl FnOnce(&Handle) -> T) -> Option<T> {
-        self.look_with(self.launched()?, look)
+    /// As [`Host::read`], from when other nodes can talk to it.
+    pub fn inspect_early<T>(&self, read: impl FnOnce(&Handle) -> T) -> Option<T> {
+        self.inspect_with(self.launched()?, read)
     }
 
-    fn look_with<T>(&self, handle: Handle, look: impl FnOnce(&Handle) -> T) -> Option<T> {
+    fn inspect_with<T>(&self, handle: Handle, read: impl FnOnce(&Handle) -> T) -> Option<T> {
         let process = self.process.as_ref()?;
         // What it tells of time is of its own clock, and that is found inside its runtime only.
-        Some(process.runtime.block_on(async { look(&handle) }))
+        Some(process.runtime.block_on(async { read(&handle) }))
     }
 
     /// Runs something inside the process; what it gives appears in the slot.

@@ -7,5 +7,5 @@ pub mod host;
 pub mod net;
 pub mod offload;
 pub mod seed;
+pub mod simulation;
 pub mod trace;
-pub mod world;

@@ -12,7 +12,7 @@ const LINES_MAX: usize = 400_000;
 const BYTES_SHOWN_MAX: usize = 1_000;
 
 #[derive(Default)]
-struct Told {
+struct Recording {
     hash: Xxh3,
     now_ms: u64,
     events: u64,
@@ -33,13 +33,13 @@ pub enum Keep {
 
 /// A run's trace. Clones share it.
 #[derive(Clone, Default)]
-pub struct Trace(Arc<Mutex<Told>>);
+pub struct Trace(Arc<Mutex<Recording>>);
 
 impl Trace {
     /// Creates an empty trace.
     pub fn new(keep: Keep) -> Self {
         let lines = (keep != Keep::Hash).then(Vec::new);
-        Trace(Arc::new(Mutex::new(Told { lines, with_bytes: keep == Keep::Bytes, ..Told::default() })))
+        Trace(Arc::new(Mutex::new(Recording { lines, with_bytes: keep == Keep::Bytes, ..Recording::default() })))
     }
 
     /// Sets the time for the events that follow.
@@ -49,29 +49,29 @@ impl Trace {
 
     /// Bytes that somebody saw.
     pub fn saw(&self, from: usize, to: usize, bytes: &[u8]) {
-        let mut told = self.lock();
-        let now = told.now_ms;
-        told.hash.update(&now.to_le_bytes());
-        told.hash.update(&[from.to_le_bytes()[0], to.to_le_bytes()[0]]);
-        told.hash.update(bytes);
-        told.events += 1;
-        if told.with_bytes {
+        let mut recording = self.lock();
+        let now = recording.now_ms;
+        recording.hash.update(&now.to_le_bytes());
+        recording.hash.update(&[from.to_le_bytes()[0], to.to_le_bytes()[0]]);
+        recording.hash.update(bytes);
+        recording.events += 1;
+        if recording.with_bytes {
             let mut line = format!("{now} h{from} -> h{to}: {} bytes ", bytes.len());
             for byte in bytes.iter().take(BYTES_SHOWN_MAX) {
                 let _ = write!(line, "{byte:02x}");
             }
-            told.lines.get_or_insert_default().push(line);
+            recording.lines.get_or_insert_default().push(line);
         }
     }
 
     /// A line of the story.
     pub fn tell(&self, line: std::fmt::Arguments<'_>) {
-        let mut told = self.lock();
+        let mut recording = self.lock();
         let mut text = String::new();
-        let _ = write!(text, "{:>7.3} {line}", told.now_ms as f64 / 1e3);
-        told.hash.update(text.as_bytes());
-        told.events += 1;
-        if let Some(lines) = &mut told.lines {
+        let _ = write!(text, "{:>7.3} {line}", recording.now_ms as f64 / 1e3);
+        recording.hash.update(text.as_bytes());
+        recording.events += 1;
+        if let Some(lines) = &mut recording.lines {
             if lines.len() >= LINES_MAX {
                 lines.drain(..LINES_MAX / 2);
             }
@@ -94,7 +94,7 @@ impl Trace {
         self.lock().lines.clone().unwrap_or_default()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Told> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Recording> {
         self.0.lock().expect("no holder panics")
     }
 }

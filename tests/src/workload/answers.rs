@@ -131,8 +131,8 @@ impl Workload {
             return None;
         }
         let mut entries = reply.body["decisions"].as_array()?.iter();
-        let told = entries.find_map(|entry| entry["personalization"].get(NUMBER))?;
-        Some((customer.clone(), told.as_u64().or_else(|| told.as_f64().map(|told| told as u64))))
+        let number = entries.find_map(|entry| entry["personalization"].get(NUMBER))?;
+        Some((customer.clone(), number.as_u64().or_else(|| number.as_f64().map(|number| number as u64))))
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::sim::host::{KEY, Reply, Slot};
 use crate::sim::seed::Draws;
-use crate::sim::world::World;
+use crate::sim::simulation::Simulation;
 use crate::tell;
 
 /// Clients; each makes one call at a time.
@@ -297,18 +297,18 @@ impl Workload {
     }
 
     /// A millisecond passes for the clients.
-    pub fn tick(&mut self, world: &mut World) {
-        if world.now_ms >= self.next_lull_ms {
-            self.rest(world.now_ms + self.draws.heavy(500, LULL_MS_MAX));
+    pub fn tick(&mut self, sim: &mut Simulation) {
+        if sim.now_ms >= self.next_lull_ms {
+            self.rest(sim.now_ms + self.draws.heavy(500, LULL_MS_MAX));
             self.next_lull_ms = self.lull_until_ms + self.draws.heavy(3_000, 10_000);
         }
         for number in 0..self.clients.len() {
-            self.drive(world, number);
+            self.drive(sim, number);
         }
     }
 
-    fn drive(&mut self, world: &mut World, number: usize) {
-        let now = world.now_ms;
+    fn drive(&mut self, sim: &mut Simulation, number: usize) {
+        let now = sim.now_ms;
         if self.clients[number].resumes_ms > now {
             return;
         }
@@ -324,13 +324,13 @@ impl Workload {
         }
         let client = &mut self.clients[number];
         let Some(attempt) = &client.attempt else {
-            return self.send(world, number);
+            return self.send(sim, number);
         };
         let reply = attempt.slot.as_ref().and_then(|slot| slot.lock().expect("no holder panics").take());
         match reply {
-            Some(reply) => self.hear(world, number, reply),
+            Some(reply) => self.hear(sim, number, reply),
             None => {
-                let host = world.host(attempt.host);
+                let host = sim.host(attempt.host);
                 let is_gone = host.starts != attempt.start || !host.runs();
                 if attempt.slot.is_none() || is_gone || now >= attempt.sent_ms + PATIENCE_MS {
                     client.is_in_doubt |= attempt.slot.is_some();
@@ -340,14 +340,13 @@ impl Workload {
         }
     }
 
-    fn send(&mut self, world: &mut World, number: usize) {
+    fn send(&mut self, sim: &mut Simulation, number: usize) {
         let Some(wish) = &self.clients[number].wish else { return };
-        let up: Vec<usize> =
-            world.hosts.iter().filter(|host| host.handle().is_some()).map(|host| host.number).collect();
+        let up: Vec<usize> = sim.hosts.iter().filter(|host| host.handle().is_some()).map(|host| host.number).collect();
         let is_first = !self.clients[number].is_in_doubt;
         let meant = wish.host.filter(|host| is_first && up.contains(host));
         let Some(host) = meant.or_else(|| self.draws.pick(&up).copied()) else {
-            self.again(world.now_ms, number);
+            self.again(sim.now_ms, number);
             return;
         };
         let mut request = Request::builder().method(wish.method).uri(format!("/api/v1{}", wish.path));
@@ -359,23 +358,17 @@ impl Workload {
             request = request.header("x-min-catalog-revision", least);
         }
         let body = wish.body.as_ref().map(ToString::to_string).unwrap_or_default();
-        tell!(
-            world,
-            "c{number} -> h{host}: {} {} {} {body}",
-            wish.method,
-            wish.path,
-            wish.key.as_deref().unwrap_or("-")
-        );
+        tell!(sim, "c{number} -> h{host}: {} {} {} {body}", wish.method, wish.path, wish.key.as_deref().unwrap_or("-"));
         let request = request.body(Body::from(body)).expect("it is well-formed");
         if let Call::WriteProfile { customer, .. } = &wish.call
             && self.draws.below(2) == 0
         {
-            let at_ms = world.now_ms + self.draws.below(BEHIND_MS_MAX);
+            let at_ms = sim.now_ms + self.draws.below(BEHIND_MS_MAX);
             self.behind = Some(Behind { customer: customer.clone(), host, at_ms });
         }
-        let start = world.host(host).starts;
-        let slot = world.host(host).call(request);
-        self.clients[number].attempt = Some(Attempt { host, start, slot, sent_ms: world.now_ms });
+        let start = sim.host(host).starts;
+        let slot = sim.host(host).call(request);
+        self.clients[number].attempt = Some(Attempt { host, start, slot, sent_ms: sim.now_ms });
     }
 
     /// An attempt came to nothing.
@@ -410,11 +403,11 @@ impl Workload {
         self.clients[number].resumes_ms = now + pause_ms;
     }
 
-    fn hear(&mut self, world: &mut World, number: usize, reply: Reply) {
-        let now = world.now_ms;
+    fn hear(&mut self, sim: &mut Simulation, number: usize, reply: Reply) {
+        let now = sim.now_ms;
         let client = &mut self.clients[number];
         let (Some(wish), Some(attempt)) = (&client.wish, &client.attempt) else { return };
-        tell!(world, "c{number} <- h{}: {} {}", attempt.host, reply.status, reply.body);
+        tell!(sim, "c{number} <- h{}: {} {}", attempt.host, reply.status, reply.body);
         if let Some(revision) = header(&reply, "x-catalog-revision") {
             self.known_revision = self.known_revision.max(revision);
             if wish.least.is_some_and(|least| revision < least) && reply.status < 300 {

@@ -2,7 +2,7 @@
 #![expect(clippy::print_stdout, reason = "its tables are for whoever runs it")]
 
 use proffer_engine::learn::statistics::{Interval, Share};
-use proffer_studies::off_policy::{Estimate, Learner, Log, Matched, World, judge, power, replay};
+use proffer_studies::off_policy::{ClickRates, Estimate, Learner, Log, Matched, judge, power, replay};
 
 /// Draws by which the chances of a bandit's pages are known: to 1.6 points at most, as a standard error.
 const DRAWS: u32 = 1_000;
@@ -49,12 +49,12 @@ fn main() {
     );
     println!("|---|---|---|---|---|---|---|");
     for mean in [0.0046, 0.02, 0.05] {
-        let world = World::new(mean, 20.0, 1);
+        let click_rates = ClickRates::new(mean, 20.0, 1);
         for (name, learner, logs) in [
             ("adaptive propensity", Learner::Propensity, 500),
             ("Thompson sampling", Learner::Thompson { draws: FEWER_DRAWS }, 100),
         ] {
-            let power = power(&world, learner, 10_000, logs, RENEWED_SELDOM);
+            let power = power(&click_rates, learner, 10_000, logs, RENEWED_SELDOM);
             println!(
                 "| {:.2} | {name} | {logs} | {:.2} | {:.2} | {:.0} % | {:.0} % |",
                 100.0 * mean,

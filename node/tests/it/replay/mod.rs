@@ -32,7 +32,7 @@ const ROUNDS_MIN: u64 = 2;
 /// Traces that are replayed before the next ones are read from the disk.
 const REPLAYED_AT_ONCE: usize = 500;
 /// Differences that are told.
-const TOLD: usize = 3;
+const LISTED_MAX: usize = 3;
 
 /// The run: its clients, and where they put what they got.
 struct Run {
@@ -266,8 +266,8 @@ async fn replay_all(run: &Run, from: usize) -> Vec<String> {
             }
         }
     }
-    let told = differ.iter().take(TOLD).cloned().collect::<Vec<_>>().join("\n");
-    assert!(differ.is_empty(), "{} of {} decisions do not replay:\n{told}", differ.len(), hashes.len());
+    let output = differ.iter().take(LISTED_MAX).cloned().collect::<Vec<_>>().join("\n");
+    assert!(differ.is_empty(), "{} of {} decisions do not replay:\n{output}", differ.len(), hashes.len());
     hashes
 }
 

@@ -80,7 +80,7 @@ impl Model for Escrow {
             }),
             Property::always(
                 "once messages arrive nothing is in flight and the last unit is sold",
-                |model, state: &State| !model.bounds.heals || state.is_settled_after_healing(model),
+                |model, state: &State| !model.bounds.heals || state.converges_after_healing(model),
             ),
             Property::sometimes("as many are taken as may be", |model: &Self, state: &State| {
                 state.taken == model.bounds.takes.min(state.highest_limit())

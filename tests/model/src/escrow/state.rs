@@ -332,7 +332,7 @@ impl State {
 
     /// From here on everything arrives: nothing stays in flight, and what is left can be sold by any one shard. Units that a lost majority may
     /// have spent are spent.
-    pub(super) fn is_settled_after_healing(&self, model: &Escrow) -> bool {
+    pub(super) fn converges_after_healing(&self, model: &Escrow) -> bool {
         let mut healed = self.clone();
         let model = Escrow { bounds: Bounds { takes: u64::MAX, ..model.bounds.clone() }, ..model.clone() };
         model.heal(&mut healed, None);

@@ -195,7 +195,7 @@ impl Escrow {
                 let told = state.commit(MetaOp::book_reports(generation, shard, vec![report]));
                 // Totals can be told again at any time: by `Tell`. Amounts, and what is not kept, are told now or never.
                 if !self.keeps(Rule::GrantsAreTotals) || !self.keeps(Rule::LedgerCommitsFirst) {
-                    state.send_all(told.into_iter().map(|mail| self.as_told(mail, &before)).collect::<Vec<_>>());
+                    state.send_all(told.into_iter().map(|mail| self.as_increment(mail, &before)).collect::<Vec<_>>());
                 }
             }
             Mail::ToShard(shard, generation, message) => {
@@ -216,7 +216,7 @@ impl Escrow {
     }
 
     /// Returns the ledger's message with increments over `before` in place of totals.
-    fn as_told(&self, mail: Mail, before: &[u64]) -> Mail {
+    fn as_increment(&self, mail: Mail, before: &[u64]) -> Mail {
         match mail {
             Mail::ToShard(shard, generation, message) if !self.keeps(Rule::GrantsAreTotals) => {
                 let granted = message.granted - before[usize::from(shard.0)];

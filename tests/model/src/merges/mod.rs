@@ -60,7 +60,7 @@ impl Model for Merges {
             }),
             Property::always(
                 "once messages arrive nobody is sealed, and everything counts for who is left",
-                |model, state: &State| model.is_settled_after_healing(state),
+                |model, state: &State| model.converges_after_healing(state),
             ),
             Property::sometimes("two become one", |_, state: &State| state.has_left()),
             Property::sometimes("a merge is given up", |model: &Self, state: &State| {

@@ -282,7 +282,7 @@ impl Merges {
     }
 
     /// From here on everything arrives, and whoever leads goes on with what is open.
-    pub(super) fn is_settled_after_healing(&self, state: &State) -> bool {
+    pub(super) fn converges_after_healing(&self, state: &State) -> bool {
         let mut healed = state.clone();
         for _ in 0..20 {
             while let Some((_, mail)) = healed.mail.pop_first() {

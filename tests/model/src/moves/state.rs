@@ -172,7 +172,7 @@ impl State {
     }
 
     /// Returns true if the group is as it was last meant to be, and its record says so.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_at_target(&self) -> bool {
         let record = self.meta.roster().group(GROUP).expect("it was founded");
         record.target.is_none() && record.heard == record.targets
     }
@@ -263,7 +263,7 @@ impl State {
     }
 
     pub(super) fn is_at_last_target(&self, bounds: &Bounds) -> bool {
-        self.targets == bounds.targets.len() && self.is_settled()
+        self.targets == bounds.targets.len() && self.is_at_target()
     }
 
     pub(super) fn is_any_destroyed(&self) -> bool {

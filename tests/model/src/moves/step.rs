@@ -48,7 +48,7 @@ impl Moves {
             for _ in 0..ROUNDS {
                 whole.take_round(&mut state);
             }
-            assert!(state.is_settled(), "{state:?}");
+            assert!(state.is_at_target(), "{state:?}");
             state.lose_reports();
         }
         state.seal();
@@ -192,7 +192,7 @@ impl Moves {
         let of = &state.replicas[&leader];
         let (at, configuration) = of.configuration()?;
         let writer = state.leaders[of.log[at - 1].term as usize - 1];
-        let seat = |member: &u64| ReplicaNode {
+        let replica_node = |member: &u64| ReplicaNode {
             node: state.known.iter().find_map(|known| known.roster.node_of(*member)).unwrap_or(0),
         };
         let is_committed = at <= of.committed;
@@ -210,7 +210,7 @@ impl Moves {
             is_joint: configuration.voters.len() > 1,
             voters: configuration.voters.iter().flatten().copied().collect(),
             next_voters: configuration.voters.last().cloned().unwrap_or_default(),
-            seats: configuration.members.iter().map(|member| (*member, seat(member))).collect(),
+            seats: configuration.members.iter().map(|member| (*member, replica_node(member))).collect(),
             behind: heard.collect::<BTreeMap<u64, u64>>(),
         })
     }

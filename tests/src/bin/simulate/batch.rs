@@ -46,8 +46,8 @@ fn one(seed: u64, runs: Runs, bug: Option<InjectedFault>) -> Result<Value, Strin
         eprintln!("seed {seed} was ended by signal {signal}");
         std::process::exit(128 + signal);
     }
-    let told = text.lines().last().and_then(|line| serde_json::from_str::<Value>(line).ok());
-    told.ok_or_else(|| {
+    let parsed = text.lines().last().and_then(|line| serde_json::from_str::<Value>(line).ok());
+    parsed.ok_or_else(|| {
         let said = String::from_utf8_lossy(&output.stderr);
         let panic = said.lines().find(|line| line.contains("panicked")).unwrap_or("it said nothing");
         format!("the process ended with {}: {panic}", output.status)

@@ -3,7 +3,7 @@
 
 mod batch;
 mod chance;
-mod told;
+mod output;
 
 use std::io::Write;
 use std::ops::Range;
@@ -109,14 +109,14 @@ fn main() -> anyhow::Result<ExitCode> {
     let plan =
         Plan { seed: arguments.seed, faults_ms: runs.steps, nodes: arguments.nodes, ends_at_first: arguments.first };
     let report = run(plan, trace.clone());
-    let mut told = std::io::stdout().lock();
+    let mut output = std::io::stdout().lock();
     // Who reads only the beginning has read enough.
-    let mut say = |what: &str| drop(writeln!(told, "{what}"));
+    let mut say = |what: &str| drop(writeln!(output, "{what}"));
     match arguments.trace.filter(|path| path.as_os_str() != "-") {
         Some(path) => std::fs::write(&path, trace.lines().join("\n"))
             .with_context(|| format!("cannot write {}", path.display()))?,
         None => trace.lines().iter().for_each(|line| say(line)),
     }
-    say(&if arguments.json { told::as_json(&report).to_string() } else { told::in_words(&report) });
+    say(&if arguments.json { output::as_json(&report).to_string() } else { output::in_words(&report) });
     Ok(if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

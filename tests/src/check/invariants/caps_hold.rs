@@ -16,7 +16,7 @@ struct Account {
     /// Edits of its terms that the ledger has shown, …
     version: u32,
     /// … and that a shard has.
-    told: u32,
+    reported: u32,
     /// There was a limit that was not seen.
     is_unsure: bool,
     is_soft: bool,
@@ -35,7 +35,7 @@ impl Invariant for CapsHold {
         "no account is overspent"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         match &*seen.state {
             State::Meta(state) => {
                 for (id, known) in state.ledger().accounts() {
@@ -50,7 +50,7 @@ impl Invariant for CapsHold {
             State::Shard(state) => {
                 for (id, held) in state.accounts() {
                     let account = self.accounts.entry(id).or_default();
-                    account.told = account.told.max(held.report(id, state.log_time()).version);
+                    account.reported = account.reported.max(held.report(id, state.log_time()).version);
                     let newest = account.spent.entry(seen.group).or_default();
                     *newest = (*newest).max((seen.position.index, held.spent()));
                     let spent: u64 = account.spent.values().map(|(_, spent)| spent).sum();
@@ -58,7 +58,7 @@ impl Invariant for CapsHold {
                         && spent > limit
                         && !account.is_soft
                         && !account.is_unsure
-                        && account.told <= account.version
+                        && account.reported <= account.version
                     {
                         return Err(format!("{spent} of {limit} units of {id:?} are spent: {:?}", account.spent));
                     }

@@ -23,7 +23,7 @@ impl Invariant for NoneMade {
         "no unit is had before it was given"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         let newest = self.newest_terms.entry(seen.group).or_default();
         *newest = (*newest).max(seen.position.leader.term).max(seen.leads_in_term.unwrap_or(0));
         let is_newest = seen.leads_in_term.is_some_and(|term| term >= *newest);

@@ -29,7 +29,7 @@ impl Invariant for NothingForgotten {
         "a replica does not forget what it had"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         let applied = self.applied.entry((seen.group, seen.replica)).or_default();
         while let Some((_, index)) = applied.lately.pop_front_if(|(at, _)| seen.at.since_ms(*at) >= DURABLE_MS) {
             applied.durable = applied.durable.max(index);

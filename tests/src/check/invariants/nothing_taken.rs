@@ -48,7 +48,7 @@ impl Invariant for NothingTaken {
         "nothing is taken of an excluded offer"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         match &*seen.state {
             State::Meta(state) => {
                 let mut newly = Vec::new();

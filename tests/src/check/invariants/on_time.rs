@@ -16,7 +16,7 @@ impl Invariant for OnTime {
         "log time is not ahead of the time"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         let log_time = match &*seen.state {
             State::Shard(state) => state.log_time(),
             State::Meta(state) => state.log_time(),

@@ -19,7 +19,7 @@ impl Invariant for OneHistory {
         "replicas at the same entry hold the same state"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         let (group, index) = (seen.group, seen.position.index);
         let now = (seen.position.leader, seen.hash, seen.host);
         let known = *self.known.entry((group, index)).or_insert(now);

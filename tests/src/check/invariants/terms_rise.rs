@@ -17,7 +17,7 @@ impl Invariant for TermsRise {
         "terms never fall along a log"
     }
 
-    fn look(&mut self, seen: &Seen) -> Result<(), String> {
+    fn check(&mut self, seen: &Seen) -> Result<(), String> {
         let (index, term) = (seen.position.index, seen.position.leader.term);
         let terms = self.terms.entry(seen.group).or_default();
         let before = terms.range(..index).next_back().filter(|(_, before)| **before > term);

@@ -15,7 +15,7 @@ use self::plots::Plot;
 use super::disk::SimDisk;
 use super::net::Way;
 use super::seed::Draws;
-use super::world::World;
+use super::simulation::Simulation;
 use crate::tell;
 
 /// Nodes are heard to have shown what they showed for so long.
@@ -117,62 +117,62 @@ impl Faults {
     }
 
     /// A millisecond passes in which something may go wrong.
-    pub fn tick(&mut self, world: &mut World) {
-        self.undo_due(world, world.now_ms);
-        self.go_on(world);
+    pub fn tick(&mut self, sim: &mut Simulation) {
+        self.undo_due(sim, sim.now_ms);
+        self.go_on(sim);
         if self.next_ms == 0 {
-            self.next_ms = world.now_ms + self.draws.between(1, self.pause_ms);
+            self.next_ms = sim.now_ms + self.draws.between(1, self.pause_ms);
         }
-        if world.now_ms < self.next_ms {
+        if sim.now_ms < self.next_ms {
             return;
         }
         // What strikes may leave more time.
-        self.next_ms = world.now_ms + self.draws.between(self.pause_ms / 2, self.pause_ms * 3 / 2);
+        self.next_ms = sim.now_ms + self.draws.between(self.pause_ms / 2, self.pause_ms * 3 / 2);
         if let Some(kind) = self.draws.pick(&self.kinds).copied()
-            && self.strike(world, kind)
+            && self.strike(sim, kind)
         {
             *self.struck.entry(kind).or_default() += 1;
         }
     }
 
     /// Everything is mended, and what is off goes on.
-    pub fn heal(&mut self, world: &mut World) {
-        self.mend(world);
-        tell!(world, "everything is healed");
+    pub fn heal(&mut self, sim: &mut Simulation) {
+        self.mend(sim);
+        tell!(sim, "everything is healed");
     }
 
-    fn mend(&mut self, world: &mut World) {
-        self.undo_due(world, u64::MAX);
-        self.end_restarts(world);
-        for number in 1..=world.hosts.len() {
-            let now = world.now_ms;
-            let host = world.host_mut(number);
+    fn mend(&mut self, sim: &mut Simulation) {
+        self.undo_due(sim, u64::MAX);
+        self.end_restarts(sim);
+        for number in 1..=sim.hosts.len() {
+            let now = sim.now_ms;
+            let host = sim.host_mut(number);
             host.paused_until_ms = host.paused_until_ms.min(now);
-            if !host.runs() && !self.gone.contains(&number) && !world.is_restarting(number) {
-                world.restart(number, now + 1);
+            if !host.runs() && !self.gone.contains(&number) && !sim.is_restarting(number) {
+                sim.restart(number, now + 1);
             }
         }
     }
 
-    fn undo_due(&mut self, world: &mut World, until_ms: u64) {
+    fn undo_due(&mut self, sim: &mut Simulation, until_ms: u64) {
         while let Some((at, undo)) = self.undo.first().cloned().filter(|(at, _)| *at <= until_ms) {
             self.undo.remove(&(at, undo.clone()));
             match undo {
                 // Something that came later lasts longer.
                 Undo::Way(..) if self.undo.iter().any(|(_, later)| *later == undo) => {}
-                Undo::Way(from, to) => world.network.change(from, to, |way| *way = Way::FINE),
+                Undo::Way(from, to) => sim.network.change(from, to, |way| *way = Way::FINE),
                 Undo::Wall(number) => {
-                    tell!(world, "the clock of h{number} is right again");
-                    world.host(number).wall.set_right();
-                    self.undo.insert((world.now_ms + SHOWN_MS, Undo::Shown(number)));
+                    tell!(sim, "the clock of h{number} is right again");
+                    sim.host(number).wall.set_right();
+                    self.undo.insert((sim.now_ms + SHOWN_MS, Undo::Shown(number)));
                 }
                 Undo::Shown(_) => {}
-                Undo::Drift(number) => world.host_mut(number).drift_ppm = 0,
+                Undo::Drift(number) => sim.host_mut(number).drift_ppm = 0,
                 Undo::Disk(number) => {
-                    world.host(number).pace.log_ms.store(0, Ordering::SeqCst);
-                    world.host(number).disk.fill(None);
+                    sim.host(number).pace.log_ms.store(0, Ordering::SeqCst);
+                    sim.host(number).disk.fill(None);
                 }
-                Undo::Busy(number) => world.host(number).pace.bulk_ms.store(0, Ordering::SeqCst),
+                Undo::Busy(number) => sim.host(number).pace.bulk_ms.store(0, Ordering::SeqCst),
                 Undo::Undrain(node) => {
                     self.orders.push((format!("/cluster/nodes/n{node}/undrain"), serde_json::json!({})))
                 }
@@ -180,21 +180,21 @@ impl Faults {
         }
     }
 
-    fn later(&self, world: &World) -> u64 {
-        world.now_ms + self.draws.heavy(1_500, 12_000)
+    fn later(&self, sim: &Simulation) -> u64 {
+        sim.now_ms + self.draws.heavy(1_500, 12_000)
     }
 
     /// Not more than a minority may be without what it acknowledged, or off for good.
-    fn may_harm(&self, world: &World) -> bool {
-        let there = world.hosts.len() - self.gone.len();
-        there >= 3 && self.harmed.is_empty() && self.removing.is_none() && self.runs_all(world)
+    fn may_harm(&self, sim: &Simulation) -> bool {
+        let there = sim.hosts.len() - self.gone.len();
+        there >= 3 && self.harmed.is_empty() && self.removing.is_none() && self.runs_all(sim)
     }
 
     /// Returns whether one more clock may be set wrong. The majority of clocks defines the time, so at most a minority may be wrong, or have been
     /// wrong within the length of a lease.
-    fn may_mislead(&self, world: &World) -> bool {
+    fn may_mislead(&self, sim: &Simulation) -> bool {
         let leave = self.gone.len() + usize::from(self.removing.is_some());
-        2 * (self.misled() + 1) < world.hosts.len() - leave
+        2 * (self.misled() + 1) < sim.hosts.len() - leave
     }
 
     /// Clocks that are wrong, or have been within the length of a lease.
@@ -203,35 +203,35 @@ impl Faults {
     }
 
     /// Returns true if all hosts run that are not gone for good.
-    fn runs_all(&self, world: &World) -> bool {
-        world.hosts.iter().all(|host| host.runs() || self.gone.contains(&host.number))
+    fn runs_all(&self, sim: &Simulation) -> bool {
+        sim.hosts.iter().all(|host| host.runs() || self.gone.contains(&host.number))
     }
 
-    fn strike(&mut self, world: &mut World, kind: Kind) -> bool {
-        let numbers: Vec<usize> = (1..=world.hosts.len()).collect();
-        let running: Vec<usize> = numbers.iter().copied().filter(|number| world.host(*number).runs()).collect();
+    fn strike(&mut self, sim: &mut Simulation, kind: Kind) -> bool {
+        let numbers: Vec<usize> = (1..=sim.hosts.len()).collect();
+        let running: Vec<usize> = numbers.iter().copied().filter(|number| sim.host(*number).runs()).collect();
         let Some(one) = self.draws.pick(&running).copied() else { return false };
         let others: Vec<usize> = numbers.iter().copied().filter(|number| *number != one).collect();
-        let until = self.later(world);
+        let until = self.later(sim);
         match kind {
             Kind::Isolate => {
-                tell!(world, "h{one} is cut off from all others");
-                others.iter().for_each(|other| self.cut(world, one, *other, until));
+                tell!(sim, "h{one} is cut off from all others");
+                others.iter().for_each(|other| self.cut(sim, one, *other, until));
             }
             Kind::Split => {
                 let mut order = numbers;
                 self.draws.shuffle(&mut order);
                 let size = usize::try_from(self.draws.between(1, order.len() as u64)).unwrap_or(1);
                 let (near, far) = order.split_at(size.min(order.len()));
-                tell!(world, "{near:?} and {far:?} are cut off from each other");
+                tell!(sim, "{near:?} and {far:?} are cut off from each other");
                 for (near, far) in near.iter().flat_map(|near| far.iter().map(move |far| (*near, *far))) {
-                    self.cut(world, near, far, until);
+                    self.cut(sim, near, far, until);
                 }
             }
             Kind::OneWay => {
                 let Some(other) = self.draws.pick(&others).copied() else { return false };
-                tell!(world, "nothing from h{one} reaches h{other}");
-                world.network.change(one, other, |way| way.is_cut = true);
+                tell!(sim, "nothing from h{one} reaches h{other}");
+                sim.network.change(one, other, |way| way.is_cut = true);
                 self.undo_way(until, one, other);
             }
             Kind::Ring => {
@@ -241,33 +241,33 @@ impl Faults {
                 if order.len() < 4 {
                     return false;
                 }
-                tell!(world, "each of {order:?} hears those beside it, and nobody else");
+                tell!(sim, "each of {order:?} hears those beside it, and nobody else");
                 for (a, b) in (0..order.len()).flat_map(|a| (0..a).map(move |b| (a, b))).filter(|(a, b)| far(*a, *b)) {
-                    self.cut(world, order[a], order[b], until);
+                    self.cut(sim, order[a], order[b], until);
                 }
             }
             Kind::LeadersLink => {
-                let Some((meta, shard)) = leaders(world, &self.draws) else { return false };
+                let Some((meta, shard)) = leaders(sim, &self.draws) else { return false };
                 tell!(
-                    world,
+                    sim,
                     "the link between h{meta}, which leads the catalogue, and h{shard}, which leads a shard, is cut"
                 );
                 let mut until = until;
                 if self.draws.below(3) > 0 {
                     // When both know that there is no link, the shard hears of an exclusion through others, and its node's catalogue does not.
-                    let at_ms = world.now_ms + self.draws.between(1_000, 2_500);
+                    let at_ms = sim.now_ms + self.draws.between(1_000, 2_500);
                     self.excludes_at_ms = Some(at_ms);
                     until = until.max(at_ms + 1_000);
                 }
-                self.cut(world, meta, shard, until);
+                self.cut(sim, meta, shard, until);
             }
             Kind::Slow | Kind::Loss | Kind::Reset => {
                 let Some(other) = self.draws.pick(&others).copied() else { return false };
                 let (delay, tail) = (self.draws.between(5, 60), self.draws.between(60, 1_500));
                 let (loss, reset) = (self.draws.between(5_000, 200_000), self.draws.between(1_000, 50_000));
-                tell!(world, "{kind:?} between h{one} and h{other}");
+                tell!(sim, "{kind:?} between h{one} and h{other}");
                 for (from, to) in [(one, other), (other, one)] {
-                    world.network.change(from, to, |way| {
+                    sim.network.change(from, to, |way| {
                         if kind == Kind::Slow {
                             (way.delay_ms, way.delay_ms_max) = (delay, tail);
                         } else if kind == Kind::Loss {
@@ -279,107 +279,107 @@ impl Faults {
                     self.undo_way(until, from, to);
                 }
                 if kind == Kind::Reset {
-                    world.network.reset(one, other);
+                    sim.network.reset(one, other);
                 }
             }
             Kind::Crash | Kind::PowerCut => {
-                tell!(world, "h{one}: {kind:?}");
-                world.crash(one, kind == Kind::PowerCut, &self.draws);
-                world.restart(one, world.now_ms + self.downtime());
+                tell!(sim, "h{one}: {kind:?}");
+                sim.crash(one, kind == Kind::PowerCut, &self.draws);
+                sim.restart(one, sim.now_ms + self.downtime());
             }
-            Kind::Restart => return self.begin_restart(world, one),
+            Kind::Restart => return self.begin_restart(sim, one),
             Kind::CutUnsynced => {
-                let led = leaders(world, &self.draws).map(|(meta, _)| meta).filter(|_| self.draws.below(2) == 0);
-                let one = led.filter(|meta| world.host(*meta).runs()).unwrap_or(one);
+                let led = leaders(sim, &self.draws).map(|(meta, _)| meta).filter(|_| self.draws.below(2) == 0);
+                let one = led.filter(|meta| sim.host(*meta).runs()).unwrap_or(one);
                 self.plots.push(Plot::Unsynced { one, until_ms: until });
             }
             Kind::Blackout => {
-                tell!(world, "all machines lose their power");
+                tell!(sim, "all machines lose their power");
                 for number in running {
-                    world.crash(number, true, &self.draws);
-                    world.restart(number, world.now_ms + self.draws.heavy(500, 3_000));
+                    sim.crash(number, true, &self.draws);
+                    sim.restart(number, sim.now_ms + self.draws.heavy(500, 3_000));
                 }
             }
             Kind::Pause => {
-                tell!(world, "h{one} is stopped for {} ms", until - world.now_ms);
-                world.host_mut(one).paused_until_ms = until;
+                tell!(sim, "h{one} is stopped for {} ms", until - sim.now_ms);
+                sim.host_mut(one).paused_until_ms = until;
             }
-            Kind::ClockJump | Kind::ClockFreeze if !self.may_mislead(world) => return false,
+            Kind::ClockJump | Kind::ClockFreeze if !self.may_mislead(sim) => return false,
             Kind::ClockJump => {
                 let by = i64::try_from(self.draws.heavy(20_000, 4 * 3_600_000)).unwrap_or(0);
                 let by = if self.draws.below(2) == 0 { by } else { -by };
-                tell!(world, "the clock of h{one} is put {by} ms wrong");
-                world.host(one).wall.ahead_ms.store(by, Ordering::SeqCst);
+                tell!(sim, "the clock of h{one} is put {by} ms wrong");
+                sim.host(one).wall.ahead_ms.store(by, Ordering::SeqCst);
                 self.undo.insert((until, Undo::Wall(one)));
             }
             Kind::ClockDrift => {
                 let ppm = i64::try_from(self.draws.between(0, 96_000)).unwrap_or(0) - 48_000;
                 // Two nodes' rates differ by 5 % at most: the contract of the port.
-                tell!(world, "the clocks of h{one} run {ppm} millionths fast");
-                world.host_mut(one).drift_ppm = ppm / 2;
+                tell!(sim, "the clocks of h{one} run {ppm} millionths fast");
+                sim.host_mut(one).drift_ppm = ppm / 2;
                 self.undo.insert((until + 10_000, Undo::Drift(one)));
             }
             Kind::ClockFreeze => {
-                tell!(world, "the clock on the wall of h{one} stands still");
-                world.host(one).wall.freeze(true);
+                tell!(sim, "the clock on the wall of h{one} stands still");
+                sim.host(one).wall.freeze(true);
                 self.undo.insert((until, Undo::Wall(one)));
             }
             Kind::SlowDisk => {
                 let by = self.draws.between(5, 120);
-                tell!(world, "the disk of h{one} takes {by} ms more");
-                world.host(one).pace.log_ms.store(by, Ordering::SeqCst);
+                tell!(sim, "the disk of h{one} takes {by} ms more");
+                sim.host(one).pace.log_ms.store(by, Ordering::SeqCst);
                 self.undo.insert((until, Undo::Disk(one)));
             }
             Kind::FullDisk => {
-                tell!(world, "the disk of h{one} is full");
-                world.host(one).disk.fill(Some(self.draws.below(20_000)));
+                tell!(sim, "the disk of h{one} is full");
+                sim.host(one).disk.fill(Some(self.draws.below(20_000)));
                 self.undo.insert((until, Undo::Disk(one)));
             }
             Kind::FailedSync => {
-                tell!(world, "a sync of h{one} fails soon");
-                world.host(one).disk.fail_one_sync(self.draws.below(20));
+                tell!(sim, "a sync of h{one} fails soon");
+                sim.host(one).disk.fail_one_sync(self.draws.below(20));
                 self.doomed.insert(one);
                 let more_ms = self.draws.between(1, 2_000);
                 self.plots.push(Plot::SyncFailed { one, more_ms, until_ms: until + 5_000 });
             }
-            Kind::Wipe | Kind::Rot => return self.harm(world, kind, one),
-            Kind::OldCopy => return self.begin_old_copy(world, one),
-            Kind::Amnesia => return self.begin_amnesia(world),
-            Kind::Fading => return self.begin_fading(world, &running),
-            Kind::Bystander => return self.begin_bystander(world, &running),
+            Kind::Wipe | Kind::Rot => return self.harm(sim, kind, one),
+            Kind::OldCopy => return self.begin_old_copy(sim, one),
+            Kind::Amnesia => return self.begin_amnesia(sim),
+            Kind::Fading => return self.begin_fading(sim, &running),
+            Kind::Bystander => return self.begin_bystander(sim, &running),
             Kind::Busy => {
                 let by = self.draws.between(20, 400);
-                tell!(world, "what h{one} does beside takes {by} ms more");
-                world.host(one).pace.bulk_ms.store(by, Ordering::SeqCst);
+                tell!(sim, "what h{one} does beside takes {by} ms more");
+                sim.host(one).pace.bulk_ms.store(by, Ordering::SeqCst);
                 self.undo.insert((until, Undo::Busy(one)));
             }
             Kind::Join => {
-                if world.hosts.len() >= self.hosts_max {
+                if sim.hosts.len() >= self.hosts_max {
                     return false;
                 }
-                world.add(0);
+                sim.add(0);
             }
             Kind::Drain => {
-                let node = node_of(world, one);
+                let node = node_of(sim, one);
                 let Some(node) = node else { return false };
-                tell!(world, "n{node} is to be drained");
+                tell!(sim, "n{node} is to be drained");
                 self.orders.push((format!("/cluster/nodes/n{node}/drain"), serde_json::json!({})));
                 let at = until + self.draws.between(2_000, 10_000);
                 self.undo.insert((at, Undo::Undrain(usize::try_from(node).unwrap_or(0))));
             }
             Kind::Remove => {
                 // Two have to be left, or there is nobody to go to; and most of them know the time.
-                if !self.may_harm(world) || self.misled() > 0 {
+                if !self.may_harm(sim) || self.misled() > 0 {
                     return false;
                 }
-                let Some(node) = node_of(world, one) else { return false };
-                tell!(world, "n{node} on h{one} is to be removed");
-                self.removing = Some(Removal { host: one, node, knew: BTreeSet::new(), next_ms: world.now_ms });
+                let Some(node) = node_of(sim, one) else { return false };
+                tell!(sim, "n{node} on h{one} is to be removed");
+                self.removing = Some(Removal { host: one, node, knew: BTreeSet::new(), next_ms: sim.now_ms });
             }
             Kind::Transfer => {
-                let Some(node) = node_of(world, one) else { return false };
+                let Some(node) = node_of(sim, one) else { return false };
                 let shard = self.draws.below(2);
-                tell!(world, "n{node} is to lead shard {shard}");
+                tell!(sim, "n{node} is to lead shard {shard}");
                 let body = serde_json::json!({"node": format!("n{node}")});
                 self.orders.push((format!("/cluster/shards/{shard}/transfer"), body));
             }
@@ -396,64 +396,64 @@ impl Faults {
         self.undo.insert((at_ms, Undo::Way(from, to)));
     }
 
-    fn cut(&mut self, world: &mut World, one: usize, other: usize, until: u64) {
+    fn cut(&mut self, sim: &mut Simulation, one: usize, other: usize, until: u64) {
         let resets = self.draws.below(3) == 0;
         for (from, to) in [(one, other), (other, one)] {
-            world.network.change(from, to, |way| way.is_cut = true);
+            sim.network.change(from, to, |way| way.is_cut = true);
             self.undo_way(until, from, to);
         }
         if resets {
-            world.network.reset(one, other);
+            sim.network.reset(one, other);
         }
     }
 
     /// Takes from a disk what was acknowledged: once in a run, and never from the first host, whose disk founds a cluster.
-    fn harm(&mut self, world: &mut World, kind: Kind, one: usize) -> bool {
-        if one == 1 || !self.may_harm(world) {
+    fn harm(&mut self, sim: &mut Simulation, kind: Kind, one: usize) -> bool {
+        if one == 1 || !self.may_harm(sim) {
             return false;
         }
-        let Some(node) = node_of(world, one).filter(|node| is_one_of_three(world, *node)) else { return false };
+        let Some(node) = node_of(sim, one).filter(|node| is_one_of_three(sim, *node)) else { return false };
         if kind == Kind::Wipe {
-            tell!(world, "h{one} comes back with an empty disk: n{node} is lost");
-            world.crash(one, true, &self.draws);
-            world.host_mut(one).disk = Arc::default();
+            tell!(sim, "h{one} comes back with an empty disk: n{node} is lost");
+            sim.crash(one, true, &self.draws);
+            sim.host_mut(one).disk = Arc::default();
         } else if kind == Kind::OldCopy {
             let Some(copy) = self.copies.remove(&one) else { return false };
-            tell!(world, "h{one} comes back with an older copy of its disk: n{node} is lost");
-            world.crash(one, true, &self.draws);
-            world.host_mut(one).disk = copy;
+            tell!(sim, "h{one} comes back with an older copy of its disk: n{node} is lost");
+            sim.crash(one, true, &self.draws);
+            sim.host_mut(one).disk = copy;
         } else {
-            world.crash(one, true, &self.draws);
+            sim.crash(one, true, &self.draws);
             let files = if self.draws.below(3) == 0 { ["snap", "wal"] } else { ["wal", "snap"] };
-            let rotten = files.iter().find_map(|prefix| world.host(one).disk.rot(prefix, &self.draws));
-            tell!(world, "h{one} comes back with a rotten disk: {rotten:?}");
+            let rotten = files.iter().find_map(|prefix| sim.host(one).disk.rot(prefix, &self.draws));
+            tell!(sim, "h{one} comes back with a rotten disk: {rotten:?}");
             if rotten.is_none() {
-                world.restart(one, world.now_ms + self.downtime());
+                sim.restart(one, sim.now_ms + self.downtime());
                 return false;
             }
         }
         self.harmed.insert(one);
-        world.restart(one, world.now_ms + self.draws.heavy(500, 3_000));
+        sim.restart(one, sim.now_ms + self.draws.heavy(500, 3_000));
         true
     }
 }
 
 /// The node that a host is.
-fn node_of(world: &World, number: usize) -> Option<u64> {
-    world.host(number).look(|handle| handle.report().node)
+fn node_of(sim: &Simulation, number: usize) -> Option<u64> {
+    sim.host(number).inspect(|handle| handle.report().node)
 }
 
 /// Returns true if most of each group that a node votes in are others, as all hosts know: after a removal two may be all there are for a while.
-fn is_one_of_three(world: &World, node: u64) -> bool {
-    let reports = world.hosts.iter().filter_map(|host| host.look(|handle| handle.report()));
+fn is_one_of_three(sim: &Simulation, node: u64) -> bool {
+    let reports = sim.hosts.iter().filter_map(|host| host.inspect(|handle| handle.report()));
     let mut groups = reports.flat_map(|report| report.groups);
     groups.all(|group| !group.voters.contains(&node) || group.voters.len() >= 3)
 }
 
 /// Hosts that lead the meta group and some shard, as the hosts themselves say.
-fn leaders(world: &World, draws: &Draws) -> Option<(usize, usize)> {
+fn leaders(sim: &Simulation, draws: &Draws) -> Option<(usize, usize)> {
     let reports: Vec<_> =
-        world.hosts.iter().filter_map(|host| host.look(|handle| (host.number, handle.report()))).collect();
+        sim.hosts.iter().filter_map(|host| host.inspect(|handle| (host.number, handle.report()))).collect();
     let host_of = |node: u64| reports.iter().find(|(_, report)| report.node == node).map(|(host, _)| *host);
     let (_, report) = draws.pick(&reports)?;
     let meta = host_of(report.meta_leader?)?;

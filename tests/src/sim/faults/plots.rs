@@ -5,11 +5,11 @@ use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex};
 
 use super::{Faults, Kind, Way, leaders};
-use crate::sim::world::World;
+use crate::sim::simulation::Simulation;
 use crate::tell;
 
 /// Within this all nodes have heard how far each had come, and keep it.
-const TOLD_MS: u64 = 4_000;
+const NOTICE_MS: u64 = 4_000;
 
 /// Time after the last call by which reservations have expired and shards have stopped writing.
 const QUIET_MS: u64 = 4_000;
@@ -51,73 +51,69 @@ pub(super) struct Trio {
 
 impl Faults {
     /// Another millisecond of everything that takes several steps.
-    pub(super) fn go_on(&mut self, world: &mut World) {
+    pub(super) fn go_on(&mut self, sim: &mut Simulation) {
         for plot in std::mem::take(&mut self.plots) {
-            if let Some(plot) = self.go_on_with(world, plot) {
+            if let Some(plot) = self.go_on_with(sim, plot) {
                 self.plots.push(plot);
             }
         }
     }
 
     /// Advances a multi-step fault by this millisecond, and returns its remaining steps.
-    fn go_on_with(&mut self, world: &mut World, plot: Plot) -> Option<Plot> {
-        let now = world.now_ms;
+    fn go_on_with(&mut self, sim: &mut Simulation, plot: Plot) -> Option<Plot> {
+        let now = sim.now_ms;
         match plot {
             Plot::Unsynced { until_ms, .. } | Plot::SyncFailed { until_ms, .. } if now >= until_ms => None,
-            Plot::Unsynced { one, .. } if world.host(one).runs() && world.host(one).disk.has_unsynced() => {
-                self.cut_power(world, one);
+            Plot::Unsynced { one, .. } if sim.host(one).runs() && sim.host(one).disk.has_unsynced() => {
+                self.cut_power(sim, one);
                 None
             }
-            Plot::SyncFailed { one, more_ms, until_ms }
-                if world.host(one).runs() && world.host(one).disk.has_lied() =>
-            {
+            Plot::SyncFailed { one, more_ms, until_ms } if sim.host(one).runs() && sim.host(one).disk.has_lied() => {
                 if more_ms > 0 {
                     return Some(Plot::SyncFailed { one, more_ms: more_ms - 1, until_ms });
                 }
-                self.cut_power(world, one);
+                self.cut_power(sim, one);
                 None
             }
-            Plot::Restart { one, start, .. } if !world.host(one).runs() || world.host(one).starts != start => None,
+            Plot::Restart { one, start, .. } if !sim.host(one).runs() || sim.host(one).starts != start => None,
             Plot::Restart { one, ref has_ended, until_ms, .. }
                 if now >= until_ms || has_ended.lock().expect("no holder panics").is_some() =>
             {
-                self.start_again(world, one);
+                self.start_again(sim, one);
                 None
             }
-            Plot::Amnesia { forgets, at_ms, .. } if now == at_ms => {
-                self.harm(world, Kind::Rot, forgets).then_some(plot)
-            }
-            Plot::Amnesia { behind, forgets, knows, at_ms } if now > at_ms && world.host(forgets).runs() => {
+            Plot::Amnesia { forgets, at_ms, .. } if now == at_ms => self.harm(sim, Kind::Rot, forgets).then_some(plot),
+            Plot::Amnesia { behind, forgets, knows, at_ms } if now > at_ms && sim.host(forgets).runs() => {
                 let until = now + self.draws.between(2_000, 9_000);
                 for (from, to) in [(behind, forgets), (forgets, behind)] {
-                    world.network.change(from, to, |way| *way = Way::FINE);
+                    sim.network.change(from, to, |way| *way = Way::FINE);
                 }
-                tell!(world, "h{behind} and h{forgets} hear each other, and h{knows} neither");
-                [behind, forgets].into_iter().for_each(|other| self.cut(world, knows, other, until));
+                tell!(sim, "h{behind} and h{forgets} hear each other, and h{knows} neither");
+                [behind, forgets].into_iter().for_each(|other| self.cut(sim, knows, other, until));
                 None
             }
             Plot::OldCopy { one, at_ms } if now >= at_ms => {
-                self.harm(world, Kind::OldCopy, one);
+                self.harm(sim, Kind::OldCopy, one);
                 None
             }
             Plot::Fading { one, at_ms } if now >= at_ms => {
-                tell!(world, "h{one} is cut off from all others");
+                tell!(sim, "h{one} is cut off from all others");
                 let until = now + self.draws.between(2_500, 7_000);
-                let others = (1..=world.hosts.len()).filter(|other| *other != one);
-                others.for_each(|other| self.cut(world, one, other, until));
+                let others = (1..=sim.hosts.len()).filter(|other| *other != one);
+                others.for_each(|other| self.cut(sim, one, other, until));
                 None
             }
             Plot::Parted { trio, at_ms } if now >= at_ms => {
                 let Trio { leads, other, bystander } = trio;
-                tell!(world, "h{leads} and h{other} are cut off from each other; h{bystander} hears both");
+                tell!(sim, "h{leads} and h{other} are cut off from each other; h{bystander} hears both");
                 let more = self.draws.between(2, 8);
                 let until = now + (more + 2) * KILLED_AGAIN_MS.1;
-                self.cut(world, leads, other, until);
+                self.cut(sim, leads, other, until);
                 // The leader is the last to hear that another was elected.
                 for (from, to, delay) in
                     [(leads, bystander, self.draws.between(1, 30)), (bystander, leads, self.draws.between(15, 80))]
                 {
-                    world.network.change(from, to, |way| (way.delay_ms, way.delay_ms_max) = (delay, delay));
+                    sim.network.change(from, to, |way| (way.delay_ms, way.delay_ms_max) = (delay, delay));
                     self.undo_way(until, from, to);
                 }
                 // Until who is cut off from the first does not count on it any more.
@@ -125,10 +121,10 @@ impl Faults {
             }
             Plot::Bystander { trio, at_ms, more } if now >= at_ms => {
                 let bystander = trio.bystander;
-                if world.host(bystander).runs() {
-                    tell!(world, "h{bystander} is killed and back at once");
-                    world.crash(bystander, false, &self.draws);
-                    world.restart(bystander, now + self.draws.between(2, 20));
+                if sim.host(bystander).runs() {
+                    tell!(sim, "h{bystander} is killed and back at once");
+                    sim.crash(bystander, false, &self.draws);
+                    sim.restart(bystander, now + self.draws.between(2, 20));
                 }
                 let at_ms = now + self.draws.between(KILLED_AGAIN_MS.0, KILLED_AGAIN_MS.1);
                 (more > 0).then(|| Plot::Bystander { trio, at_ms, more: more - 1 })
@@ -145,60 +141,60 @@ impl Faults {
     }
 
     /// A node hands over what it leads, keeps snapshots and closes its log, as it does when it is told to end.
-    pub(super) fn begin_restart(&mut self, world: &mut World, one: usize) -> bool {
-        let host = world.host(one);
+    pub(super) fn begin_restart(&mut self, sim: &mut Simulation, one: usize) -> bool {
+        let host = sim.host(one);
         let ends = |handle: proffer_cluster::Handle| async move {
             handle.step_down().await;
             handle.shutdown().await;
         };
         let Some(has_ended) = host.ask(ends) else { return false };
-        tell!(world, "h{one} is told to end");
-        let until_ms = world.now_ms + ENDED_MS_MAX;
+        tell!(sim, "h{one} is told to end");
+        let until_ms = sim.now_ms + ENDED_MS_MAX;
         self.plots.push(Plot::Restart { one, start: host.starts, has_ended, until_ms });
         true
     }
 
     /// Nodes that are ending have had time enough.
-    pub(super) fn end_restarts(&mut self, world: &mut World) {
+    pub(super) fn end_restarts(&mut self, sim: &mut Simulation) {
         let is_restart = |plot: &mut Plot| matches!(plot, Plot::Restart { .. });
         let restarts: Vec<Plot> = self.plots.extract_if(.., is_restart).collect();
         for plot in restarts {
             if let Plot::Restart { one, start, .. } = plot
-                && world.host(one).runs()
-                && world.host(one).starts == start
+                && sim.host(one).runs()
+                && sim.host(one).starts == start
             {
-                self.start_again(world, one);
+                self.start_again(sim, one);
             }
         }
     }
 
-    fn start_again(&mut self, world: &mut World, one: usize) {
-        tell!(world, "h{one} has ended");
-        world.crash(one, false, &self.draws);
-        world.restart(one, world.now_ms + self.downtime());
+    fn start_again(&mut self, sim: &mut Simulation, one: usize) {
+        tell!(sim, "h{one} has ended");
+        sim.crash(one, false, &self.draws);
+        sim.restart(one, sim.now_ms + self.downtime());
     }
 
     /// Cuts off the first of three hosts that hold a group's replicas from the other two. For nodes that have no other groups, these hosts are all
     /// that is left of the cluster.
-    pub(super) fn begin_amnesia(&mut self, world: &mut World) -> bool {
-        let Some(mut three) = self.three_of_a_group(world) else { return false };
+    pub(super) fn begin_amnesia(&mut self, sim: &mut Simulation) -> bool {
+        let Some(mut three) = self.three_of_a_group(sim) else { return false };
         self.draws.shuffle(&mut three);
         let [behind, forgets, knows] = three;
-        if forgets == 1 || !self.may_harm(world) {
+        if forgets == 1 || !self.may_harm(sim) {
             return false;
         }
-        tell!(world, "h{behind} is cut off from h{forgets} and h{knows}");
-        let until = self.later(world);
-        [forgets, knows].into_iter().for_each(|other| self.cut(world, behind, other, until));
-        let at_ms = world.now_ms + self.draws.between(300, 1_500);
+        tell!(sim, "h{behind} is cut off from h{forgets} and h{knows}");
+        let until = self.later(sim);
+        [forgets, knows].into_iter().for_each(|other| self.cut(sim, behind, other, until));
+        let at_ms = sim.now_ms + self.draws.between(300, 1_500);
         self.plots.push(Plot::Amnesia { behind, forgets, knows, at_ms });
         true
     }
 
     /// The hosts of some shard that has just three voters.
-    fn three_of_a_group(&self, world: &World) -> Option<[usize; 3]> {
+    fn three_of_a_group(&self, sim: &Simulation) -> Option<[usize; 3]> {
         let reports: Vec<_> =
-            world.hosts.iter().filter_map(|host| host.look(|handle| (host.number, handle.report()))).collect();
+            sim.hosts.iter().filter_map(|host| host.inspect(|handle| (host.number, handle.report()))).collect();
         let hosts: BTreeMap<u64, usize> = reports.iter().map(|(host, report)| (report.node, *host)).collect();
         let (_, report) = self.draws.pick(&reports)?;
         let threes: Vec<[usize; 3]> = report
@@ -216,33 +212,33 @@ impl Faults {
     /// A disk is copied; another time everything else is mended for a while, in which the disk is put back to that copy. While others cannot say how
     /// far its node had come, nobody can tell an older copy from a disk that is merely behind: where an operator puts one back, nothing else goes
     /// wrong (docs/operations/storage.md).
-    pub(super) fn begin_old_copy(&mut self, world: &mut World, one: usize) -> bool {
+    pub(super) fn begin_old_copy(&mut self, sim: &mut Simulation, one: usize) -> bool {
         if let Entry::Vacant(place) = self.copies.entry(one) {
-            place.insert(Arc::new(world.host(one).disk.copy()));
+            place.insert(Arc::new(sim.host(one).disk.copy()));
             return false;
         }
-        if one == 1 || !self.may_harm(world) {
+        if one == 1 || !self.may_harm(sim) {
             return false;
         }
-        tell!(world, "an operator is about to put back h{one}'s disk");
-        self.mend(world);
+        tell!(sim, "an operator is about to put back h{one}'s disk");
+        self.mend(sim);
         self.plots.clear();
-        self.plots.push(Plot::OldCopy { one, at_ms: world.now_ms + TOLD_MS });
-        self.next_ms = world.now_ms + 2 * TOLD_MS;
+        self.plots.push(Plot::OldCopy { one, at_ms: sim.now_ms + NOTICE_MS });
+        self.next_ms = sim.now_ms + 2 * NOTICE_MS;
         true
     }
 
     /// Everything that comes to a host, or from it, is late; soon nothing does. Not the catalogue's leader, if there is another: it is who the others
     /// are late to hear.
-    pub(super) fn begin_fading(&mut self, world: &mut World, running: &[usize]) -> bool {
-        let leads = leaders(world, &self.draws).map(|(meta, _)| meta);
+    pub(super) fn begin_fading(&mut self, sim: &mut Simulation, running: &[usize]) -> bool {
+        let leads = leaders(sim, &self.draws).map(|(meta, _)| meta);
         let others: Vec<usize> = running.iter().copied().filter(|one| Some(*one) != leads).collect();
         let Some(one) = self.draws.pick(&others).copied() else { return false };
-        tell!(world, "all links of h{one} become slow");
-        let (delay, at_ms) = (self.draws.between(150, 295), world.now_ms + self.draws.between(300, 1_500));
-        for other in (1..=world.hosts.len()).filter(|other| *other != one) {
+        tell!(sim, "all links of h{one} become slow");
+        let (delay, at_ms) = (self.draws.between(150, 295), sim.now_ms + self.draws.between(300, 1_500));
+        for other in (1..=sim.hosts.len()).filter(|other| *other != one) {
             for (from, to) in [(one, other), (other, one)] {
-                world.network.change(from, to, |way| (way.delay_ms, way.delay_ms_max) = (delay, delay));
+                sim.network.change(from, to, |way| (way.delay_ms, way.delay_ms_max) = (delay, delay));
                 self.undo_way(at_ms, from, to);
             }
         }
@@ -251,18 +247,17 @@ impl Faults {
     }
 
     /// A leader and another do not hear each other now and then; who hears both is killed then.
-    pub(super) fn begin_bystander(&mut self, world: &mut World, running: &[usize]) -> bool {
+    pub(super) fn begin_bystander(&mut self, sim: &mut Simulation, running: &[usize]) -> bool {
         // Two of these at once leave nobody in the lead.
         if self.plots.iter().any(|plot| matches!(plot, Plot::Parted { .. } | Plot::Bystander { .. })) {
             return false;
         }
-        let leads =
-            leaders(world, &self.draws).map(|(meta, shard)| if self.draws.below(2) == 0 { meta } else { shard });
+        let leads = leaders(sim, &self.draws).map(|(meta, shard)| if self.draws.below(2) == 0 { meta } else { shard });
         let Some(leads) = leads.or_else(|| self.draws.pick(running).copied()) else { return false };
         let mut others: Vec<usize> = running.iter().copied().filter(|other| *other != leads).collect();
         self.draws.shuffle(&mut others);
         let &[other, bystander, ..] = others.as_slice() else { return false };
-        let mut at_ms = world.now_ms;
+        let mut at_ms = sim.now_ms;
         if self.draws.below(4) > 0 {
             // Who is cut off while nothing is written misses nothing, and may lead.
             at_ms += QUIET_MS;
@@ -272,9 +267,9 @@ impl Faults {
         true
     }
 
-    fn cut_power(&mut self, world: &mut World, one: usize) {
-        tell!(world, "h{one} loses its power, just now");
-        world.crash(one, true, &self.draws);
-        world.restart(one, world.now_ms + self.downtime());
+    fn cut_power(&mut self, sim: &mut Simulation, one: usize) {
+        tell!(sim, "h{one} loses its power, just now");
+        sim.crash(one, true, &self.draws);
+        sim.restart(one, sim.now_ms + self.downtime());
     }
 }

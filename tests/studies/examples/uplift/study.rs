@@ -40,7 +40,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    fn look(&mut self, effect: Effect, truth: f64) {
+    fn record(&mut self, effect: Effect, truth: f64) {
         self.intervals += 1;
         self.holding += u32::from(effect.interval.lower <= truth && truth <= effect.interval.upper);
         self.width += effect.interval.upper - effect.interval.lower;
@@ -142,10 +142,10 @@ fn cover(month: &Month) -> [Coverage; 3] {
                 continue;
             }
             for (learner, coverage) in Learner::ALL.iter().zip(&mut coverage[1..]) {
-                coverage.look(surfaces.effect(*learner, cohorts), of_stratum.0 / of_stratum.1);
+                coverage.record(surfaces.effect(*learner, cohorts), of_stratum.0 / of_stratum.1);
             }
         }
-        coverage[0].look(surfaces.overall(), sum / count);
+        coverage[0].record(surfaces.overall(), sum / count);
     }
     coverage
 }

@@ -12,4 +12,4 @@ mod synthetic;
 pub use judge::{Estimate, Judgement, Matched, judge, replay};
 pub use learner::{Chances, Learner};
 pub use log::{ITEMS, Log, POSITIONS, Row};
-pub use synthetic::{Power, World, power};
+pub use synthetic::{ClickRates, Power, power};

@@ -9,11 +9,11 @@ use super::log::{ITEMS, Log, POSITIONS, Row};
 
 /// The click rate of each item at each position.
 #[derive(Clone, Debug, PartialEq)]
-pub struct World {
+pub struct ClickRates {
     rates: Chances,
 }
 
-impl World {
+impl ClickRates {
     /// Items whose rates are on average `mean`, the best `spread` times as often clicked as the worst, evenly on a logarithmic scale; the second
     /// position earns nine tenths of the first, the third eight. Which item is how good follows from `seed`.
     pub fn new(mean: f64, spread: f64, seed: u64) -> Self {
@@ -26,7 +26,7 @@ impl World {
         }
         let factors: [f64; POSITIONS] = std::array::from_fn(|position| 1.0 - position as f64 / 10.0);
         let scale = mean / (appeal.iter().sum::<f64>() / ITEMS as f64 * factors.iter().sum::<f64>() / POSITIONS as f64);
-        World { rates: factors.map(|factor| appeal.map(|appeal| (appeal * factor * scale).min(1.0))) }
+        ClickRates { rates: factors.map(|factor| appeal.map(|appeal| (appeal * factor * scale).min(1.0))) }
     }
 
     /// So many impressions of items drawn evenly.
@@ -55,10 +55,10 @@ pub struct Power {
 }
 
 /// Judges a policy on `logs` logs of so many rows.
-pub fn power(world: &World, learner: Learner, rows: usize, logs: u64, renewed: usize) -> Power {
+pub fn power(click_rates: &ClickRates, learner: Learner, rows: usize, logs: u64, renewed: usize) -> Power {
     let mut sum = Power { truth: 0.0, estimated: 0.0, covered: 0.0, shown: 0.0 };
     for seed in 0..logs {
-        let judged = judge(&world.log(rows, seed), learner, renewed, seed, Some(&world.rates));
+        let judged = judge(&click_rates.log(rows, seed), learner, renewed, seed, Some(&click_rates.rates));
         let truth = judged.truth.expect("it was given");
         let interval = judged.weighted.interval;
         sum.truth += truth;
@@ -81,22 +81,23 @@ mod tests {
 
     #[test]
     fn rates_are_spread_around_their_mean_and_logs_follow_them() {
-        let world = World::new(0.05, 20.0, 1);
-        let mean = world.rates.iter().flatten().sum::<f64>() / (ITEMS * POSITIONS) as f64;
-        let (least, most) = world.rates[0].iter().fold((1.0_f64, 0.0_f64), |(l, m), rate| (l.min(*rate), m.max(*rate)));
+        let click_rates = ClickRates::new(0.05, 20.0, 1);
+        let mean = click_rates.rates.iter().flatten().sum::<f64>() / (ITEMS * POSITIONS) as f64;
+        let (least, most) =
+            click_rates.rates[0].iter().fold((1.0_f64, 0.0_f64), |(l, m), rate| (l.min(*rate), m.max(*rate)));
         assert!((mean - 0.05).abs() < 1e-12 && (most / least - 20.0).abs() < 1e-9);
         // Standard error 0.0007.
-        let rate = world.log(100_000, 2).rate();
+        let rate = click_rates.log(100_000, 2).rate();
         assert!((rate - 0.05).abs() < 0.003, "{rate}");
-        assert_eq!(world.log(50, 2), world.log(50, 2));
-        assert_ne!(world.log(50, 2), world.log(50, 3));
+        assert_eq!(click_rates.log(50, 2), click_rates.log(50, 2));
+        assert_ne!(click_rates.log(50, 2), click_rates.log(50, 3));
     }
 
     #[test]
     fn where_there_is_much_to_gain_both_learners_gain_it_and_the_estimates_cover_it() {
-        let world = World::new(0.05, 20.0, 1);
+        let click_rates = ClickRates::new(0.05, 20.0, 1);
         for learner in [Learner::Propensity, Learner::Thompson { draws: 40 }] {
-            let power = power(&world, learner, 6_000, 30, 500);
+            let power = power(&click_rates, learner, 6_000, 30, 500);
             assert!(power.truth > 1.5 * 0.05, "{learner:?}: {power:?}");
             assert!(power.covered >= 0.8, "{learner:?}: {power:?}");
             assert!((power.estimated / power.truth - 1.0).abs() < 0.15, "{learner:?}: {power:?}");
@@ -105,8 +106,8 @@ mod tests {
 
     #[test]
     fn where_there_is_nothing_to_gain_none_is_shown() {
-        let world = World::new(0.05, 1.0, 1);
-        let power = power(&world, Learner::Propensity, 6_000, 60, 500);
+        let click_rates = ClickRates::new(0.05, 1.0, 1);
+        let power = power(&click_rates, Learner::Propensity, 6_000, 60, 500);
         assert!(power.shown <= 0.1, "{power:?}");
     }
 }

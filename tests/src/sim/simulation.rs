@@ -14,7 +14,7 @@ use super::trace::Trace;
 const FULL_MS: u64 = 500;
 
 /// The simulation: the hosts, the network between them, and time, which advances one millisecond at a time.
-pub struct World {
+pub struct Simulation {
     /// Milliseconds since the beginning.
     pub now_ms: u64,
     /// All machines, the first one first.
@@ -44,13 +44,13 @@ fn drawn_sizes(draws: &Draws) -> LogSizes {
 /// Says something in the story of a run.
 #[macro_export]
 macro_rules! tell {
-    ($world:expr, $($what:tt)*) => { $world.trace.tell(format_args!($($what)*)) };
+    ($sim:expr, $($what:tt)*) => { $sim.trace.tell(format_args!($($what)*)) };
 }
 
-impl World {
+impl Simulation {
     /// Nothing yet; all nodes will have this timing profile.
     pub fn new(seed: u64, timing: Timing, trace: Trace) -> Self {
-        World {
+        Simulation {
             now_ms: 0,
             hosts: Vec::new(),
             network: SimNetwork::new(seed, trace.clone()),
