@@ -226,7 +226,9 @@ pub const COMPARISONS_MAX: usize = 20;
 // The work budget (expr/meter.rs).
 
 /// Steps of one test for one offer while compiling. A test that needs more is left to decisions and their budget.
-pub const SETTLE_STEPS_MAX: u32 = 20_000;
+pub const CELL_STEPS_MAX: u32 = 20_000;
+/// Steps that all tests of one compile may take, for each cell of the quota `compiledCells`. The rest is left to decisions, too.
+pub const COMPILE_STEPS_PER_CELL: u64 = 20;
 /// An explanation may take this many budgets of a decision.
 pub const EXPLANATION_BUDGETS: u32 = 20;
 /// Steps that the filters of all metrics may take for the properties of one event.

@@ -124,6 +124,7 @@ fn create<T: Authored>(
     let (body, new_category) = check::<T>(tenant, None, members, stamp.actor)?;
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
+    tenant.check_cells(T::KIND)?;
     if table.len() >= T::ROWS_MAX {
         return Err(Refusal::conflict(format!("a tenant has at most {} of this kind", T::ROWS_MAX)));
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::command::EntityKind;
+use crate::catalog::compile_cost::{FlowCost, is_offer_name};
 use crate::catalog::table::TableKey;
 use crate::catalog::validate::condition::Kind;
 use crate::keys::{
@@ -100,6 +101,9 @@ pub(crate) struct Index {
     pub(crate) tags: BTreeMap<String, usize>,
     /// Rules with a scope that is no offer and no creative.
     pub(crate) wide_rules: BTreeSet<RuleKey>,
+    /// Those of them that read a field of the offer.
+    pub(crate) offer_rules: BTreeSet<RuleKey>,
+    pub(crate) flows: FlowCost,
     pub(crate) worths: Worths,
     /// Mandatory offers that are not archived.
     pub(crate) mandatory: BTreeSet<OfferKey>,
@@ -114,6 +118,8 @@ pub(crate) struct Index {
     field_kinds: BTreeMap<(String, Kind), usize>,
     /// Names that rules and formulas read, with the number of rules and categories that do.
     reads: BTreeMap<String, usize>,
+    /// Those of them that can differ from offer to offer.
+    fields_read: BTreeMap<String, usize>,
 }
 
 impl Index {
@@ -186,6 +192,8 @@ impl Index {
 
     /// Replaces the names that one rule or category reads.
     pub(crate) fn reread(&mut self, before: &BTreeSet<String>, after: BTreeSet<String>) {
+        remove(&mut self.fields_read, before);
+        add(&mut self.fields_read, after.iter().filter(|name| is_offer_name(name)).cloned());
         remove(&mut self.reads, before);
         add(&mut self.reads, after);
     }
@@ -198,6 +206,16 @@ impl Index {
     /// Returns the number of distinct names that would be read if `names` were read too.
     pub(crate) fn reads_with(&self, names: &BTreeSet<String>) -> usize {
         self.reads.len() + names.iter().filter(|name| !self.reads.contains_key(*name)).count()
+    }
+
+    /// Returns the number of offer fields that rules and formulas read.
+    pub(crate) fn field_count(&self) -> usize {
+        self.fields_read.len()
+    }
+
+    /// Returns the number of offer fields among `names` that nothing reads yet.
+    pub(crate) fn new_fields(&self, names: &BTreeSet<String>) -> usize {
+        names.iter().filter(|name| is_offer_name(name) && !self.fields_read.contains_key(*name)).count()
     }
 
     /// Replaces the custom fields of one category.

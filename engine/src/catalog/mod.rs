@@ -10,13 +10,14 @@
 //! Map: `command` and `refusal` are the protocol; `tenant` is the state and what can be looked up in it, `api_key` who is let in, `table` one kind
 //! (`by_key` its rows), `index` the reverse references; `apply`, `delete`, `publish`, `tenancy` the transitions; `entity` what the kinds
 //! differ in; `validate` the rules; `caps`, `outcomes` derived lists; `rows` what a row must be, `reference` those that all customers share; `list` what
-//! reads answer; `history` the way back to what it was, `trail` who changed what; `stored` the bytes.
+//! reads answer; `history` the way back to what it was, `trail` who changed what; `stored` the bytes; `quotas` and `compile_cost` the limits.
 
 mod api_key;
 mod apply;
 mod by_key;
 pub mod caps;
 pub mod command;
+mod compile_cost;
 mod delete;
 mod entity;
 mod history;

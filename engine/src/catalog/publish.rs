@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::catalog::apply::{Stamp, not_found};
 use crate::catalog::command::EntityKind;
+use crate::catalog::compile_cost::{CostError, FlowCost};
 use crate::catalog::entity::{Authored, shown};
 use crate::catalog::index::Thing;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
@@ -57,25 +58,16 @@ pub(crate) fn roll_back(
 fn check_for(tenant: &TenantCatalog, flow: FlowKey, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let config = check(tenant, draft, faults)?;
     faults.within("nodes", |faults| {
-        check_sum(tenant, flow, &config, faults);
-        if check_ways(tenant, flow, &config, faults) {
+        if check_calls(tenant, flow, &config, faults) && check_cost(tenant, flow, &config, faults) {
             check_plans(tenant, flow, &config, faults);
         }
+        check_sum(tenant, flow, &config, faults);
     });
     Some(config)
 }
 
-/// The ways through a flow, and through those that call it, with this as the version in force. Whether all can be gone.
-fn check_ways(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
-    let flows = InForce::with(tenant, flow, config);
-    if let Err(error) = flows.check_calls(flow) {
-        // Calls of what does not exist are told where they stand.
-        let is_told = matches!(&error, UnrollError::Unknown(key) if tenant.flow_by_key(key).is_none());
-        if !is_told {
-            faults.add(said(&error));
-        }
-        return false;
-    }
+/// Checks the calls of a flow, and of those that call it, with this as the version in force. Returns true if all are sound.
+fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
     // Those that call it directly, and those that call them.
     let mut callers = vec![flow];
     let mut looked_at = 0;
@@ -88,18 +80,38 @@ fn check_ways(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
             }
         }
     }
-    let before = faults.count();
-    for caller in callers {
-        if let Err(error) = flows.check_calls(caller).and_then(|()| flows.check_size(caller)) {
-            let of = tenant.flows.get(caller).filter(|_| caller != flow);
-            let whose = of.map(|row| format!("of the flow {:?}, which calls this one: ", row.body.key));
-            faults.add(format!("{}{}", whose.unwrap_or_default(), said(&error)));
-        }
+    let Err((caller, error)) = InForce::with(tenant, flow, config).check_calls(&callers) else { return true };
+    // A call of a flow that does not exist is reported at its node.
+    if !matches!(&error, UnrollError::Unknown(key) if tenant.flow_by_key(key).is_none()) {
+        faults.add(blame(tenant, flow, caller, &error));
     }
-    faults.count() == before
+    false
 }
 
-fn said(error: &UnrollError) -> String {
+/// Checks the ways through all flows, and what compiling them costs. Flows that cost no more than now always pass.
+/// Returns true if they can be unrolled within `flowBytes`.
+fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
+    let quota = tenant.quotas().flow_bytes;
+    let cost = FlowCost::of(tenant, InForce::with(tenant, flow, config), quota.max(tenant.index.flows.bytes));
+    match &cost {
+        Ok(cost) => tenant.check_growth(tenant.cells_with(cost, 0), faults),
+        Err(CostError::Unroll(caller, error)) => faults.add(blame(tenant, flow, *caller, error)),
+        Err(CostError::TooLarge) => faults.add(format!(
+            "the flows in force would exceed the quota flowBytes of {quota}: \
+             use fewer branches, calls or regex conditions, delete a flow, or ask an operator to raise it"
+        )),
+    }
+    cost.is_ok()
+}
+
+/// Describes an error in `caller`, which is the published `flow` or calls it.
+fn blame(tenant: &TenantCatalog, flow: FlowKey, caller: FlowKey, error: &UnrollError) -> String {
+    let other = tenant.flows.get(caller).filter(|_| caller != flow);
+    let whose = other.map(|row| format!("of the flow {:?}, which calls this one: ", row.body.key));
+    format!("{}{}", whose.unwrap_or_default(), describe(error))
+}
+
+fn describe(error: &UnrollError) -> String {
     match error {
         UnrollError::Cycle(keys) => format!("flows call each other: {}", keys.join(" -> ")),
         UnrollError::Deep(keys) => {
@@ -183,7 +195,10 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
     };
     let (mut plans, mut known) = (0, Vec::<(Scoring<'_>, Option<&Objectives>)>::new());
     for row in tenant.flows.iter().filter(|row| flows.config(row.key).is_some()) {
-        let counted = flows.visit_ways(row.key, |way| {
+        let counted = flows.visit_unrollings(row.key, |way| {
+            if way.open.is_some() {
+                return;
+            }
             let (mut score, mut objectives) = (Scoring::Default, None);
             for step in &way.steps {
                 if let Node::Score(config) = step.node {
@@ -276,6 +291,7 @@ fn append(
     let version = FlowVersion { number, published_at: stamp.at, config, source };
     tenant.index.bytes = tenant.index.bytes + claims(&version) + claims(&body) - claims(&row.body);
     tenant.flow_versions.entry(row.key).or_default().push(Arc::new(version));
+    tenant.recount_flows();
     tenant.index.repoint(Thing::new(EntityKind::Flow, row.key), &before, &after);
     body.status = Status::Active;
     let name = body.name.clone();

@@ -14,6 +14,8 @@ use crate::model::quotas::{Quotas, TableUse};
 use crate::time::DAY_MS;
 use crate::value::Value;
 
+const FEWER_CELLS: &str = "delete offers or tests of offers, or ask an operator to raise it";
+
 impl TenantCatalog {
     /// Returns the tenant's quotas.
     pub fn quotas(&self) -> &Quotas {
@@ -30,6 +32,8 @@ impl TenantCatalog {
         let fixed = |table, used: usize, limit: usize| TableUse { table, used: used as u64, limit: limit as u64 };
         let mut all = vec![
             TableUse { table: "catalogBytes", used: self.bytes(), limit: self.quotas().catalog_bytes },
+            TableUse { table: "flowBytes", used: self.index.flows.bytes, limit: self.quotas().flow_bytes },
+            TableUse { table: "compiledCells", used: self.compiled_cells(), limit: self.quotas().compiled_cells },
             TableUse { table: "tags", used: self.index.tags.len() as u64, limit: self.quotas().tags },
             fixed("referenceBytes", self.reference.values().map(ReferenceTable::bytes).sum(), REFERENCE_BYTES_MAX),
             fixed("api-keys", self.api_keys().count(), API_KEYS_MAX),
@@ -54,6 +58,29 @@ impl TenantCatalog {
             return Ok(());
         }
         Err(Refusal::conflict("the quota catalogBytes is used up: delete entities, or ask an operator to raise it"))
+    }
+
+    /// Refuses a new entity of a kind that adds cells, if `compiledCells` is used up.
+    pub(super) fn check_cells(&self, kind: EntityKind) -> Result<(), Refusal> {
+        use EntityKind::{Collection, Creative, Guardrail, Offer, Rule};
+        let adds_cells = matches!(kind, Offer | Creative | Rule | Guardrail | Collection);
+        if adds_cells && self.compiled_cells() >= self.quotas().compiled_cells {
+            return Err(Refusal::conflict(format!("the quota compiledCells is used up: {FEWER_CELLS}")));
+        }
+        Ok(())
+    }
+
+    /// Adds a fault if so many more columns would exceed `compiledCells`.
+    pub(super) fn check_columns(&self, more: usize, faults: &mut Faults) {
+        self.check_growth(self.cells_with(&self.index.flows, more), faults);
+    }
+
+    /// Adds a fault if `cells` are more than now, and more than `compiledCells` allows.
+    pub(super) fn check_growth(&self, cells: u64, faults: &mut Faults) {
+        let quota = self.quotas().compiled_cells;
+        if cells > quota.max(self.compiled_cells()) {
+            faults.add(format!("needs {cells} compiled cells, and the quota compiledCells is {quota}: {FEWER_CELLS}"));
+        }
     }
 
     /// Applies a merge patch to the quotas. Null restores a default.

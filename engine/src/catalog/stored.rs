@@ -449,6 +449,7 @@ pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     reindex::<Guardrail>(tenant);
     reindex::<BehavioralMetric>(tenant);
     reindex::<AlgorithmModel>(tenant);
+    tenant.recount_flows();
 }
 
 fn reindex<T: Authored>(tenant: &mut TenantCatalog) {

@@ -22,8 +22,8 @@ pub(crate) struct InForce<'a> {
 pub(crate) struct Step<'a> {
     /// The flow it is written in.
     pub(crate) flow: FlowKey,
-    /// Its place among all nodes of that flow.
-    pub(crate) place: u16,
+    /// Its id in that flow.
+    pub(crate) id: &'a str,
     /// The node that the step executes.
     pub(crate) node: &'a Node,
 }
@@ -81,11 +81,10 @@ impl<'a> InForce<'a> {
         self.tenant.flows().get(flow).map(|row| row.body.key.clone()).unwrap_or_default()
     }
 
-    /// Finds cycles and calls that go too deep, from `flow` on. O(calls).
-    pub(crate) fn check_calls(&self, flow: FlowKey) -> Result<(), UnrollError> {
-        let mut path = vec![flow];
+    /// Finds cycles and calls that go too deep below any of `flows`, and returns the first flow that has one. O(calls).
+    pub(crate) fn check_calls(&self, flows: &[FlowKey]) -> Result<(), (FlowKey, UnrollError)> {
         let mut fine = std::collections::BTreeMap::new();
-        self.check_below(&mut path, &mut fine)
+        flows.iter().try_for_each(|flow| self.check_below(&mut vec![*flow], &mut fine).map_err(|error| (*flow, error)))
     }
 
     /// `fine` has how deep each flow was when everything below it was looked at.
@@ -134,19 +133,19 @@ impl<'a> InForce<'a> {
         Ok(Unrolled { steps: phases.into_iter().flatten().collect(), called, open })
     }
 
-    /// Checks that all ways through `flow` are few and short enough.
-    pub(crate) fn check_size(&self, flow: FlowKey) -> Result<(), UnrollError> {
-        self.visit_ways(flow, |_| {})
-    }
-
-    /// Visits all ways through `flow`, whose calls were checked; fails at the first that is too long, and when they are too many.
-    pub(crate) fn visit_ways(&self, flow: FlowKey, mut visit: impl FnMut(&Unrolled<'a>)) -> Result<(), UnrollError> {
+    /// Visits all ways through `flow`, and each point where they part. The flow's calls were checked.
+    /// Fails at the first way that is too long, and when they are too many.
+    pub(crate) fn visit_unrollings(
+        &self,
+        flow: FlowKey,
+        mut visit: impl FnMut(&Unrolled<'a>),
+    ) -> Result<(), UnrollError> {
         let (mut open, mut ways) = (vec![Vec::new()], 0);
         while let Some(choices) = open.pop() {
             let unrolled = self.unroll(flow, &choices)?;
+            visit(&unrolled);
             let Some(conditional) = unrolled.open else {
                 ways += 1;
-                visit(&unrolled);
                 continue;
             };
             open.extend((0..=conditional.branches.len()).map(|choice| [&choices[..], &[choice]].concat()));
@@ -175,24 +174,18 @@ impl<'a> Unrolling<'a, '_> {
             return Err(UnrollError::Deep(vec![self.flows.key_of(flow)]));
         }
         self.depth += 1;
-        self.take(flow, config, &config.nodes, phase)?;
+        self.take(flow, &config.nodes, phase)?;
         self.depth -= 1;
         Ok(())
     }
 
-    fn take(
-        &mut self,
-        flow: FlowKey,
-        config: &FlowConfig,
-        nodes: &'a [FlowNode],
-        phase: u8,
-    ) -> Result<(), UnrollError> {
+    fn take(&mut self, flow: FlowKey, nodes: &'a [FlowNode], phase: u8) -> Result<(), UnrollError> {
         let mut nodes: Vec<&FlowNode> = nodes.iter().filter(|node| node.phase >= phase).collect();
         nodes.sort_by_key(|node| (node.phase, node.position));
         for node in nodes {
             match &node.node {
                 Node::Conditional(conditional) => match self.choices.next() {
-                    Some(choice) => self.take(flow, config, conditional.nodes_of(*choice), phase)?,
+                    Some(choice) => self.take(flow, conditional.nodes_of(*choice), phase)?,
                     None => self.open = self.open.or(Some(conditional)),
                 },
                 Node::CallFlow(call) => {
@@ -218,7 +211,7 @@ impl<'a> Unrolling<'a, '_> {
                 | Node::Optimize(_)
                 | Node::ScoreByExpression(_)
                 | Node::Response(_) => {
-                    let step = Step { flow, place: config.place_of(&node.id), node: &node.node };
+                    let step = Step { flow, id: &node.id, node: &node.node };
                     self.phases[usize::from(node.phase.clamp(1, 3)) - 1].push(step);
                     if self.phases.iter().map(Vec::len).sum::<usize>() > limits::FLOW_STEPS_MAX {
                         return Err(UnrollError::Long);

@@ -160,7 +160,8 @@ impl Probe<'_, '_, '_> {
             return Comparison { test, ..self.condition((name, condition)) };
         }
         let actual = self.value(&name);
-        let result = authored.pattern().ok().map(|pattern| self.at.world.meter.matches(&pattern, &actual));
+        let pattern = self.at.shared.parts.patterns.get(&authored.pattern_text());
+        let result = pattern.map(|pattern| self.at.world.meter.matches(pattern, &actual));
         Comparison { test, inputs: vec![(name, actual)], result, mismatch: None }
     }
 

@@ -143,6 +143,20 @@ impl Meter {
         (self.left.replace(before) >= 0).then_some(result)
     }
 
+    /// Runs `work` with at most `steps` of this budget. Returns `None` if it needs more.
+    pub(crate) fn lend<T>(&self, steps: u32, work: impl FnOnce() -> T) -> Option<T> {
+        let before = self.left.get();
+        if before <= 0 {
+            return None;
+        }
+        let lent = before.min(steps.into());
+        self.left.set(lent);
+        let result = work();
+        let unused = self.left.get();
+        self.left.set(before - lent + unused.max(0));
+        (unused >= 0).then_some(result)
+    }
+
     /// Runs `work`, and counts its steps for `spender`.
     #[inline]
     pub(crate) fn charge<T>(&self, spender: Spender, work: impl FnOnce() -> T) -> T {

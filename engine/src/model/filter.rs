@@ -139,8 +139,13 @@ impl FilterCondition {
     /// # Errors
     /// The value is no pattern, or too large a one.
     pub fn pattern(&self) -> Result<Pattern, String> {
+        Pattern::new(&self.pattern_text())
+    }
+
+    /// Returns the regular expression of a `regex` condition, with its flags.
+    pub(crate) fn pattern_text(&self) -> String {
         let flags = if self.ignore_case { "(?i)" } else { "" };
-        Pattern::new(&format!("{flags}{}", self.value.as_text().unwrap_or_default()))
+        format!("{flags}{}", self.value.as_text().unwrap_or_default())
     }
 }
 

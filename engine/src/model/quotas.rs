@@ -25,6 +25,10 @@ record! {
         pub erasures: u64 => "erasures" = 10_000_000,
         /// Bytes of all entities and flow versions, as stored.
         pub catalog_bytes: u64 => "catalogBytes" = 1 << 30,
+        /// Bytes of the flows in force, with each way through them and each call written out.
+        pub flow_bytes: u64 => "flowBytes" = 4 << 20,
+        /// Offers times the tests of offers and the fields that those read.
+        pub compiled_cells: u64 => "compiledCells" = 100_000_000,
         /// Different tags of offers.
         pub tags: u64 => "tags" = 100_000,
         /// Steps of work in one decision.

@@ -13,6 +13,7 @@ use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter};
 use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
 use crate::learn::{Learned, NOTHING, Propensity, Uplift};
+use crate::limits::CELL_STEPS_MAX;
 use crate::model::category::OutputType;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -60,6 +61,12 @@ impl<'a> RequestFacts<'a> {
             uplift: OnceCell::new(),
             meter: Meter::new(u32::MAX),
         }
+    }
+
+    /// The same with the budget for compiling one column of `segment`. Offers beyond that budget are left to decisions.
+    pub(crate) fn of_column(shared: &'a Shared, segment: &Segment) -> Self {
+        let steps = shared.cell_steps.saturating_mul(segment.len as u32).saturating_add(CELL_STEPS_MAX);
+        RequestFacts { meter: Meter::new(steps), ..RequestFacts::of_nothing(&shared.calendar) }
     }
 
     /// The fact in `slot`.

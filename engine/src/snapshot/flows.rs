@@ -7,7 +7,7 @@ use super::checks::Check;
 use super::facts::RequestFacts;
 use super::references::ReferenceSource;
 use super::rules::{Selector, program};
-use super::screens::{Screen, Test};
+use super::screens::{Patterns, Screen, Test};
 use super::shared::Interner;
 use super::slots::{CUSTOMER, FACTORS_FROM, Names};
 use crate::catalog::TenantCatalog;
@@ -281,6 +281,8 @@ pub struct Parts {
     pub plans: Interner<Plan>,
     /// Tests of filters.
     pub tests: Interner<Test>,
+    /// Their regular expressions.
+    pub patterns: Patterns,
     /// Reference rows that are loaded.
     pub references: Interner<ReferenceSource>,
 }
@@ -482,8 +484,10 @@ impl Compiler<'_> {
                     select(&mut policies, selection, |id| catalog.policies().key_of(id));
                 }
                 Node::Filter(filter) => {
-                    let tests = Test::conjuncts(names, filter).into_iter().map(|test| parts.tests.number(test));
-                    let reason = RemovalReason::Filter { flow: step.flow, node: step.place };
+                    let tests = Test::conjuncts(names, &mut parts.patterns, filter);
+                    let tests = tests.into_iter().map(|test| parts.tests.number(test));
+                    let node = catalog.current_version(step.flow).map_or(u16::MAX, |of| of.config.place_of(step.id));
+                    let reason = RemovalReason::Filter { flow: step.flow, node };
                     flow.screens.extend(tests.map(|test| Screen { test, reason }));
                 }
                 Node::Score(config) => (score, formula) = (Some(&**config), None),

@@ -116,6 +116,8 @@ struct Compiled {
     names: usize,
     /// Number of those names that were facts.
     facts: usize,
+    /// Number of those names that were fields of offers.
+    fields: usize,
     /// The plan by which the base's offers are sorted.
     order: Plan,
 }
@@ -136,7 +138,8 @@ impl Snapshot {
         let rows: Vec<_> = catalog.offers().iter().cloned().collect();
         let base = compile::compile(catalog, &shared, &mut names, &rows);
         let order = shared.default_plan().clone();
-        let compiled = Compiled { names: names.count(), facts: names.fact_count(), order };
+        let compiled =
+            Compiled { names: names.count(), facts: names.fact_count(), fields: names.fields().len(), order };
         Snapshot {
             tenant: tenant.clone(),
             revision,

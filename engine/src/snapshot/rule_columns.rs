@@ -123,6 +123,7 @@ pub(crate) fn rule_columns(
 impl RuleColumns {
     /// Without the wide rules.
     fn new(segment: &Segment, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
+        let world = RequestFacts::of_column(shared, segment);
         let mut index = Builder::new(segment.len);
         let mut late = Bits::none(segment.len);
         let mut soft = Bits::none(segment.len);
@@ -135,7 +136,7 @@ impl RuleColumns {
                     (Effect::Hard, Question::Request(check)) => index.require(check, position),
                     (Effect::Hard, Question::Recency { .. }) => {}
                     (Effect::Hard, Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }) => {
-                        match answer_from_fields(segment, shared, &rule.question, position) {
+                        match rule.question.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {
                             Some(passes) => index.require(&Check::Constant(passes), position),
                             None => put(&mut late.0, position, true),
                         }
@@ -204,13 +205,14 @@ fn unite(into: &mut Bits, more: &Bits) {
 
 impl WideColumn {
     fn new(segment: &Segment, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
+        let world = RequestFacts::of_column(shared, segment);
         let mut members = if scopes.global { Bits::all(segment.len) } else { Bits::none(segment.len) };
         let (categories, sub_categories) = (&segment.by_category, &segment.by_sub_category);
         scopes.categories.iter().filter_map(|key| categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         scopes.sub_categories.iter().filter_map(|key| sub_categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in bitset::ones(&members.0) {
-            match answer_from_fields(segment, shared, &rule.question, position) {
+            match rule.question.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),
@@ -218,12 +220,6 @@ impl WideColumn {
         }
         WideColumn { failing: failing.if_any(), late: late.if_any() }
     }
-}
-
-/// The answer for an offer, if its stored fields alone decide it.
-fn answer_from_fields(segment: &Segment, shared: &Shared, question: &Question, position: u32) -> Option<bool> {
-    let world = RequestFacts::of_nothing(&shared.calendar);
-    question.answer_from_offer(&OfferFacts::new(&world, shared, segment, position))
 }
 
 fn raise(boost: f64) -> f64 {

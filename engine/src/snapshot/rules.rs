@@ -9,7 +9,7 @@ use crate::calendar::UTC;
 use crate::catalog::TenantCatalog;
 use crate::expr::{self, Condition, Name, Namespace, Program, Resolver, Source};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
-use crate::limits::SETTLE_STEPS_MAX;
+use crate::limits::CELL_STEPS_MAX;
 use crate::model::Entity;
 use crate::model::rule::{QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
 use crate::profile::state::Profile;
@@ -105,7 +105,7 @@ impl Question {
             }
             Question::Field { field, .. } => reads_only_stored(std::slice::from_ref(field)),
         };
-        settled.then(|| at.world.meter.within(SETTLE_STEPS_MAX, || self.holds(at, None)))?
+        settled.then(|| at.world.meter.lend(CELL_STEPS_MAX, || self.holds(at, None)))?
     }
 }
 

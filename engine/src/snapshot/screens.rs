@@ -1,6 +1,7 @@
 //! Filter conditions on offers, compiled to tests and, over a segment, to bitsets. Tests that depend only on stored fields are evaluated once. Tests
 //! that depend on no offer are evaluated once per request. Only the rest is evaluated per offer.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::bitset::{Bits, put};
@@ -11,7 +12,7 @@ use super::segment::Segment;
 use super::shared::Shared;
 use super::slots::Names;
 use crate::expr::{Environment, Pattern, Resolver, Source, Spender};
-use crate::limits::SETTLE_STEPS_MAX;
+use crate::limits::CELL_STEPS_MAX;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::profile::decision::RemovalReason;
 
@@ -43,7 +44,7 @@ pub enum Test {
         /// The source of the value.
         source: Source,
         /// The pattern that the value must contain.
-        pattern: Pattern,
+        pattern: Arc<Pattern>,
     },
     /// All of these hold.
     All(Vec<Test>),
@@ -51,40 +52,45 @@ pub enum Test {
     Any(Vec<Test>),
 }
 
+/// The regular expressions of all filters, by their text. Each is compiled once.
+pub type Patterns = BTreeMap<String, Arc<Pattern>>;
+
 impl Test {
     /// The tests of a filter, all of which must hold: apart, so that each is evaluated no more often than it must be.
-    pub(crate) fn conjuncts(names: &mut Names, filter: &FilterGroup) -> Vec<Test> {
+    pub(crate) fn conjuncts(names: &mut Names, patterns: &mut Patterns, filter: &FilterGroup) -> Vec<Test> {
         match filter.combinator {
-            Combinator::And => filter.conditions.iter().map(|term| Test::of_term(names, term)).collect(),
-            Combinator::Or => vec![Test::of_group(names, filter)],
+            Combinator::And => filter.conditions.iter().map(|term| Test::of_term(names, patterns, term)).collect(),
+            Combinator::Or => vec![Test::of_group(names, patterns, filter)],
         }
     }
 
-    fn of_group(names: &mut Names, group: &FilterGroup) -> Test {
-        let parts = group.conditions.iter().map(|term| Test::of_term(names, term)).collect();
+    fn of_group(names: &mut Names, patterns: &mut Patterns, group: &FilterGroup) -> Test {
+        let parts = group.conditions.iter().map(|term| Test::of_term(names, patterns, term)).collect();
         match group.combinator {
             Combinator::And => Test::All(parts),
             Combinator::Or => Test::Any(parts),
         }
     }
 
-    fn of_term(names: &mut Names, term: &FilterTerm) -> Test {
+    fn of_term(names: &mut Names, patterns: &mut Patterns, term: &FilterTerm) -> Test {
         match term {
-            FilterTerm::Condition(condition) => Test::of_condition(names, condition),
-            FilterTerm::Group(group) => Test::of_group(names, group),
+            FilterTerm::Condition(condition) => Test::of_condition(names, patterns, condition),
+            FilterTerm::Group(group) => Test::of_group(names, patterns, group),
         }
     }
 
-    fn of_condition(names: &mut Names, condition: &FilterCondition) -> Test {
+    fn of_condition(names: &mut Names, patterns: &mut Patterns, condition: &FilterCondition) -> Test {
         if let Some(test) = condition.condition() {
             return Test::Ask(compare_name(names, (condition.name(), test)));
         }
         let source = names.resolve(&condition.name());
-        match condition.pattern() {
-            Ok(pattern) => Test::Matches { source, pattern },
-            // None is stored that does not compile.
-            Err(_) => Test::Ask(Question::Request(Check::Constant(false))),
-        }
+        let text = condition.pattern_text();
+        // None is stored that does not compile.
+        let Some(pattern) = patterns.get(&text).cloned().or_else(|| Pattern::new(&text).ok().map(Arc::new)) else {
+            return Test::Ask(Question::Request(Check::Constant(false)));
+        };
+        patterns.insert(text, Arc::clone(&pattern));
+        Test::Matches { source, pattern }
     }
 
     /// The answer for one offer.
@@ -145,7 +151,7 @@ impl Test {
                 Source::Fact(_) => None,
                 Source::Offer(field) => {
                     let column = &at.segment.fields[usize::from(*field)];
-                    column.is_stored(at.position).then(|| at.world.meter.within(SETTLE_STEPS_MAX, || self.holds(at)))?
+                    column.is_stored(at.position).then(|| at.world.meter.lend(CELL_STEPS_MAX, || self.holds(at)))?
                 }
                 Source::Constant(value) => Some(pattern.is_in(value)),
             },
@@ -179,7 +185,7 @@ pub struct TestColumn {
 
 impl TestColumn {
     fn new(segment: &Segment, shared: &Shared, test: &Test) -> Self {
-        let world = RequestFacts::of_nothing(&shared.calendar);
+        let world = RequestFacts::of_column(shared, segment);
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in 0..segment.len as u32 {
             match test.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {

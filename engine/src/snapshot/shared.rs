@@ -16,6 +16,7 @@ use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, OfferKey, PlacementKey, RuleKey,
     SubCategoryKey,
 };
+use crate::limits::{CELL_STEPS_MAX, COMPILE_STEPS_PER_CELL};
 use crate::model::category::{Category, CustomFieldType, OutputType};
 use crate::model::channel::{CouplingMode, ImpressionMode};
 use crate::model::collection::Collection;
@@ -127,6 +128,10 @@ pub struct Shared {
     pub(crate) outcome_window_ms: i64,
     /// The work budget of a decision.
     pub(crate) decision_steps: u32,
+    /// The quota `compiledCells`.
+    pub(crate) cells_max: u64,
+    /// Steps that compiling may spend on one cell, on average.
+    pub(crate) cell_steps: u32,
     pub(crate) fatigue: (f64, f64),
     pub(crate) channels: BTreeMap<ChannelKey, Channel>,
     pub(crate) placements: BTreeMap<PlacementKey, Placement>,
@@ -214,6 +219,8 @@ impl Shared {
             reservation_seconds: settings.reservation_seconds,
             outcome_window_ms: catalog.outcome_window_ms(),
             decision_steps: catalog.quotas().decision_steps,
+            cells_max: catalog.quotas().compiled_cells,
+            cell_steps: cell_steps(catalog),
             fatigue: (settings.fatigue_half_life_hours, settings.fatigue_strength),
             channels: channels(catalog),
             placements: placements(catalog),
@@ -273,6 +280,13 @@ impl Shared {
         };
         numbered(self).symmetric_difference(&numbered(other)).map(|(_, name, _)| *name).collect()
     }
+}
+
+/// Divides the steps that a whole compile may spend between the catalogue's cells.
+pub(super) fn cell_steps(catalog: &TenantCatalog) -> u32 {
+    let steps =
+        catalog.quotas().compiled_cells.saturating_mul(COMPILE_STEPS_PER_CELL) / catalog.compiled_cells().max(1);
+    steps.min(CELL_STEPS_MAX.into()) as u32
 }
 
 fn channels(catalog: &TenantCatalog) -> BTreeMap<ChannelKey, Channel> {

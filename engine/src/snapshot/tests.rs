@@ -197,3 +197,22 @@ fn names_that_nothing_reads_any_more_ask_for_a_rebuild_in_the_end() {
     }
     assert!(snapshot.wants_rebuild());
 }
+
+#[test]
+fn a_compile_leaves_cells_beyond_its_steps_to_decisions() {
+    let mut world = World::empty();
+    for number in 0..100 {
+        let body = format!(r#"{{"name":"o{number}","description":"{}"}}"#, "x".repeat(8_000));
+        world.create(EntityKind::Offer, &format!("o{number}"), json(&body)).unwrap();
+    }
+    let guardrail = r#"{"name":"g","expression":"contains(offer.description, 'y')"}"#;
+    world.create(EntityKind::Guardrail, "g", json(guardrail)).unwrap();
+    let left = |world: &World| {
+        let snapshot = Snapshot::compile(&TenantId::new("t"), world.tenant(), world.tenant().revision());
+        let column = snapshot.parts[0].segment.tests[0].clone().unwrap();
+        column.late.as_ref().map_or(0, |late| super::bitset::count(&late.0))
+    };
+    assert_eq!(left(&world), 0);
+    world.apply(Op::UpdateQuotas { patch: json(r#"{"compiledCells":200}"#) }).unwrap();
+    assert!((70..90).contains(&left(&world)), "22,000 steps pay for about 20 of these offers: {}", left(&world));
+}

@@ -7,7 +7,7 @@ use super::bitset::{clear, count, has, ones, put};
 use super::compile::{self, is_live};
 use super::policies::PolicyTable;
 use super::references::References;
-use super::shared::Shared;
+use super::shared::{Shared, cell_steps};
 use super::slots::{FACTS_MAX, Names};
 use super::{Compiled, Part, Snapshot};
 use crate::catalog::{TenantCatalog, Touched};
@@ -30,7 +30,8 @@ impl Snapshot {
         let mut overlays = BTreeSet::new();
         // A rule or formula that reads what an overlay changes has it in a column.
         let in_columns = self.names.reads_built_in(&["status", "emergencyExcluded"]);
-        let mut is_shared_stale = false;
+        // Many new offers leave each cell fewer steps.
+        let mut is_shared_stale = cell_steps(catalog) < self.shared.cell_steps / 2;
         for part in touched {
             match part {
                 Touched::Offer(key) => _ = offers.insert(*key),
@@ -85,11 +86,13 @@ impl Snapshot {
                 return true;
             }
         }
-        let Compiled { names, facts, order } = &*self.compiled;
+        let Compiled { names, facts, fields, order } = &*self.compiled;
         let facts_left = (FACTS_MAX - facts) / 2;
-        // Names that are long gone are still bound, and would in the end keep new ones out.
+        let new_cells = (self.names.fields().len() - fields) * self.parts[0].segment.len;
+        // Names that are long gone are still bound, and would in the end keep new ones out. Fields also keep their columns.
         self.names.count() - names > NAMES_FREE.max(*names)
             || self.names.fact_count() - facts > facts_left
+            || new_cells as u64 > self.shared.cells_max / 2
             || order != self.shared.default_plan()
     }
 

@@ -1,6 +1,7 @@
 //! A small world to write to, and what must hold of every write.
 
 mod api_keys;
+mod compile_cost;
 mod deletion;
 mod format;
 mod guardrails;

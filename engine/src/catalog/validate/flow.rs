@@ -74,8 +74,8 @@ impl Authored for DecisionFlow {
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: FlowKey, _before: Option<&Self>, after: Option<&Self>) {
-        if after.is_none() {
-            tenant.flow_versions.remove(&key);
+        if after.is_none() && tenant.flow_versions.remove(&key).is_some() {
+            tenant.recount_flows();
         }
     }
 

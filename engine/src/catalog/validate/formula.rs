@@ -209,6 +209,8 @@ pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faul
     let most = limits::NAMES_READ_MAX;
     if !names.is_empty() && tenant.index.reads_with(names) > most {
         faults.add(format!("rules and formulas of a tenant read at most {most} different names"));
+    } else {
+        tenant.check_columns(tenant.index.new_fields(names), faults);
     }
 }
 

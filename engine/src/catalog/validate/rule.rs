@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::command::EntityKind;
+use crate::catalog::compile_cost::is_offer_name;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
 use crate::catalog::index::Thing;
 use crate::catalog::refusal::Touched;
@@ -42,7 +43,12 @@ impl Authored for QualificationRule {
         faults.within("config", |faults| {
             if let Some(config) = RuleConfig::read(self.rule_type, &self.config, faults) {
                 check_config(&config, context.tenant, faults);
-                formula::check_reads(context.tenant, &names_read(&config), faults);
+                let names = names_read(&config);
+                formula::check_reads(context.tenant, &names, faults);
+                let has_column = context.key().is_some_and(|key| context.tenant.index.offer_rules.contains(&key));
+                if !has_column && is_wide(self) && names.iter().any(|name| is_offer_name(name)) && faults.is_empty() {
+                    context.tenant.check_columns(1 + context.tenant.index.new_fields(&names), faults);
+                }
                 self.config = config.write();
             }
         });
@@ -54,12 +60,14 @@ impl Authored for QualificationRule {
 
     fn reindex(tenant: &mut TenantCatalog, key: RuleKey, before: Option<&Self>, after: Option<&Self>) {
         let reads = |body: Option<&Self>| body.and_then(Self::config).map(|config| names_read(&config));
-        tenant.index.reread(&reads(before).unwrap_or_default(), reads(after).unwrap_or_default());
-        if after.is_some_and(|rule| rule.all_scopes().iter().any(|scope| scope::is_wide(scope.scope))) {
+        let names = reads(after).unwrap_or_default();
+        tenant.index.wide_rules.remove(&key);
+        tenant.index.offer_rules.remove(&key);
+        if after.is_some_and(is_wide) {
             tenant.index.wide_rules.insert(key);
-        } else {
-            tenant.index.wide_rules.remove(&key);
+            tenant.index.offer_rules.extend(names.iter().any(|name| is_offer_name(name)).then_some(key));
         }
+        tenant.index.reread(&reads(before).unwrap_or_default(), names);
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: RuleKey, _before: Option<&Self>, after: Option<&Self>) {
@@ -90,6 +98,10 @@ impl QualificationRule {
     pub(crate) fn config(&self) -> Option<RuleConfig> {
         RuleConfig::read(self.rule_type, &self.config, &mut Faults::new())
     }
+}
+
+fn is_wide(rule: &QualificationRule) -> bool {
+    rule.all_scopes().iter().any(|scope| scope::is_wide(scope.scope))
 }
 
 /// The names of facts and fields that a rule reads.

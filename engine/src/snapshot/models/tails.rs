@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Estimator, Model, ModelKind, members};
-use crate::limits::SETTLE_STEPS_MAX;
+use crate::limits::CELL_STEPS_MAX;
 use crate::snapshot::bitset::{Bits, put};
 use crate::snapshot::facts::{OfferFacts, RequestFacts};
 use crate::snapshot::flows::Plan;
@@ -21,7 +21,7 @@ pub struct Tails {
 
 impl Tails {
     fn new(segment: &Segment, shared: &Shared, estimator: &Estimator) -> Self {
-        let world = RequestFacts::of_nothing(&shared.calendar);
+        let world = RequestFacts::of_column(shared, segment);
         let (mut sums, mut open) = (vec![0.0; segment.len], Bits::none(segment.len));
         let is_timeless = estimator.is_timeless();
         for position in 0..segment.len as u32 {
@@ -29,7 +29,7 @@ impl Tails {
             let tail = || estimator.tail(&OfferFacts::new(&world, shared, segment, position));
             if is_timeless
                 && estimator.offer_fields().all(is_stored)
-                && let Some(sum) = world.meter.within(SETTLE_STEPS_MAX, tail)
+                && let Some(sum) = world.meter.lend(CELL_STEPS_MAX, tail)
             {
                 sums[position as usize] = sum.unwrap_or(f64::NAN);
             } else {
