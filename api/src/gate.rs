@@ -17,7 +17,7 @@ use axum::routing::{MethodFilter, on};
 use futures_util::future::BoxFuture;
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::{Handle, Outcome};
-use proffer_engine::keys::Revision;
+use proffer_engine::keys::{Revision, TenantId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::auth::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
@@ -91,23 +91,30 @@ impl Routes {
                         pass(Arc::clone(&app), &route, deadline, forwarded_from, params, parts, &mut body).await?;
                     let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
                     ctx.query.only(route.contract.query)?;
+                    let identity = Arc::clone(&ctx.identity);
                     let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
-                    let answer = match app.config.background.as_ref().filter(|_| is_background) {
+                    let mut answer = match app.config.background.as_ref().filter(|_| is_background) {
                         Some(runtime) => {
                             fairness::run_on(runtime, Box::pin(async move { work(ctx, &route, &*handler).await }))
                                 .await?
                         }
                         None => work(ctx, &route, &*handler).await?,
                     };
-                    if everywhere {
-                        let revision = revision_of(&answer).unwrap_or_else(|| app.handle.revision());
-                        wait_everywhere(&app, revision, deadline).await?;
+                    // A refusal has no revision, because it may go to a stranger.
+                    if answer.status().is_success() {
+                        let in_force = || app.handle.revision_of(&identity.tenant).0.into();
+                        answer.headers_mut().entry(CATALOG_REVISION).or_insert_with(in_force);
+                    }
+                    if everywhere && let Some(revision) = revision_of(&answer) {
+                        // Operators write to other tenants.
+                        let tenant = Some(&identity.tenant).filter(|_| !route.path.starts_with("/cluster/"));
+                        wait_everywhere(&app, tenant, revision, deadline).await?;
                     }
                     Ok(answer)
                 };
                 let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
                 discard(&app, expects, &mut body).await;
-                let response = finish(&app, &route, answered);
+                let response = finish(&route, answered);
                 if !is_forwarded {
                     app.meters.requests.note(place, response.status(), begun.elapsed());
                 }
@@ -195,16 +202,14 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
 
 /// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
 async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
-    let (app, headers, deadline) = (Arc::clone(&ctx.app), ctx.headers.clone(), ctx.deadline);
+    let (app, headers) = (Arc::clone(&ctx.app), ctx.headers.clone());
     let revoked = async {
         loop {
-            let next = Revision(app.handle.revision().0 + 1);
+            let checked_under = app.handle.revision();
             if admit(&app, route, &headers).is_err_and(|problem| !problem.retryable()) {
                 break;
             }
-            if app.handle.wait_for_revision(next, deadline).await.is_err() {
-                std::future::pending::<()>().await;
-            }
+            app.handle.revision_passes(checked_under).await;
         }
     };
     tokio::select! {
@@ -218,12 +223,10 @@ async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Hand
     }
 }
 
-/// Adds the catalogue revision to a success. A refusal has none, because it may go to a stranger.
-fn finish(app: &App, route: &Route, answered: Result<Response, Problem>) -> Response {
+/// Renders a problem, and marks a 429 for a pause.
+fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
     let mut response = answered.unwrap_or_else(Problem::into_response);
-    if response.status().is_success() {
-        response.headers_mut().entry(CATALOG_REVISION).or_insert_with(|| app.handle.revision().0.into());
-    } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
+    if response.status() == StatusCode::TOO_MANY_REQUESTS {
         response.extensions_mut().insert(Pause(if route.weight == Weight::Bulk {
             BULK_BUSY_PAUSE
         } else {
@@ -270,7 +273,8 @@ async fn pass(
 ) -> Result<RequestContext, Problem> {
     if let Some(forwarded_from) = &forwarded_from {
         // The node before has let the caller in by this catalogue: one without it might not.
-        app.handle.wait_for_revision(forwarded_from.least_revision, deadline).await?;
+        let before = Revision(forwarded_from.least_revision.0.saturating_sub(1));
+        app.handle.revision_passes(before).await;
     }
     if !route.works_without_lease {
         app.handle.leased(deadline).await?;
@@ -298,8 +302,11 @@ async fn pass(
         params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let query = QueryParams::read(&parts.uri)?;
     let least_revision = least_revision(&parts.headers)?;
-    if let Some(revision) = least_revision {
-        app.handle.wait_for_revision(revision, deadline).await?;
+    if let Some(revision) = least_revision.max(forwarded_from.as_ref().map(|from| from.least_revision)) {
+        app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
+    }
+    if !route.works_without_lease {
+        app.handle.leased_for(&caller.tenant, deadline).await?;
     }
     let body = match route.weight {
         Weight::Ordinary => read_body(&parts.headers, body, BODY_BYTES_MAX).await?,
@@ -361,9 +368,14 @@ fn revision_of(written: &Response) -> Option<Revision> {
 }
 
 /// Waits until what was written is in force wherever decisions are made.
-pub async fn wait_everywhere(app: &App, revision: Revision, deadline: Instant) -> Result<(), Problem> {
+pub async fn wait_everywhere(
+    app: &App,
+    tenant: Option<&TenantId>,
+    revision: Revision,
+    deadline: Instant,
+) -> Result<(), Problem> {
     let last = deadline.checked_sub(LAST_WORD).unwrap_or(deadline);
-    let waited = timeout_at(last, app.handle.wait_everywhere(revision, last)).await;
+    let waited = timeout_at(last, app.handle.wait_everywhere(tenant, revision, last)).await;
     if matches!(waited, Ok(Ok(()))) {
         return Ok(());
     }

@@ -121,11 +121,13 @@ mod tests {
     use super::*;
     use crate::catalogue::roster::NodeInfo;
     use crate::catalogue::view::Views;
+    use crate::inbox::background::Background;
     use crate::inbox::meta::MetaInbox;
     use crate::inbox::shard::ShardInbox;
     use crate::lease::LeaseHolder;
     use crate::meta::membership_coordinator::Whereabouts;
     use crate::ports::clock::ManualClock;
+    use crate::ports::offload::InlineOffload;
     use crate::types::founding::Founding;
 
     /// A meta group's context, with shards that nobody leads.
@@ -139,6 +141,7 @@ mod tests {
             shards: (0..shards).map(|_| Arc::new(ShardInbox::new())).collect(),
             lease_holder: Arc::new(LeaseHolder::new(Arc::clone(&clock) as _, Arc::clone(&views))),
             views,
+            background: Arc::new(Background::new(Arc::new(InlineOffload))),
             clock,
             founding: Founding::new([1; 16], shards),
             whereabouts: Whereabouts::of(NodeInfo::default()),

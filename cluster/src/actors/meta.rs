@@ -222,11 +222,20 @@ impl MetaBody {
 
     fn run_batch(&mut self, myself: &ActorRef<MetaMsg>) {
         while self.tasks.try_join_next().is_some() {}
-        if let Some(compile) = self.leader.next_compile() {
+        for compile in self.leader.next_compiles() {
+            let (throttle, clock) =
+                (self.context.background.throttle(compile.tenant()), Arc::clone(&self.context.clock));
+            let run = move || {
+                let begun = clock.thread_time();
+                (compile.run(), clock.thread_time().saturating_sub(begun))
+            };
             let (offload, fatal, myself) = (Arc::clone(&self.offload), Arc::clone(&self.fatal), myself.clone());
             task::spawn_in(&mut self.tasks, async move {
-                match offload::call(&*offload, Pool::Bulk, move || compile.run()).await {
-                    Ok(compiled) => drop(myself.cast(MetaMsg::Compiled(Box::new(compiled)))),
+                match offload::call(&*offload, Pool::Bulk, run).await {
+                    Ok((compiled, time)) => {
+                        throttle.charge_edit(time);
+                        let _ = myself.cast(MetaMsg::Compiled(Box::new(compiled)));
+                    }
                     // The thread is gone: no later catalogue can be put in force.
                     Err(error) => fatal.stop(&format!("compiling the catalogue: {error}")),
                 }

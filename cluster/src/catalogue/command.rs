@@ -179,6 +179,12 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
     }
 }
 
+/// Returns the patch of a change that excludes an offer.
+pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
+    let catalog::Command::V1(CommandV1 { op: Op::Update { patch, .. }, .. }) = command else { return None };
+    is_exclusion(command).then_some(patch)
+}
+
 /// A command as it travels.
 pub(crate) type Command = Arc<MetaCommand>;
 

@@ -1,6 +1,9 @@
-//! Compiling what changed, off the deciding threads.
+//! Compiles each tenant's changes off the deciding threads, so that no tenant waits for another's (docs/adr/0045).
+//!
+//! A node puts every revision in force as soon as it is applied. A tenant whose compile has not ended *lags*: its older view decides.
+//! If that view lacks an emergency exclusion, the tenant is *held*: its calls wait. Keys need no compile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -8,102 +11,154 @@ use proffer_engine::catalog::{TenantCatalog, Touched};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::snapshot::Snapshot;
 
-use crate::catalogue::keyring::{Identity, Keyring};
+use crate::catalogue::keyring::Keyring;
 use crate::catalogue::state::MetaState;
-use crate::catalogue::view::{InForce, TenantView};
+use crate::catalogue::view::{InForce, Lag, TenantSet, TenantView};
+use crate::types::limits::COMPILES_MAX;
 
-/// One compile: everything it needs, so that it can run anywhere.
-pub(crate) struct Compile {
-    revision: Revision,
-    tenants: Vec<Stale>,
+/// The compiles that a node has to run, at most one for each tenant at a time.
+#[derive(Default)]
+pub(crate) struct Compiler {
+    lagging: BTreeMap<TenantId, Backlog>,
+    /// Lagging tenants that have no compile running or finished.
+    queue: VecDeque<TenantId>,
+    running: usize,
+    finished: Vec<Compiled>,
 }
 
-pub(crate) struct Stale {
+/// The changes that a tenant's view lacks.
+#[derive(Default)]
+struct Backlog {
+    /// The changes since the last compile began; `None` if there are none.
+    touched: Option<Vec<Touched>>,
+    /// The revision of the newest exclusion.
+    exclusion: Revision,
+}
+
+/// One tenant's compile, with everything it needs to run anywhere.
+pub(crate) struct Compile {
     tenant: TenantId,
     number: u32,
+    /// The meta group's revision when the compile began.
+    revision: Revision,
     catalog: Arc<TenantCatalog>,
     touched: Vec<Touched>,
     before: Option<Arc<Snapshot>>,
 }
 
-/// The output of a compile.
+/// A compile that has ended.
 pub(crate) struct Compiled {
-    revision: Revision,
-    views: Vec<TenantView>,
-    /// Tenants whose catalogue this release cannot compile.
-    broken: Vec<(TenantId, Arc<TenantCatalog>)>,
+    compile: Compile,
+    /// `None` if this release cannot compile the catalogue.
+    snapshot: Option<Arc<Snapshot>>,
+}
+
+impl Compiler {
+    /// Records a change of a tenant's catalogue. `exclusion` is its revision if it may exclude an offer.
+    pub(crate) fn note(&mut self, tenant: &TenantId, touched: &[Touched], exclusion: Option<Revision>) {
+        let backlog = self.lagging.entry(tenant.clone()).or_insert_with(|| {
+            self.queue.push_back(tenant.clone());
+            Backlog::default()
+        });
+        backlog.touched.get_or_insert_default().extend(touched);
+        backlog.exclusion = backlog.exclusion.max(exclusion.unwrap_or_default());
+    }
+
+    /// Records that `state` replaces the one before, so any of its tenants may have any change.
+    pub(crate) fn note_all(&mut self, state: &MetaState) {
+        state.numbers().for_each(|(tenant, _)| self.note(tenant, &[Touched::Everything], Some(state.fence())));
+    }
+
+    /// Returns the next compile to run, if there is room for one. O(size of the tenant's tables): bodies are shared.
+    pub(crate) fn next(&mut self, state: &MetaState, in_force: &InForce) -> Option<Compile> {
+        if self.running >= COMPILES_MAX {
+            return None;
+        }
+        let tenant = self.queue.pop_front()?;
+        let catalog = Arc::new(state.catalog().tenant(&tenant).expect("tenants are never deleted").clone());
+        let number = state.number(&tenant).expect("every tenant has a number");
+        let touched = self.lagging.get_mut(&tenant).and_then(|backlog| backlog.touched.take()).unwrap_or_default();
+        // The view of a broken tenant lacks more than the last changes.
+        let view = in_force.tenants.get(&tenant).filter(|_| !in_force.broken.contains_key(&tenant));
+        let before = view.map(|view| Arc::clone(&view.snapshot));
+        self.running += 1;
+        Some(Compile { tenant, number, revision: state.revision(), catalog, touched, before })
+    }
+
+    /// Takes the result of a compile.
+    pub(crate) fn finish(&mut self, compiled: Compiled) {
+        self.running -= 1;
+        self.finished.push(compiled);
+    }
+
+    /// Returns the views to put in force next, if they differ from `before`. O(tenants).
+    pub(crate) fn publish(&mut self, state: &MetaState, before: &InForce) -> Option<InForce> {
+        // A node that starts compiles all its tenants. Waiting for half of them each time keeps that from taking O(tenants²).
+        if state.revision() == before.revision && self.finished.len() < self.queue.len().max(1) {
+            return None;
+        }
+        let (mut tenants, mut broken) = (before.tenants.clone(), before.broken.clone());
+        let mut reached = BTreeMap::new();
+        for Compiled { compile, snapshot } in self.finished.drain(..) {
+            let Compile { tenant, number, revision, catalog, .. } = compile;
+            if self.lagging.get(&tenant).is_some_and(|backlog| backlog.touched.is_some()) {
+                self.queue.push_back(tenant.clone());
+                reached.insert(tenant.clone(), revision);
+            } else {
+                self.lagging.remove(&tenant);
+            }
+            let Some(snapshot) = snapshot else {
+                broken.insert(tenant, catalog);
+                continue;
+            };
+            broken.remove(&tenant);
+            let view = TenantView { tenant: tenant.clone(), number, revision: catalog.revision(), catalog, snapshot };
+            tenants.insert(tenant, Arc::new(view));
+        }
+        let lags = self.lagging.iter().map(|(tenant, backlog)| {
+            let revision = reached.get(tenant).copied().unwrap_or_else(|| before.revision_of(tenant));
+            (tenant.clone(), Lag { revision, is_held: backlog.exclusion > revision || !tenants.contains_key(tenant) })
+        });
+        let lagging: BTreeMap<_, _> = lags.collect();
+        // Every change of a key raises the fence.
+        let keys = if state.fence() > before.revision {
+            Arc::new(Keyring::of(state.catalog()))
+        } else {
+            Arc::clone(&before.keys)
+        };
+        let compiled = lagging.values().map(|lag| lag.revision).min().unwrap_or(state.revision());
+        let lagging_set = TenantSet::of(lagging.keys().filter_map(|tenant| state.number(tenant)));
+        Some(InForce { revision: state.revision(), compiled, tenants, lagging, lagging_set, keys, broken })
+    }
 }
 
 impl Compile {
-    /// Prepares the compile of everything in `stale`. O(size of the tenants' tables): bodies are shared, not copied.
-    pub(crate) fn new(state: &MetaState, before: &InForce, stale: BTreeMap<TenantId, Vec<Touched>>) -> Self {
-        let tenants = stale.into_iter().filter_map(|(tenant, touched)| {
-            let catalog = Arc::new(state.catalog().tenant(&tenant)?.clone());
-            let number = state.number(&tenant)?;
-            // What decides for a broken tenant lacks more than what was touched last.
-            let usable = !before.broken.contains_key(&tenant);
-            let before = before.tenants.get(&tenant).filter(|_| usable).map(|view| Arc::clone(&view.snapshot));
-            Some(Stale { tenant, number, catalog, touched, before })
-        });
-        Compile { revision: state.revision(), tenants: tenants.collect() }
+    /// Returns the tenant whose catalogue is compiled.
+    pub(crate) fn tenant(&self) -> &TenantId {
+        &self.tenant
     }
 
-    /// Compiles. O(what changed), or O(catalogue) where a rebuild is due. A catalogue that makes this panic leaves its tenant
-    /// with what decided before.
+    /// Compiles. O(what changed), or O(catalogue) where a rebuild is due. If that panics, the tenant keeps its older view.
     pub(crate) fn run(self) -> Compiled {
-        self.run_with(Stale::compile)
+        self.run_with(Compile::snapshot)
     }
 
-    pub(crate) fn run_with(self, compile: impl Fn(&Stale) -> Snapshot) -> Compiled {
-        let (mut views, mut broken) = (Vec::new(), Vec::new());
-        for stale in self.tenants {
-            let revision = stale.catalog.revision();
-            let Ok(snapshot) = catch_unwind(AssertUnwindSafe(|| Arc::new(compile(&stale)))) else {
-                tracing::error!(tenant = %stale.tenant, %revision, "compiling the catalogue panics; an older one decides");
-                broken.push((stale.tenant, stale.catalog));
-                continue;
-            };
-            let Stale { tenant, number, catalog, .. } = stale;
-            views.push(TenantView { tenant, number, revision, catalog, snapshot });
+    pub(crate) fn run_with(self, compile: impl Fn(&Compile) -> Snapshot) -> Compiled {
+        let snapshot = catch_unwind(AssertUnwindSafe(|| Arc::new(compile(&self)))).ok();
+        if snapshot.is_none() {
+            let revision = self.catalog.revision();
+            tracing::error!(tenant = %self.tenant, %revision, "compiling the catalogue panics; an older one decides");
         }
-        Compiled { revision: self.revision, views, broken }
+        Compiled { compile: self, snapshot }
     }
-}
 
-impl Stale {
-    fn compile(&self) -> Snapshot {
+    fn snapshot(&self) -> Snapshot {
         let revision = self.catalog.revision();
         let whole = self.touched.contains(&Touched::Everything);
         match &self.before {
             Some(before) if !whole && !before.wants_rebuild() => before.update(&self.catalog, &self.touched, revision),
             Some(_) | None => Snapshot::compile(&self.tenant, &self.catalog, revision),
         }
-    }
-}
-
-impl Compiled {
-    /// The views in force once these are.
-    pub(crate) fn into_in_force(self, before: &InForce) -> InForce {
-        let (mut tenants, mut broken) = (before.tenants.clone(), before.broken.clone());
-        broken.extend(self.broken);
-        for view in self.views {
-            broken.remove(&view.tenant);
-            tenants.insert(view.tenant.clone(), Arc::new(view));
-        }
-        let mut in_force = InForce { revision: self.revision, tenants, keys: Keyring::default(), broken };
-        let mut keys = Keyring::default();
-        // A key that was revoked is, whatever decides.
-        for (tenant, catalog) in in_force.newest() {
-            for key in catalog.api_keys() {
-                for secret in key.secrets() {
-                    let (tenant, id, name) = (tenant.clone(), Some(key.id.clone()), key.name.clone());
-                    let holder = Identity { tenant, key: id, name, roles: key.roles.clone(), until: secret.until };
-                    keys.add(&secret.mac, Arc::new(holder));
-                }
-            }
-        }
-        in_force.keys = keys;
-        in_force
     }
 }
 
@@ -141,8 +196,19 @@ mod tests {
         }
     }
 
-    fn stale(touched: Touched) -> BTreeMap<TenantId, Vec<Touched>> {
-        ["sound", "sick"].into_iter().map(|tenant| (TenantId::new(tenant), vec![touched])).collect()
+    /// Compiles both tenants after this change, and returns the views in force then.
+    fn compile_all(
+        state: &MetaState,
+        before: &InForce,
+        touched: Touched,
+        compile: fn(&Compile) -> Snapshot,
+    ) -> InForce {
+        let mut compiler = Compiler::default();
+        ["sound", "sick"].into_iter().for_each(|tenant| compiler.note(&TenantId::new(tenant), &[touched], None));
+        while let Some(next) = compiler.next(state, before) {
+            compiler.finish(next.run_with(compile));
+        }
+        compiler.publish(state, before).unwrap()
     }
 
     #[test]
@@ -157,8 +223,7 @@ mod tests {
         let key =
             NewApiKey { id, name, mac, roles: vec![Role::Editor], expires_at: Timestamp::FOREVER, is_from_file: false };
         group.change("sick", Op::CreateApiKey(key));
-        let before = InForce::default();
-        let before = Compile::new(&group.0, &before, stale(Touched::Everything)).run().into_in_force(&before);
+        let before = compile_all(&group.0, &InForce::default(), Touched::Everything, Compile::snapshot);
         assert!(before.keys.holder(&[7; 32]).is_some());
         for tenant in ["sound", "sick"] {
             group.offer(tenant, "two");
@@ -166,17 +231,17 @@ mod tests {
         group.change("sick", Op::RevokeApiKey { id: "key".to_owned() });
         let offers =
             |in_force: &InForce, tenant: &str| in_force.tenants[&TenantId::new(tenant)].catalog.offers().iter().count();
-        let panicking = |stale: &Stale| {
-            assert_ne!(stale.tenant, TenantId::new("sick"), "a fault of the test's making");
-            stale.compile()
+        let panicking = |compile: &Compile| {
+            assert_ne!(compile.tenant, TenantId::new("sick"), "a fault of the test's making");
+            compile.snapshot()
         };
-        let next = Compile::new(&group.0, &before, stale(Touched::Shared)).run_with(panicking).into_in_force(&before);
+        let next = compile_all(&group.0, &before, Touched::Shared, panicking);
         assert_eq!((offers(&next, "sound"), offers(&next, "sick")), (2, 1));
-        assert_eq!(next.revision, group.0.revision(), "those that wait are answered");
+        assert_eq!(next.compiled, group.0.revision(), "those that wait are answered");
         assert_eq!(next.broken.keys().collect::<Vec<_>>(), [&TenantId::new("sick")]);
         assert!(next.keys.holder(&[7; 32]).is_none(), "a revoked key lets nobody in");
         // Whatever is touched next, all that was missed is compiled.
-        let mended = Compile::new(&group.0, &next, stale(Touched::Shared)).run().into_in_force(&next);
+        let mended = compile_all(&group.0, &next, Touched::Shared, Compile::snapshot);
         assert_eq!(offers(&mended, "sick"), 2);
         assert!(mended.broken.is_empty());
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proffer_engine::catalog::Role;
+use proffer_engine::catalog::{Catalog, Role};
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
 use subtle::ConstantTimeEq;
@@ -15,6 +15,21 @@ use subtle::ConstantTimeEq;
 pub(crate) struct Keyring(BTreeMap<[u8; 16], ([u8; 16], Arc<Identity>)>);
 
 impl Keyring {
+    /// Collects the keys of all tenants. O(keys).
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        let mut keys = Keyring::default();
+        for (tenant, catalog) in catalog.tenants() {
+            for key in catalog.api_keys() {
+                for secret in key.secrets() {
+                    let (tenant, id, name) = (tenant.clone(), Some(key.id.clone()), key.name.clone());
+                    let holder = Identity { tenant, key: id, name, roles: key.roles.clone(), until: secret.until };
+                    keys.add(&secret.mac, Arc::new(holder));
+                }
+            }
+        }
+        keys
+    }
+
     /// Lets `holder` in with the secret that has this MAC.
     pub(crate) fn add(&mut self, mac: &[u8; 32], holder: Arc<Identity>) {
         let [place, proof] = halves(mac);

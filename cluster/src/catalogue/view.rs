@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use bincode::{Decode, Encode};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::{Revision, TenantId};
@@ -59,15 +60,63 @@ impl CatalogueAt {
 /// Everything in force, of all tenants.
 #[derive(Debug, Default)]
 pub(crate) struct InForce {
-    /// The meta group's last applied revision that is wholly in force.
+    /// The meta group's last applied revision. No call is answered against an exclusion or a change of keys up to it.
     pub(crate) revision: Revision,
+    /// The newest revision that the views of all tenants have.
+    pub(crate) compiled: Revision,
     pub(crate) tenants: BTreeMap<TenantId, Arc<TenantView>>,
-    pub(crate) keys: Keyring,
+    /// Tenants whose newest changes are still being compiled.
+    pub(crate) lagging: BTreeMap<TenantId, Lag>,
+    /// The same tenants, as other nodes hear of them.
+    pub(crate) lagging_set: TenantSet,
+    pub(crate) keys: Arc<Keyring>,
     /// Tenants whose catalogue of this revision cannot be compiled: an older one, or none, decides.
     pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
 }
 
+/// A set of tenants in one word. It does not tell apart tenants whose numbers differ by a multiple of 64.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct TenantSet(u64);
+
+impl TenantSet {
+    pub(crate) const NONE: TenantSet = TenantSet(0);
+    pub(crate) const ALL: TenantSet = TenantSet(u64::MAX);
+
+    /// Returns the set of the tenants with these numbers.
+    pub(crate) fn of(numbers: impl IntoIterator<Item = u32>) -> Self {
+        TenantSet(numbers.into_iter().fold(0, |set, number| set | 1 << (number % u64::BITS)))
+    }
+
+    pub(crate) fn intersection(self, other: TenantSet) -> Self {
+        TenantSet(self.0 & other.0)
+    }
+}
+
+/// The state of a tenant whose compile has not ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lag {
+    /// Its view has all its changes up to this revision.
+    pub(crate) revision: Revision,
+    /// It has no view yet, or one that lacks an emergency exclusion. Its calls wait.
+    pub(crate) is_held: bool,
+}
+
 impl InForce {
+    /// Returns the revision up to which a tenant's view has all its changes.
+    pub(crate) fn revision_of(&self, tenant: &TenantId) -> Revision {
+        self.lagging.get(tenant).map_or(self.revision, |lag| lag.revision)
+    }
+
+    /// Returns the revision up to which a tenant's view has all its exclusions. Shards compare it with their fence.
+    pub(crate) fn fenced_revision(&self, tenant: &TenantId) -> Revision {
+        self.lagging.get(tenant).filter(|lag| lag.is_held).map_or(self.revision, |lag| lag.revision)
+    }
+
+    /// Returns true if a tenant's calls have to wait for its compile.
+    pub(crate) fn is_held(&self, tenant: &TenantId) -> bool {
+        self.lagging.get(tenant).is_some_and(|lag| lag.is_held)
+    }
+
     /// Returns the latest authored catalogue of each tenant, even if decisions use an older one.
     pub(crate) fn newest(&self) -> impl Iterator<Item = (&TenantId, &Arc<TenantCatalog>)> {
         let sound = self.tenants.iter().filter(|(tenant, _)| !self.broken.contains_key(tenant));
@@ -115,7 +164,7 @@ impl Views {
         self.in_force.load().keys.holder(mac).cloned()
     }
 
-    /// The newest revision that is wholly in force.
+    /// Returns [`InForce::revision`].
     pub(crate) fn revision(&self) -> Revision {
         *self.revision.borrow()
     }
@@ -144,7 +193,18 @@ impl Views {
     /// Returns once everything that was committed when it became known is in force.
     pub(crate) async fn wait_until_in_force(&self) {
         let revision = self.known().await;
-        let _ = self.watch().wait_for(|newest| *newest >= revision).await;
+        self.wait_until(|in_force| in_force.compiled >= revision).await;
+    }
+
+    /// Returns once the views in force meet a condition.
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&InForce) -> bool) {
+        // The sender lives as long as `self`.
+        let _ = self.watch().wait_for(|_| condition(&self.in_force.load())).await;
+    }
+
+    /// Reads the views in force, without the reference count of [`Views::load`].
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&InForce) -> T) -> T {
+        read(&self.in_force.load())
     }
 
     /// Whether a state of this revision is worth compiling: it is not one of the old ones that a start is fed, and not older than what
@@ -153,7 +213,7 @@ impl Views {
         self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()
     }
 
-    /// Tells of each newer revision in force.
+    /// Returns a receiver that wakes at each swap.
     pub(crate) fn watch(&self) -> watch::Receiver<Revision> {
         self.revision.subscribe()
     }

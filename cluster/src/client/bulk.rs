@@ -87,7 +87,7 @@ impl Handle {
             counts.push(rows.len());
             commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
         }
-        let (mut applied, mut next, mut revision) = (0, 0, self.revision());
+        let (mut applied, mut next, mut revision) = (0, 0, Revision(0));
         let (mut refused, mut stopped) = (Vec::new(), None);
         for (count, changed) in counts.into_iter().zip(self.change_many(commands, deadline).await?) {
             match changed {

@@ -27,7 +27,7 @@ impl Handle {
     /// # Errors
     /// See [`Error`]; [`Error::Unknown`] if the deadline passed while its units were being taken.
     pub async fn decide(&self, mut request: Request, mut call: Call) -> Result<Decided, Error> {
-        self.leased(call.deadline).await?;
+        self.leased_for(&request.tenant, call.deadline).await?;
         self.known(&request.tenant)?;
         let shard = self.shard_of(&request.tenant, &request.customer);
         if call.dry_run {
@@ -37,7 +37,7 @@ impl Handle {
             let tenant = inputs.request.tenant.clone();
             let decided = Box::pin(self.inner.background.run(&tenant, move || inputs.try_out(&call))).await??;
             shard.meter.tried.add(1);
-            return self.leased(call.deadline).await.map(|()| decided);
+            return self.leased_for(&tenant, call.deadline).await.map(|()| decided);
         }
         let (mut tries, founder) = (0, shard.founder());
         loop {
@@ -47,7 +47,7 @@ impl Handle {
             let doubt = |error: Error| if tries > 0 { error.in_doubt() } else { error };
             let mut raw = self.ask(shard, call.deadline, lane, make_request).await.map_err(doubt)?;
             // A node that was stopped meanwhile may not know what has been excluded since; and what was taken is taken.
-            self.leased(call.deadline).await.map_err(Error::in_doubt)?;
+            self.leased_for(&raw.decided.view.tenant, call.deadline).await.map_err(Error::in_doubt)?;
             of_generation(shard, founder)?;
             match raw.request.take() {
                 Some(again) if tries < EXCLUDED_TRIES && self.excludes(&again.tenant, &raw.decided) => {

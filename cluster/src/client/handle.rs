@@ -10,14 +10,15 @@ use proffer_engine::catalog::{Command, CommandV1, Op, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::Learned;
 use proffer_engine::time::{Span, Timestamp};
+use proffer_engine::value::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::catalogue::command::is_exclusion;
+use crate::catalogue::command::{exclusion_patch, is_exclusion};
 use crate::catalogue::keyring::Identity;
 use crate::catalogue::roster::Roster;
-use crate::catalogue::view::{CatalogueAt, TenantView, Views};
+use crate::catalogue::view::{CatalogueAt, TenantSet, TenantView, Views};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::inbox::background::Background;
@@ -138,6 +139,14 @@ impl Handle {
         self.inner.lease_holder.held(deadline).await
     }
 
+    /// As [`Handle::leased`], for a call that reads a tenant's catalogue. Waits a little while that lacks an emergency exclusion.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the wait is too long.
+    pub async fn leased_for(&self, tenant: &TenantId, deadline: Instant) -> Result<(), Error> {
+        self.inner.lease_holder.held_for(tenant, deadline).await
+    }
+
     /// Cluster time, as far as it is known here: since the first catalogue lease.
     ///
     /// # Errors
@@ -176,9 +185,14 @@ impl Handle {
         self.inner.views.at(tenant, revision)
     }
 
-    /// Newest catalogue revision that is wholly in force on this node.
+    /// Returns the newest catalogue revision that this node has applied. Keys are checked at it. A tenant's view may be older.
     pub fn revision(&self) -> Revision {
-        self.inner.views.revision()
+        self.inner.views.load_revision()
+    }
+
+    /// Returns the revision up to which a tenant's view on this node has all its changes.
+    pub fn revision_of(&self, tenant: &TenantId) -> Revision {
+        self.inner.views.read(|views| views.revision_of(tenant))
     }
 
     /// Returns the location that answers calls about a customer. This is only a hint, because leaders change. O(nodes).
@@ -261,6 +275,7 @@ impl Handle {
     ) -> Result<Vec<Result<Changed, Error>>, Error> {
         self.open()?;
         let mut answers = Vec::with_capacity(commands.len());
+        let tenants: BTreeSet<_> = commands.iter().map(|Command::V1(command)| command.tenant.clone()).collect();
         let mut commands = commands.into_iter().peekable();
         let is_exempt = commands.len() == 1 && commands.peek().is_some_and(is_never_throttled);
         while let Some(Command::V1(CommandV1 { tenant, .. })) = commands.peek() {
@@ -282,7 +297,9 @@ impl Handle {
         if let Some(newest) = newest {
             // It is in force where the catalogue is led. Whoever reads here next finds it here too, unless this node is far behind.
             let patience = Instant::now() + Duration::from_millis(CHANGED_HERE_MS);
-            let _ = self.wait_for_revision(newest, deadline.min(patience)).await;
+            for tenant in &tenants {
+                let _ = self.wait_for_revision(tenant, newest, deadline.min(patience)).await;
+            }
         }
         Ok(answers)
     }
@@ -304,28 +321,42 @@ impl Handle {
         Ok(changed.into_iter().map(|changed| changed.map_err(Error::from)))
     }
 
-    /// Waits until revision `revision` is in force here.
+    /// Waits until a tenant's view on this node has all its changes up to `revision`.
     ///
     /// # Errors
     /// [`Error::Unavailable`] past the deadline.
-    pub async fn wait_for_revision(&self, revision: Revision, deadline: Instant) -> Result<(), Error> {
-        let mut watch = self.inner.views.watch();
-        match timeout_at(deadline, watch.wait_for(|newest| *newest >= revision)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(Error::Unavailable {
-                reason: format!("catalogue revision {revision} is not in force here yet"),
-                retry_after_ms: RETRY_AFTER_START_MS,
-            }),
-        }
+    pub async fn wait_for_revision(
+        &self,
+        tenant: &TenantId,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let reached = self.inner.views.wait_until(|views| views.revision_of(tenant) >= revision);
+        timeout_at(deadline, reached).await.map_err(|_late| Error::Unavailable {
+            reason: format!("catalogue revision {revision} is not in force here yet"),
+            retry_after_ms: RETRY_AFTER_START_MS,
+        })
     }
 
-    /// Waits until revision `revision` is in force on every node that may decide.
+    /// Waits until [`Handle::revision`] is newer than `revision`.
+    pub async fn revision_passes(&self, revision: Revision) {
+        self.inner.views.wait_until(|views| views.revision > revision).await;
+    }
+
+    /// Waits until revision `revision` is in force on every node that may decide: for one tenant, or else for all.
     ///
     /// # Errors
     /// [`Error::NotLed`] if nobody leads the catalogue, [`Error::Unavailable`] past the deadline.
-    pub async fn wait_everywhere(&self, revision: Revision, deadline: Instant) -> Result<(), Error> {
+    pub async fn wait_everywhere(
+        &self,
+        tenant: Option<&TenantId>,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let tenants =
+            tenant.and_then(|tenant| self.tenant(tenant)).map_or(TenantSet::ALL, |view| TenantSet::of([view.number]));
         self.open()?;
-        match self.inner.leader_client.call(Group::Meta, &ToMeta::Everywhere(revision), deadline).await {
+        match self.inner.leader_client.call(Group::Meta, &ToMeta::Everywhere(revision, tenants), deadline).await {
             Ok(_) => Ok(()),
             Err(Error::Unknown | Error::Expired) => Err(Error::Unavailable {
                 reason: format!("catalogue revision {revision} is not in force on every node yet"),
@@ -472,7 +503,10 @@ impl Handle {
     }
 }
 
-/// Returns true for a change that stops something: an emergency exclusion, a change of keys, or new quotas.
+/// Returns true for a change that only stops something: an emergency exclusion, a change of keys, or new quotas.
 fn is_never_throttled(command: &Command) -> bool {
-    is_exclusion(command) || matches!(command, Command::V1(CommandV1 { op: Op::UpdateQuotas { .. }, .. }))
+    match exclusion_patch(command).and_then(Value::as_map) {
+        Some(members) => members.len() == 1,
+        None => is_exclusion(command) || matches!(command, Command::V1(CommandV1 { op: Op::UpdateQuotas { .. }, .. })),
+    }
 }

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::catalogue::roster::{Configured, NodeInfo, Recover};
+use crate::catalogue::view::TenantSet;
 use crate::lease::{Grant, Renew, Report};
 use crate::requests::{Changed, Operation};
 use crate::types::error::Error;
@@ -61,7 +62,7 @@ pub(crate) enum MetaRequest {
     /// Start a new generation of a group from its surviving replica.
     Recover { recover: Recover, reply: Reply<Verdict<String>> },
     /// Answered when every node that holds a catalogue lease has put this revision in force.
-    Everywhere { revision: Revision, reply: Reply<()> },
+    Everywhere { revision: Revision, tenants: TenantSet, reply: Reply<()> },
 }
 
 /// A node's request about catalogue leases. It never waits for the log.

@@ -1,6 +1,7 @@
 //! The meta leader's side of the catalogue lease: what it granted, what it was told, and from when on nobody can decide without a
 //! fence any more.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
 use super::{Grant, Renew, Report};
+use crate::catalogue::view::TenantSet;
 use crate::types::limits::{CLOCK_OFF_MS, LEASE_FENCES_MAX};
 
 /// Everything it knows is in memory: the next leader begins with nothing, and waits.
@@ -39,6 +41,10 @@ struct Node {
     boots: u64,
     /// The newest revision that it reported.
     in_force: Revision,
+    /// The newest revision that it reported as compiled.
+    compiled: Revision,
+    /// The tenants for which it has not compiled `in_force` yet.
+    lagging: TenantSet,
     /// The fences that were named to it, rising, each with the last grant that did.
     named: VecDeque<(Revision, Duration)>,
     /// The node's reported wall clock time, and when the report arrived.
@@ -127,7 +133,13 @@ impl Granter {
             // What the earlier start reported, and was granted, went with it.
             *node = Node { boots: report.boots, ..Node::default() };
         }
-        node.in_force = node.in_force.max(report.in_force);
+        // Reports arrive in any order. Within one revision, tenants only stop lagging.
+        match report.in_force.cmp(&node.in_force) {
+            Ordering::Greater => (node.in_force, node.lagging) = (report.in_force, report.lagging),
+            Ordering::Equal => node.lagging = node.lagging.intersection(report.lagging),
+            Ordering::Less => {}
+        }
+        node.compiled = node.compiled.max(report.compiled);
         Some(node)
     }
 
@@ -144,13 +156,13 @@ impl Granter {
         others.chain(known).max().map(|last| last + window).filter(|until| *until > now)
     }
 
-    /// The nodes that may hold a lease and have not reported `revision`. O(nodes).
-    pub(crate) fn lacking(&self, revision: Revision, nodes: &[u64], now: Duration) -> Vec<u64> {
+    /// The nodes that may hold a lease and have not compiled `revision` for `tenants`. O(nodes).
+    pub(crate) fn lacking(&self, revision: Revision, tenants: TenantSet, nodes: &[u64], now: Duration) -> Vec<u64> {
         let window = self.window();
         let is_new = self.led_since.is_none_or(|since| since + window > now);
         let strangers = nodes.iter().copied().filter(|id| is_new && !self.nodes.contains_key(id));
         let holds = |node: &Node| is_new || node.named.back().is_some_and(|(_, at)| *at + window > now);
-        let lags = self.nodes.iter().filter(|(_, node)| node.in_force < revision && holds(node));
+        let lags = self.nodes.iter().filter(|(_, node)| !node.has_compiled(revision, tenants) && holds(node));
         let mut lacking: Vec<u64> = strangers.chain(lags.map(|(id, _)| *id)).collect();
         lacking.sort_unstable();
         lacking
@@ -199,6 +211,10 @@ impl Granter {
 }
 
 impl Node {
+    fn has_compiled(&self, revision: Revision, tenants: TenantSet) -> bool {
+        self.compiled >= revision || self.in_force >= revision && self.lagging.intersection(tenants) == TenantSet::NONE
+    }
+
     fn showed_lately(&self, window: Duration, now: Duration) -> Option<(Timestamp, Duration)> {
         self.wall.filter(|(_, at)| *at + window > now)
     }
@@ -225,7 +241,7 @@ mod tests {
     }
 
     fn report(node: u64, boots: u64, in_force: u64) -> Report {
-        Report { node, boots, in_force: Revision(in_force) }
+        Report { node, boots, in_force: Revision(in_force), compiled: Revision(in_force), lagging: TenantSet::NONE }
     }
 
     fn renew(node: u64, in_force: u64, wall: i64) -> Renew {
@@ -341,12 +357,24 @@ mod tests {
     fn who_holds_a_lease_and_lacks_a_revision_is_told_apart() {
         let mut granter = leader();
         granter.lead(ms(10_000));
-        assert_eq!(granter.lacking(Revision(5), &[1, 2], ms(10_001)), [1, 2], "either may hold an earlier leader's");
+        assert_eq!(
+            granter.lacking(Revision(5), TenantSet::ALL, &[1, 2], ms(10_001)),
+            [1, 2],
+            "either may hold an earlier leader's"
+        );
         grant(&mut granter, 1, 5, 0, 11_000);
         grant(&mut granter, 2, 4, 0, 11_000);
-        assert_eq!(granter.lacking(Revision(5), &[1, 2, 3], ms(12_000)), [2, 3]);
-        assert_eq!(granter.lacking(Revision(5), &[1, 2, 3], ms(12_101)), [2], "the third never asked this leader");
-        assert_eq!(granter.lacking(Revision(5), &[1, 2, 3], ms(13_100)), [] as [u64; 0], "its lease has run out");
+        assert_eq!(granter.lacking(Revision(5), TenantSet::ALL, &[1, 2, 3], ms(12_000)), [2, 3]);
+        assert_eq!(
+            granter.lacking(Revision(5), TenantSet::ALL, &[1, 2, 3], ms(12_101)),
+            [2],
+            "the third never asked this leader"
+        );
+        assert_eq!(
+            granter.lacking(Revision(5), TenantSet::ALL, &[1, 2, 3], ms(13_100)),
+            [] as [u64; 0],
+            "its lease has run out"
+        );
     }
 
     /// A leader since `since`, and what nodes 1, 2, 3 … said then that their clocks show.

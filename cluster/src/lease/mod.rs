@@ -15,6 +15,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
+use crate::catalogue::view::TenantSet;
 use crate::ports::propose::Pending;
 
 pub(crate) use cluster_clock::ClusterClock;
@@ -40,8 +41,12 @@ pub(crate) struct Report {
     pub(crate) node: u64,
     /// The node's boot count. Reports from an earlier start do not apply to this one.
     pub(crate) boots: u64,
-    /// The newest catalogue revision that is wholly in force there.
+    /// The node answers no call against an exclusion or a change of keys up to this revision.
     pub(crate) in_force: Revision,
+    /// The newest revision that the node has compiled for all tenants.
+    pub(crate) compiled: Revision,
+    /// The tenants for which it has not compiled `in_force` yet.
+    pub(crate) lagging: TenantSet,
 }
 
 /// The meta group's leader grants a lease, counted from before it was asked for.
@@ -75,11 +80,12 @@ mod tests {
 
     #[test]
     fn messages_keep_their_bytes() {
-        let report = Report { node: 3, boots: 2, in_force: Revision(7) };
-        assert_eq!(codec::encode(&report), [3, 2, 7]);
+        let report =
+            Report { node: 3, boots: 2, in_force: Revision(7), compiled: Revision(6), lagging: TenantSet::of([2]) };
+        assert_eq!(codec::encode(&report), [3, 2, 7, 6, 4]);
         let renew = Renew { report, wall: Timestamp(5), known: Some(Timestamp(3)) };
-        assert_eq!(codec::encode(&renew), [3, 2, 7, 10, 1, 6]);
-        assert_eq!(codec::decode::<Renew>("renewal", &[3, 2, 7, 10, 1, 6]).unwrap(), renew);
+        assert_eq!(codec::encode(&renew), [3, 2, 7, 6, 4, 10, 1, 6]);
+        assert_eq!(codec::decode::<Renew>("renewal", &[3, 2, 7, 6, 4, 10, 1, 6]).unwrap(), renew);
         let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };
         assert_eq!(codec::encode(&grant), [1, 2, 1, 250]);
         assert_eq!(codec::decode::<Grant>("grant", &[1, 2, 1, 250]).unwrap(), grant);

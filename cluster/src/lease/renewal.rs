@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use proffer_engine::keys::Revision;
+use proffer_engine::keys::{Revision, TenantId};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{ClusterClock, Grantor, Lease, Renew, Report};
 use crate::catalogue::view::Views;
@@ -81,6 +81,23 @@ impl LeaseHolder {
         Ok(())
     }
 
+    /// As [`LeaseHolder::held`], and also waits a little while the tenant's view lacks an exclusion.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if either takes too long.
+    pub(crate) async fn held_for(&self, tenant: &TenantId, deadline: Instant) -> Result<(), Error> {
+        if self.views.read(|views| self.lease.is_held(views.revision) && !views.is_held(tenant)) {
+            return Ok(());
+        }
+        // The lease comes first: the views read afterwards have its fence.
+        self.held(deadline).await?;
+        let until = deadline.min(Instant::now() + Duration::from_millis(LEASE_WAIT_MS));
+        Box::pin(timeout_at(until, self.views.wait_until(|views| !views.is_held(tenant)))).await.map_err(|_late| {
+            let reason = "the tenant's catalogue is being compiled, and the older one must not decide".to_owned();
+            Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
+        })
+    }
+
     /// Returns the error for calls made while the node has no lease.
     pub(crate) fn refusal(&self) -> Error {
         let reason = match self.lost_for() {
@@ -115,7 +132,7 @@ impl LeaseHolder {
 
     async fn renew_once(&self, node: u64, boots: u64, grantor: &dyn Grantor) -> bool {
         let asked_at = self.lease.before_asking();
-        let report = Report { node, boots, in_force: self.views.load_revision() };
+        let report = self.report(node, boots);
         let renew = Renew { report, wall: self.own.wall(), known: self.clock.known() };
         let answer = timeout(Duration::from_millis(LEASE_ANSWER_MS), grantor.renew(renew)).await;
         let Ok(Some(grant)) = answer else { return false };
@@ -130,8 +147,17 @@ impl LeaseHolder {
     async fn tell(&self, node: u64, boots: u64, grantor: &dyn Grantor) {
         let mut newest = self.views.watch();
         while newest.changed().await.is_ok() {
-            let in_force = *newest.borrow_and_update();
-            grantor.report(Report { node, boots, in_force });
+            grantor.report(self.report(node, boots));
         }
+    }
+
+    fn report(&self, node: u64, boots: u64) -> Report {
+        self.views.read(|views| Report {
+            node,
+            boots,
+            in_force: views.revision,
+            compiled: views.compiled,
+            lagging: views.lagging_set,
+        })
     }
 }

@@ -196,7 +196,13 @@ impl World {
 
     fn report_of(&self, at: usize) -> Report {
         let node = &self.nodes[at];
-        Report { node: at as u64, boots: node.boots, in_force: Revision(node.in_force) }
+        Report {
+            node: at as u64,
+            boots: node.boots,
+            in_force: Revision(node.in_force),
+            compiled: Revision(0),
+            lagging: Default::default(),
+        }
     }
 
     fn ask(&mut self, at: usize) {

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::catalogue::roster::{Recover, Roster};
+use crate::catalogue::view::TenantSet;
 use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::reply::answered;
 use crate::raft::ReplicaSurvey;
@@ -99,7 +100,9 @@ impl LeaderClient {
         let revision = self.local.roster.borrow().recovery(group).map(|recovery| recovery.revision);
         let everywhere = async {
             match revision {
-                Some(revision) => self.local.meta(ToMeta::Everywhere(revision), deadline).await.is_ok(),
+                Some(revision) => {
+                    self.local.meta(ToMeta::Everywhere(revision, TenantSet::NONE), deadline).await.is_ok()
+                }
                 None => false,
             }
         };

@@ -1,6 +1,7 @@
 //! The work in progress of the catalogue's leader: calls that change the catalogue, and the space left in an entry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
@@ -14,18 +15,21 @@ use crate::inbox::meta_request::Reply;
 use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::requests::Changed;
 use crate::types::error::Error;
+use crate::types::limits::ENTRY_CHECK_TIME;
 
 /// The remaining capacity of one entry.
 pub(super) struct Space {
     pub(super) bytes: usize,
     pub(super) commands: usize,
+    /// Processor time for checking changes.
+    pub(super) time: Duration,
     /// The keys written in this entry, each with the job that writes it.
     written: BTreeMap<(TenantId, String), u64>,
 }
 
 impl Space {
     pub(super) fn new(bytes: usize, commands: usize) -> Self {
-        Space { bytes, commands, written: BTreeMap::new() }
+        Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeMap::new() }
     }
 
     /// Whether a job may change this in the entry. An entry is one revision: were two callers told the same one of what they wrote, the
@@ -50,7 +54,7 @@ impl Space {
     }
 
     pub(super) fn is_left(&self) -> bool {
-        self.bytes > 0 && self.commands > 0
+        self.bytes > 0 && self.commands > 0 && !self.time.is_zero()
     }
 
     pub(super) fn take(&mut self, bytes: usize) {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::catalogue::roster::Roster;
 use crate::catalogue::state::MetaState;
+use crate::catalogue::view::TenantSet;
 use crate::inbox::meta::Room;
 use crate::inbox::meta_request::{LeaseRequest, Reply};
 use crate::lease::{Clocks, Grant, Granter, Renew};
@@ -51,7 +52,7 @@ pub(super) struct LeaseGranter {
     /// The round under way.
     round: Option<WaitingRenewals>,
     fences: Vec<(Revision, oneshot::Sender<()>)>,
-    everywhere: Vec<(Revision, Reply<()>, Room)>,
+    everywhere: Vec<((Revision, TenantSet), Reply<()>, Room)>,
     warned_at: Option<Instant>,
 }
 
@@ -150,9 +151,9 @@ impl LeaseGranter {
         answer
     }
 
-    /// Answers when every node that holds a lease has put `revision` in force.
-    pub(super) fn everywhere(&mut self, revision: Revision, reply: Reply<()>, room: Room) {
-        self.everywhere.push((revision, reply, room));
+    /// Answers when every node that holds a lease has compiled a revision for these tenants.
+    pub(super) fn everywhere(&mut self, wanted: (Revision, TenantSet), reply: Reply<()>, room: Room) {
+        self.everywhere.push((wanted, reply, room));
     }
 
     /// Tells those whose wait is over.
@@ -165,8 +166,8 @@ impl LeaseGranter {
         for (_, reply) in self.fences.extract_if(.., is_fenced) {
             let _ = reply.send(());
         }
-        let is_everywhere = |waiting: &mut (Revision, Reply<()>, Room)| {
-            waiting.1.is_closed() || granter.lacking(waiting.0, &nodes, now).is_empty()
+        let is_everywhere = |((revision, tenants), reply, _): &mut ((Revision, TenantSet), Reply<()>, Room)| {
+            reply.is_closed() || granter.lacking(*revision, *tenants, &nodes, now).is_empty()
         };
         for (_, reply, _room) in self.everywhere.extract_if(.., is_everywhere) {
             let _ = reply.send(Ok(()));

@@ -299,6 +299,7 @@ async fn build(
             shards: inboxes.clone(),
             views: Arc::clone(&views),
             violations: Arc::clone(&violations),
+            background: Arc::clone(&background),
             clock: Arc::clone(&ports.clock),
             lease_holder: Arc::clone(&lease_holder),
             founding,

@@ -27,6 +27,7 @@ use proffer_engine::time::{Span, Timestamp};
 use super::failure::{Failure, Plain};
 use super::message::{Answer, Message, Recipient, ToMeta, ToRecover, ToShard};
 use crate::catalogue::roster::{Configured, Members, NodeInfo};
+use crate::catalogue::view::TenantSet;
 use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
 use crate::learning::{Counted, Mark};
@@ -134,7 +135,7 @@ fn name(message: &Message) -> &'static str {
             },
             ToMeta::Renew(_) => "renew",
             ToMeta::InForce(_) => "in force",
-            ToMeta::Everywhere(_) => "everywhere",
+            ToMeta::Everywhere(..) => "everywhere",
             ToMeta::Grants => "granted",
         },
         Message::Relay { to: Recipient::Node(_), .. } => "relay to node",
@@ -179,7 +180,8 @@ fn messages() -> Vec<Message> {
     let fence = ShardOp::Fence(Revision(9));
     let actor = Actor::system("a");
     let command = Command::V1(CommandV1 { tenant: tenant(), actor, at: Timestamp(8), op: Op::CreateTenant });
-    let in_force = Report { node: 3, boots: 2, in_force: Revision(7) };
+    let in_force =
+        Report { node: 3, boots: 2, in_force: Revision(7), compiled: Revision(6), lagging: TenantSet::of([2]) };
     let members = Members { voters: [1, 2].into(), learners: [3].into() };
     let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)) };
     let versus = Some(Versus { model: "m".to_owned(), percent: 50.0 });
@@ -213,7 +215,7 @@ fn messages() -> Vec<Message> {
         operate(Operation::Rebalance),
         Message::Meta(ToMeta::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
         Message::Meta(ToMeta::InForce(in_force)),
-        Message::Meta(ToMeta::Everywhere(Revision(7))),
+        Message::Meta(ToMeta::Everywhere(Revision(7), TenantSet::of([2]))),
         Message::Meta(ToMeta::Grants),
         Message::Relay { to: Recipient::Node(3), message: vec![1, 2] },
         Message::Relay { to: Recipient::Leader(Group::Meta), message: vec![1, 2] },
@@ -406,9 +408,9 @@ undrain 02070103
 remove 0207020301
 transfer 020703010503
 rebalance 020704
-renew 02080302070a00
-in force 0209030207
-everywhere 020a07
+renew 020803020706040a00
+in force 02090302070604
+everywhere 020a0704
 granted 020b
 relay to node 030003020102
 relay to leader 030100020102

@@ -273,9 +273,9 @@ impl Local {
                 LocalGrantor(Arc::clone(&self.meta)).report(report);
                 Ok(Answer::Heard)
             }
-            ToMeta::Everywhere(revision) => {
+            ToMeta::Everywhere(revision, tenants) => {
                 let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Everywhere { revision, reply })?;
+                self.meta.send(MetaRequest::Everywhere { revision, tenants, reply })?;
                 answered(deadline, answer).await.map(|()| Answer::Heard)
             }
             ToMeta::Grants => {
@@ -329,7 +329,7 @@ impl Request for ToMeta {
             ToMeta::Report { .. } | ToMeta::Configured(_) | ToMeta::Renew(_) | ToMeta::InForce(_) => Retry::Never,
             ToMeta::Change(_) | ToMeta::Replace { .. } | ToMeta::Operate(_) => Retry::IfNotApplied,
             ToMeta::Enroll(_) | ToMeta::Able { .. } => Retry::Idempotent,
-            ToMeta::Budget { .. } | ToMeta::Everywhere(_) | ToMeta::Grants => Retry::Read,
+            ToMeta::Budget { .. } | ToMeta::Everywhere(..) | ToMeta::Grants => Retry::Read,
         }
     }
 

@@ -21,6 +21,7 @@ use proffer_engine::profile::usage::Usage;
 
 use super::failure::Failure;
 use crate::catalogue::roster::{Configured, NodeInfo};
+use crate::catalogue::view::TenantSet;
 use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
 use crate::learning::{Counted, Mark};
@@ -129,8 +130,8 @@ pub(crate) enum ToMeta {
     Renew(Renew),
     /// A report of what has come into force on a node. Safe to lose.
     InForce(Report),
-    /// Answer when a revision is in force on every node that may decide.
-    Everywhere(Revision),
+    /// Answer when a revision is applied on every node that may decide, and compiled there for these tenants.
+    Everywhere(Revision, TenantSet),
     /// Return the units that shards were granted and have not counted.
     Grants,
 }

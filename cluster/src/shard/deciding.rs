@@ -101,15 +101,15 @@ impl ShardLeader {
             let op = ShardOp::Release(Release { tenant, customer, decision: earlier, ranks: Vec::new() });
             self.write(op, Origin::Own, leader);
         }
-        let budget = view.catalog.quotas().decision_steps;
+        let (budget, fenced) = (view.catalog.quotas().decision_steps, in_force.fenced_revision(&id.tenant));
         let (plan, revision) = match request.offloaded.take() {
             Some(done) if done.is_fresh(self.pending.view(&self.state).profile(&id), now) => (done.plan, done.revision),
-            Some(_) => return self.offload(request, id, view, in_force.revision),
+            Some(_) => return self.offload(request, id, view, fenced),
             None => match guarded(|| self.planner(&request, &id, &view, now, budget.min(BATCH_STEPS_MAX)).plan()) {
                 Err(Error::OverBudget { .. }) if budget > BATCH_STEPS_MAX => {
-                    return self.offload(request, id, view, in_force.revision);
+                    return self.offload(request, id, view, fenced);
                 }
-                plan => (plan, in_force.revision),
+                plan => (plan, fenced),
             },
         };
         match plan {

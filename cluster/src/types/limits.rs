@@ -106,6 +106,10 @@ pub const PAUSE_PER_FOREIGN_CALL: Duration = Duration::from_millis(20);
 pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The same between changes of the catalogue. An edit can wait for it within its deadline.
 pub const EDIT_PAUSE_MAX: Duration = Duration::from_millis(2_500);
+/// Catalogues that a node compiles at a time. A tenant waits for other tenants' compiles only if so many of them are slow at once.
+pub const COMPILES_MAX: usize = 16;
+/// Processor time after which the meta leader checks no further change for one entry. Leases are granted between entries.
+pub const ENTRY_CHECK_TIME: Duration = Duration::from_millis(10);
 /// The same between bulk calls.
 pub const BULK_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Processor time that a tenant's calls about customers may take on average, in handlers and shards, without earning a pause.

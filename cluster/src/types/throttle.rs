@@ -140,6 +140,15 @@ impl Throttle {
         debt.paid_at = paid_at.min(now + CALL_PAUSE_CREDIT + CALL_PAUSE_MAX);
     }
 
+    /// Pauses the tenant's edits for `time` of processor time that checking or compiling them took on this node.
+    ///
+    /// This pause has no upper limit, and holds also if the caller has left or has called another node.
+    pub(crate) fn charge_edit(&self, time: Duration) {
+        let (pause, now) = ((time * COMPUTATION_PAUSE_FACTOR).mul_f64(self.call_debt().load), Instant::now());
+        let mut debt = self.debt(Work::Edit);
+        debt.paused_until = Some(debt.paused_until.map_or(now, |end| end.max(now)) + pause);
+    }
+
     /// Returns the pause that a long computation has to make after `time` of processor time.
     pub fn computation_pause(&self, time: Duration) -> Duration {
         (time * COMPUTATION_PAUSE_FACTOR).mul_f64(self.call_debt().load).min(CALL_PAUSE_MAX)
@@ -171,8 +180,10 @@ impl Throttle {
     /// [`Error::Overloaded`] if the wait is longer.
     pub(crate) async fn acquire_within(self: Arc<Self>, work: Work, deadline: Instant) -> Result<Permit, Error> {
         let patience = deadline.saturating_duration_since(Instant::now()) / 2;
-        let retry_after_ms = CALL_PAUSE_MAX.as_millis().try_into().unwrap_or(u64::MAX);
-        timeout(patience, self.acquire(work)).await.map_err(|_late| Error::Overloaded { retry_after_ms })
+        timeout(patience, Arc::clone(&self).acquire(work)).await.map_err(|_late| {
+            let left = self.paused_until(work).map_or(Duration::ZERO, |end| end - Instant::now());
+            Error::Overloaded { retry_after_ms: left.max(CALL_PAUSE_MAX).as_millis().try_into().unwrap_or(u64::MAX) }
+        })
     }
 
     fn paused_until(&self, work: Work) -> Option<Instant> {
@@ -215,8 +226,8 @@ impl Drop for Permit {
         }
         let (now, (factor, longest)) = (Instant::now(), self.work.pause());
         let pause = ((now - self.begun) * factor).min(PAUSE_PER_FOREIGN_CALL * unpaid.try_into().unwrap_or(u32::MAX));
-        let end = debt.paused_until.map_or(now, |end| end.max(now)) + pause;
-        *debt = Debt { paused_until: Some(end.min(now + longest)), paid_calls: calls };
+        let owed = debt.paused_until.map_or(now, |end| end.max(now));
+        *debt = Debt { paused_until: Some((owed + pause).min(now + longest).max(owed)), paid_calls: calls };
     }
 }
 

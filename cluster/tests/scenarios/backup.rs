@@ -64,7 +64,7 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let changed = change(cluster.node(1), offer("one", 50, vec![global_cap(LIMIT)])).await;
     for node in &cluster.nodes {
-        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
     for number in 0..20 {
         cluster.at(1, number, async |node| put(node, number, number as f64).await).await.unwrap();
@@ -123,7 +123,7 @@ async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let changed = change(cluster.node(1), offer("one", 50, vec![])).await;
     for node in &cluster.nodes {
-        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
     let pairs: Vec<(usize, usize)> = (0..24).map(|turn| pair(&cluster, turn)).collect();
     for (source, target) in &pairs {

@@ -17,12 +17,14 @@ use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, Met
 use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
+use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::shard::ShardInbox;
 use crate::lease::LeaseHolder;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::meta::membership_coordinator::Whereabouts;
+use crate::ports::offload::InlineOffload;
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::requests::Changed;
 use crate::types::error::Error;
@@ -55,6 +57,7 @@ impl Bench {
             shards: vec![Arc::new(ShardInbox::new())],
             lease_holder: Arc::new(LeaseHolder::new(Arc::clone(&clock) as _, Arc::clone(&views))),
             views,
+            background: Arc::new(Background::new(Arc::new(InlineOffload))),
             clock,
             founding,
             whereabouts: Whereabouts::of(NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() }),
@@ -190,8 +193,9 @@ async fn a_change_that_cannot_be_compiled_is_not_said_to_be_in_force() {
     let changed = bench.change(vec![offer("one", 50, vec![])]);
     let entry = bench.run_batch().unwrap();
     bench.commit(&entry);
-    let compile = bench.leader.next_compile().unwrap();
+    let compile = bench.leader.next_compiles().remove(0);
     bench.leader.compiled(compile.run_with(|_| panic!("a fault of the test's making")));
+    assert!(bench.leader.next_compiles().is_empty());
     for ready in bench.leader.acknowledgements() {
         let _ = ready.reply.send(Ok(ready.answers));
     }

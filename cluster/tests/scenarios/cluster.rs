@@ -254,7 +254,7 @@ async fn three_nodes_share_the_shards_and_any_of_them_takes_writes_and_sees_them
     for command in [command(Op::CreateTenant), offer("one", 50, vec![profile_cap(1)])] {
         let changed = change(cluster.node(2), command).await;
         for node in &cluster.nodes {
-            node.wait_for_revision(changed.revision, soon()).await.unwrap();
+            node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
         }
     }
     for number in 0..12 {
@@ -354,7 +354,7 @@ async fn a_node_that_comes_back_at_another_address_is_found_and_catches_up() {
         cluster.at(1, number, async |node| put(node, number, 50.0).await).await.unwrap();
     }
     cluster.nodes[2] = cluster.start(3, "host-33:1".to_owned()).await;
-    cluster.node(3).wait_for_revision(changed.revision, soon()).await.unwrap();
+    cluster.node(3).wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     cluster.wait_for_placement(3).await;
     let known = |node: &Handle| node.report().nodes.iter().any(|node| node.peer_address == "host-33:1" && node.is_up);
     let found = timeout(Duration::from_secs(10), async {

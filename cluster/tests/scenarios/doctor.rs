@@ -26,7 +26,7 @@ async fn replicas_are_compared_while_calls_go_on_and_a_node_that_is_gone_is_told
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let changed = change(cluster.node(1), offer("one", 50, vec![global_cap(60)])).await;
     for node in &cluster.nodes {
-        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
     let working = async {
         for number in 0..40 {

@@ -25,7 +25,7 @@ async fn with_offer(name: &'static str) -> Cluster {
     change(cluster.node(1), offer("one", 50, vec![])).await;
     let revision = cluster.node(1).revision();
     for node in &cluster.nodes {
-        node.wait_for_revision(revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), revision, soon()).await.unwrap();
     }
     cluster
 }
@@ -56,7 +56,7 @@ async fn an_exclusion_is_in_force_on_every_node_when_it_is_answered_and_takes_no
         assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
         none_proposes(&cluster).await;
         let changed = change(cluster.node(1 + (round + 1) % 3), excluded(false)).await;
-        cluster.node(1 + (round + 2) % 3).wait_everywhere(changed.revision, soon()).await.unwrap();
+        cluster.node(1 + (round + 2) % 3).wait_everywhere(Some(&tenant()), changed.revision, soon()).await.unwrap();
         assert!(cluster.nodes.iter().all(|node| node.revision() >= changed.revision));
         let seen = cluster.at(1, round, async |node| proposes(node, round).await).await;
         assert_eq!(seen, Ok(true), "round {round}");

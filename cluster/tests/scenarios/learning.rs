@@ -45,7 +45,7 @@ async fn open(cluster: &Cluster) {
     for command in commands {
         let changed = change(cluster.node(1), command).await;
         for node in &cluster.nodes {
-            node.wait_for_revision(changed.revision, soon()).await.unwrap();
+            node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
         }
     }
 }

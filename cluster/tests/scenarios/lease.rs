@@ -63,7 +63,7 @@ impl Other {
     }
 
     fn saw(&self, in_force: Revision) -> Report {
-        Report { node: self.node, boots: 1, in_force }
+        Report { node: self.node, boots: 1, in_force, compiled: in_force, lagging: Default::default() }
     }
 
     async fn renew(&self, in_force: Revision) -> Option<Grant> {
@@ -84,7 +84,7 @@ async fn one_node_alone_waits_for_nobody() {
     let begun = Instant::now();
     change(&handle, exclusion(true)).await;
     change(&handle, exclusion(false)).await;
-    handle.wait_everywhere(handle.revision(), soon()).await.unwrap();
+    handle.wait_everywhere(Some(&tenant()), handle.revision(), soon()).await.unwrap();
     assert!(begun.elapsed() < Duration::from_millis(20), "{:?}", begun.elapsed());
 }
 
@@ -178,12 +178,12 @@ async fn a_revision_is_everywhere_when_all_that_hold_a_lease_have_it() {
     let other = Other::join(&handle).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     let revision = handle.revision();
-    handle.wait_everywhere(revision, soon()).await.unwrap();
+    handle.wait_everywhere(Some(&tenant()), revision, soon()).await.unwrap();
     other.renew(Revision(1)).await.unwrap();
-    let late = handle.wait_everywhere(revision, Instant::now() + Duration::from_millis(500)).await;
+    let late = handle.wait_everywhere(Some(&tenant()), revision, Instant::now() + Duration::from_millis(500)).await;
     assert!(matches!(&late, Err(Error::Unavailable { reason, .. }) if reason.contains("every node")), "{late:?}");
     other.report(revision);
-    handle.wait_everywhere(revision, soon()).await.unwrap();
+    handle.wait_everywhere(Some(&tenant()), revision, soon()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

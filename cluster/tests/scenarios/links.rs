@@ -58,7 +58,7 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     change(cluster.node(1), offer("one", 50, vec![global_cap(3)])).await;
     let revision = cluster.node(1).revision();
     for node in &cluster.nodes {
-        node.wait_for_revision(revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), revision, soon()).await.unwrap();
     }
     let parts = cluster.parts().await;
     cluster.network.cut(&address(parts.leader), &address(parts.far));

@@ -20,7 +20,7 @@ async fn open(name: &'static str) -> Cluster {
     for command in [command(Op::CreateTenant), offer("one", 50, vec![profile_cap(3), global_cap(100)])] {
         let changed = change(cluster.node(1), command).await;
         for node in &cluster.nodes {
-            node.wait_for_revision(changed.revision, soon()).await.unwrap();
+            node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
         }
     }
     cluster

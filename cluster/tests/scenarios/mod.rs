@@ -3,6 +3,7 @@
 mod backup;
 mod catalogue;
 mod cluster;
+mod compiles;
 mod deaths;
 mod disks;
 mod doctor;

@@ -122,7 +122,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let changed = change(cluster.node(1), offer("one", 50, vec![global_cap(LIMIT)])).await;
     for node in &cluster.nodes {
-        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
     let loss = cluster.loss().await;
     let [leader, other] = loss.lost;
@@ -351,7 +351,7 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let changed = change(cluster.node(1), offer("one", 50, vec![global_cap(LIMIT)])).await;
     for node in &cluster.nodes {
-        node.wait_for_revision(changed.revision, soon()).await.unwrap();
+        node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
     let (mut sold, mut customers) = (0, 0..);
     for number in customers.by_ref().take(20) {

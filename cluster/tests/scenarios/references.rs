@@ -57,7 +57,7 @@ async fn with_cities(name: &'static str) -> Cluster {
     change(node, command(Op::PublishFlow { id: "main".to_owned() })).await;
     let settings = object([("defaultFlowKey", text("main"))]);
     let ready = change(node, command(Op::UpdateSettings { patch: settings })).await;
-    node.wait_everywhere(ready.revision, soon()).await.unwrap();
+    node.wait_everywhere(Some(&tenant()), ready.revision, soon()).await.unwrap();
     cluster
 }
 
@@ -98,14 +98,14 @@ async fn a_row_that_was_written_at_one_node_is_decided_with_at_every_other() {
     spread.await.expect("leaderships are spread");
     for (round, is_open) in [true, false, true].into_iter().enumerate() {
         let revision = put(cluster.node(1 + round), vec![row("bonn", is_open, "")]).await.unwrap();
-        cluster.node(1 + round).wait_everywhere(revision, soon()).await.unwrap();
+        cluster.node(1 + round).wait_everywhere(Some(&tenant()), revision, soon()).await.unwrap();
         let expected: BTreeSet<_> = (1..=3).map(|node| (node, is_open)).collect();
         assert_eq!(proposes(&cluster, "bonn").await, expected);
         assert!(proposes(&cluster, "jena").await.iter().all(|(_, proposes)| !proposes));
     }
     let deleted = Op::DeleteRows { schema: "cities".to_owned(), name: Some("bonn".to_owned()) };
     let changed = change(cluster.node(2), command(deleted)).await;
-    cluster.node(2).wait_everywhere(changed.revision, soon()).await.unwrap();
+    cluster.node(2).wait_everywhere(Some(&tenant()), changed.revision, soon()).await.unwrap();
     assert!(proposes(&cluster, "bonn").await.iter().all(|(_, proposes)| !proposes));
 }
 

@@ -14,6 +14,7 @@ use crate::catalogue::command::{Command, MetaOutcome};
 use crate::catalogue::roster::{Configured, NodeInfo, NodeStanding, Roster};
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
+use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{Enrolled, MetaRequest, Verdict};
 use crate::inbox::shard::ShardInbox;
@@ -21,6 +22,7 @@ use crate::lease::LeaseHolder;
 use crate::meta::failure_detector::Heartbeats;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::meta::membership_coordinator::Whereabouts;
+use crate::ports::offload::InlineOffload;
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::requests::Operation;
 use crate::types::error::Error;
@@ -58,6 +60,7 @@ impl Bench {
             shards: (0..SHARDS).map(|_| Arc::new(ShardInbox::new())).collect(),
             lease_holder: Arc::new(LeaseHolder::new(Arc::clone(&clock) as _, Arc::clone(&views))),
             views,
+            background: Arc::new(Background::new(Arc::new(InlineOffload))),
             clock,
             founding: Founding::new([1; 16], SHARDS),
             whereabouts,

@@ -1,12 +1,11 @@
 //! A shard's leader in hand: each batch, each answer of its log and each instant as the test wants it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
-use proffer_engine::catalog::{self, EntityKind, Op, Touched};
+use proffer_engine::catalog::{self, EntityKind, Op};
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::apply::{Outcome, Refusal};
@@ -22,7 +21,7 @@ use tokio::time::{Instant, advance};
 
 use super::world::*;
 use crate::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::catalogue::compile::Compile;
+use crate::catalogue::compile::Compiler;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
 use crate::inbox::background::Background;
@@ -78,9 +77,11 @@ impl Bench {
             assert!(!matches!(outcome, MetaOutcome::Refused(_)), "{outcome:?}");
         }
         let views = Arc::new(Views::new());
-        let stale = BTreeMap::from([(tenant(), vec![Touched::Everything])]);
-        let compiled = Compile::new(&meta, &views.load(), stale).run();
-        views.swap(compiled.into_in_force(&views.load())).unwrap();
+        let mut compiler = Compiler::default();
+        compiler.note_all(&meta);
+        let compiled = compiler.next(&meta, &views.load()).unwrap().run();
+        compiler.finish(compiled);
+        views.swap(compiler.publish(&meta, &views.load()).unwrap()).unwrap();
         let inbox = Arc::new(ShardInbox::new());
         inbox.open(1, Arc::new(|| {}));
         let entropy = Arc::new(FailingEntropy(SeededEntropy::new(3), AtomicBool::new(false)));

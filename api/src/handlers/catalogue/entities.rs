@@ -150,7 +150,7 @@ struct List<'a> {
 /// Makes a change and answers with the entity as it is then.
 pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
-    let in_force = ctx.handle().revision();
+    let in_force = ctx.handle().revision_of(ctx.tenant());
     let view = ctx.handle().tenant(ctx.tenant());
     let mut entity = None;
     if let Some(view) = view {

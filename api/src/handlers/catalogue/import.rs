@@ -294,7 +294,7 @@ impl Plan {
 
     async fn write(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
         let Plan { batches, imported, naming, dry_run } = self;
-        let mut revision = ctx.handle().revision();
+        let mut revision = ctx.handle().revision_of(ctx.tenant());
         if dry_run {
             return Ok((imported, revision));
         }

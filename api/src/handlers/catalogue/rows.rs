@@ -96,7 +96,7 @@ async fn delete_rows(ctx: &RequestContext, name: Option<String>) -> HandlerResul
     let schema = find(&ctx.view.catalog, ctx.param("id"))?.id.clone();
     let command = ctx.command(Op::DeleteRows { schema, name });
     let changed = ctx.handle().change(command, ctx.deadline).await?;
-    wait_everywhere(&ctx.app, changed.revision, ctx.deadline).await?;
+    wait_everywhere(&ctx.app, Some(ctx.tenant()), changed.revision, ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
 
@@ -201,7 +201,7 @@ pub async fn write(ctx: &RequestContext, rows: Rows, kind: Option<&str>, lines: 
             let command = |op| ctx.command(op);
             let written = ctx.handle().put_reference_rows(command, &schema, &columns, rows, ctx.deadline).await;
             let revision = written.map_err(|error| part_written(error, kind, lines))?;
-            wait_everywhere(&ctx.app, revision, ctx.deadline).await?;
+            wait_everywhere(&ctx.app, Some(ctx.tenant()), revision, ctx.deadline).await?;
             Ok(count)
         }
     }

@@ -62,7 +62,7 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let then = match ctx.handle().catalogue_at(ctx.tenant(), revision) {
         Some(then) => then,
         None => {
-            ctx.handle().wait_for_revision(revision, ctx.deadline).await?;
+            ctx.handle().wait_for_revision(ctx.tenant(), revision, ctx.deadline).await?;
             ctx.handle().catalogue_at(ctx.tenant(), revision).ok_or_else(gone)?
         }
     };

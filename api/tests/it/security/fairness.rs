@@ -8,7 +8,6 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::Request;
 use futures_util::{FutureExt, stream};
-use proffer_engine::keys::Revision;
 use serde_json::{Value, json};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep};
@@ -162,10 +161,10 @@ async fn a_throttled_import_lifts_no_later_exclusion_and_ends_with_its_key() {
     shop.import(many_offers(1)).await;
     let other = shop.neighbour().await;
     for (priority, method, path, status) in [(2, "PUT", "offers/o59", 200), (3, "DELETE", "api-keys/key_editor", 503)] {
-        let next = Revision(shop.node.handle.revision().0 + 1);
+        let before = shop.node.handle.revision();
         let import = shop.attempt("editor-key", "POST", "import", many_offers(priority));
         let stop = async {
-            shop.node.handle.wait_for_revision(next, Instant::now() + Duration::from_secs(60)).await.unwrap();
+            shop.node.handle.revision_passes(before).await;
             let body = if method == "PUT" { json!({"emergencyExcluded": true}) } else { Value::Null };
             shop.call(method, path, body).await;
         };

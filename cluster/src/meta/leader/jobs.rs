@@ -44,12 +44,13 @@ impl MetaLeader {
 
     /// Calls whose changes are in force.
     pub(crate) fn acknowledgements(&mut self) -> Vec<Acknowledgement> {
-        let in_force = self.context.views.revision();
+        let in_force = self.context.views.load();
         let done = |job: &Job| {
-            job.todo.is_empty() && job.duties.revision <= in_force && job.answers.iter().all(Option::is_some)
+            let is_compiled = |tenant| job.duties.revision <= in_force.revision_of(tenant);
+            job.todo.is_empty() && job.duties.tenants.iter().all(is_compiled) && job.answers.iter().all(Option::is_some)
         };
         let ids: Vec<u64> = self.jobs.iter().filter(|(_, job)| done(job)).map(|(id, _)| *id).collect();
-        let broken = &self.context.views.load().broken;
+        let broken = &in_force.broken;
         ids.into_iter()
             .filter_map(|id| self.jobs.remove(&id))
             .map(|job| {
@@ -86,8 +87,10 @@ impl MetaLeader {
                 return false;
             }
             let Some((index, command)) = job.todo.pop_front() else { return false };
-            let tried = &mut self.tried;
+            let (tried, begun) = (&mut self.tried, self.context.clock.thread_time());
             let result = catch_unwind(AssertUnwindSafe(|| tried.apply(revision, &command)));
+            space.time = space.time.saturating_sub(self.charge(&command, begun));
+            let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
                 Err(_) => {
                     tracing::error!(?command, "changing the catalogue panics; the change is refused");
@@ -186,7 +189,9 @@ impl MetaLeader {
             MetaRequest::Configured(report) => self.coordinator.report(report, room),
             MetaRequest::Recover { recover, reply } => self.coordinator.recover(recover, reply, room),
             MetaRequest::Operate { operation, reply } => self.coordinator.operate(operation, reply, room),
-            MetaRequest::Everywhere { revision, reply } => self.lease_granter.everywhere(revision, reply, room),
+            MetaRequest::Everywhere { revision, tenants, reply } => {
+                self.lease_granter.everywhere((revision, tenants), reply, room)
+            }
         }
     }
 

@@ -13,19 +13,20 @@ use std::time::Duration;
 
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::catalog::{self, Catalog, CommandV1, Touched};
-use proffer_engine::keys::{Revision, TenantId};
+use proffer_engine::catalog::{self, Catalog, CommandV1};
+use proffer_engine::keys::Revision;
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::catalogue::compile::{Compile, Compiled};
+use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, exclusion_patch};
+use crate::catalogue::compile::{Compile, Compiled, Compiler};
 use crate::catalogue::period_opening::PeriodOpenings;
 use crate::catalogue::roster::Roster;
 use crate::catalogue::state::{MetaState, touched_offers};
 use crate::catalogue::view::Views;
+use crate::inbox::background::Background;
 use crate::inbox::meta::{Admitted, MetaInbox};
 use crate::inbox::shard::ShardInbox;
 use crate::lease::{Clocks, LeaseHolder};
@@ -37,7 +38,7 @@ use crate::types::error::Error;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
-use crate::types::limits::LEDGER_ROUND_MS;
+use crate::types::limits::{ENTRY_CHECK_TIME, LEDGER_ROUND_MS};
 
 /// The node resources that the leader needs.
 #[derive(Clone)]
@@ -46,6 +47,8 @@ pub(crate) struct Context {
     pub(crate) shards: Vec<Arc<ShardInbox>>,
     pub(crate) views: Arc<Views>,
     pub(crate) violations: Arc<Violations>,
+    /// Holds the throttles of tenants.
+    pub(crate) background: Arc<Background>,
     /// The node's own.
     pub(crate) clock: Arc<dyn Clock>,
     /// The node's lease, and with it cluster time.
@@ -79,11 +82,7 @@ pub(crate) struct MetaLeader {
     next_job: u64,
     period_openings: PeriodOpenings,
     coordinator: MembershipCoordinator,
-    /// The changes since the last compile began.
-    stale: BTreeMap<TenantId, Vec<Touched>>,
-    /// The revision has risen, though no tenant's catalogue is another for it.
-    is_behind: bool,
-    compiling: bool,
+    compiler: Compiler,
     /// Whether everything committed before this start is applied, as far as is known.
     caught_up: bool,
     lease_granter: LeaseGranter,
@@ -99,8 +98,8 @@ pub(crate) struct MetaLeader {
 impl MetaLeader {
     /// Takes over recovered state whose last entry is `applied`.
     pub(crate) fn new(context: Context, state: MetaState, applied: Position) -> Self {
-        let stale = state.numbers().map(|(tenant, _)| (tenant.clone(), vec![Touched::Everything])).collect();
-        let is_behind = state.revision() > Revision(0);
+        let mut compiler = Compiler::default();
+        compiler.note_all(&state);
         bar_lost_generations(state.roster(), &context.shards);
         // The actor before this one may have died while it led.
         context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
@@ -119,9 +118,7 @@ impl MetaLeader {
             open: VecDeque::new(),
             behind: Vec::new(),
             next_job: 0,
-            stale,
-            is_behind,
-            compiling: false,
+            compiler,
             caught_up: false,
             lease_granter: LeaseGranter::new(),
             unheard: BTreeSet::new(),
@@ -135,8 +132,9 @@ impl MetaLeader {
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<MetaOutcome> {
         let (mut outcomes, mut violations) = (Vec::with_capacity(commands.len()), Vec::new());
         for command in commands {
+            let begun = self.context.clock.thread_time();
             let outcome = self.state.apply_checked(position, command, &mut violations);
-            self.note(command, &outcome);
+            self.note(command, &outcome, begun);
             if self.leader.is_some() {
                 self.unheard.extend(told_of(&outcome).iter().map(|(_, message)| message.account));
             }
@@ -166,9 +164,8 @@ impl MetaLeader {
 
     /// Takes a state from elsewhere in place of its own, which lacks too much to be fed one entry after the other.
     pub(crate) fn install(&mut self, state: MetaState, applied: Position) {
-        self.stale = state.numbers().map(|(tenant, _)| (tenant.clone(), vec![Touched::Everything])).collect();
+        self.compiler.note_all(&state);
         self.period_openings = PeriodOpenings::of(&state);
-        self.is_behind = state.revision() > Revision(0);
         bar_lost_generations(state.roster(), &self.context.shards);
         self.coordinator.publish(state.roster(), applied.index);
         (self.tried, self.tried_for) = (state.catalog().clone(), 0);
@@ -236,25 +233,35 @@ impl MetaLeader {
         self.in_flight.is_empty() && self.jobs.is_empty() && !self.has_work()
     }
 
-    /// Returns the next compile, if none is running and something is stale.
-    pub(crate) fn next_compile(&mut self) -> Option<Compile> {
+    /// Puts the applied revision and the finished compiles in force. Returns the compiles to start.
+    pub(crate) fn next_compiles(&mut self) -> Vec<Compile> {
         // While old entries are fed, every one would make a catalogue that nobody asks.
         self.caught_up |= self.context.views.wants(self.state.revision());
-        if self.compiling || (self.stale.is_empty() && !self.is_behind) || !self.caught_up {
-            return None;
+        if !self.caught_up {
+            return Vec::new();
         }
-        (self.compiling, self.is_behind) = (true, false);
-        let before = self.context.views.load();
-        let stale = std::mem::take(&mut self.stale);
-        Some(Compile::new(&self.state, &before, stale))
-    }
-
-    /// A compile has ended: what it made is in force. Calls that waited for it are handed out.
-    pub(crate) fn compiled(&mut self, compiled: Compiled) {
-        self.compiling = false;
-        if let Err(violation) = self.context.views.swap(compiled.into_in_force(&self.context.views.load())) {
+        if let Some(next) = self.compiler.publish(&self.state, &self.context.views.load())
+            && let Err(violation) = self.context.views.swap(next)
+        {
             self.context.violations.record(violation);
         }
+        let in_force = self.context.views.load();
+        std::iter::from_fn(|| self.compiler.next(&self.state, &in_force)).collect()
+    }
+
+    /// Takes the result of a compile.
+    pub(crate) fn compiled(&mut self, compiled: Compiled) {
+        self.compiler.finish(compiled);
+    }
+
+    /// Pauses a tenant's edits for the processor time since `begun`, which went into one of them. Returns that time.
+    fn charge(&self, command: &catalog::Command, begun: Duration) -> Duration {
+        let catalog::Command::V1(CommandV1 { tenant, .. }) = command;
+        let time = self.context.clock.thread_time().saturating_sub(begun);
+        if time >= ENTRY_CHECK_TIME && self.state.number(tenant).is_some() {
+            self.context.background.throttle(tenant).charge_edit(time);
+        }
+        time
     }
 
     /// Returns the fence to send to shards: the newest one, once it is in force here, regardless of who put it in force.
@@ -298,12 +305,15 @@ impl MetaLeader {
         wall.max(self.state.log_time())
     }
 
-    /// Records what a committed command makes stale on this node.
-    fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome) {
+    /// Records what a committed command makes stale on this node. Applying it began at the thread time `begun`.
+    fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome, begun: Duration) {
         let MetaCommand::V1(MetaCommandV1 { op, .. }) = command;
         match (op, outcome) {
-            (MetaOp::Change(catalog::Command::V1(CommandV1 { tenant, .. })), MetaOutcome::Changed(change)) => {
-                self.stale.entry(tenant.clone()).or_default().extend(&change.changed.effect);
+            (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
+                let catalog::Command::V1(CommandV1 { tenant, .. }) = edit;
+                self.charge(edit, begun);
+                let exclusion = exclusion_patch(edit).map(|_| self.state.revision());
+                self.compiler.note(tenant, &change.changed.effect, exclusion);
                 let Some(number) = self.state.number(tenant) else { return };
                 let Some(catalog) = self.state.catalog().tenant(tenant) else { return };
                 for offer in touched_offers(catalog, &change.changed.effect) {
@@ -317,7 +327,6 @@ impl MetaLeader {
                     self.period_openings.follow(&tenant, number, catalog, offer, self.state.ledger());
                 }
             }
-            (MetaOp::Recover(_), MetaOutcome::Told(_)) => self.is_behind = true,
             (
                 MetaOp::Found(_)
                 | MetaOp::Change(_)

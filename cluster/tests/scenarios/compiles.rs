@@ -1,0 +1,188 @@
+//! One tenant's slow check or compile delays no other tenant.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use proffer_engine::catalog::{Command, CommandV1, Op};
+use proffer_engine::decide::request::Request;
+use proffer_engine::keys::TenantId;
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::world::*;
+use crate::client::handle::Handle;
+use crate::node::start::start;
+use crate::ports::clock::Clock;
+use crate::ports::memory_disk::MemoryDisk;
+use crate::ports::offload::{InlineOffload, Offload, Pool, Running, Step};
+use crate::requests::{Call, Changed};
+use crate::types::config::Config;
+use crate::types::error::Error;
+use crate::types::limits::ENTRY_CHECK_TIME;
+
+const SLOW: Duration = Duration::from_secs(20);
+
+/// A machine on which the test decides how long work takes.
+struct Machine {
+    clock: TokioClock,
+    /// The next bulk job takes [`SLOW`].
+    is_next_slow: AtomicBool,
+    /// Milliseconds of processor time between two readings of the thread's clock.
+    step_ms: AtomicU64,
+    thread_ms: AtomicU64,
+}
+
+impl Offload for Machine {
+    fn run(&self, pool: Pool, steps: Vec<Step>) -> Running {
+        let is_slow = pool == Pool::Bulk && self.is_next_slow.swap(false, Ordering::SeqCst);
+        let job = InlineOffload.run(pool, steps);
+        Box::pin(async move {
+            if is_slow {
+                sleep(SLOW).await;
+            }
+            job.await;
+        })
+    }
+}
+
+impl Clock for Machine {
+    fn wall(&self) -> Timestamp {
+        self.clock.wall()
+    }
+
+    fn boottime(&self) -> Duration {
+        self.clock.boottime()
+    }
+
+    fn thread_time(&self) -> Duration {
+        Duration::from_millis(self.thread_ms.fetch_add(self.step_ms.load(Ordering::SeqCst), Ordering::SeqCst))
+    }
+}
+
+fn neighbour() -> TenantId {
+    TenantId::new("neighbour")
+}
+
+fn of_neighbour(Command::V1(command): Command) -> Command {
+    Command::V1(CommandV1 { tenant: neighbour(), ..command })
+}
+
+fn exclude(id: &str) -> Command {
+    update(id, object([("emergencyExcluded", Value::Bool(true))]))
+}
+
+/// Starts a node with two tenants. Each has the offers `one` and `two`.
+async fn two_tenants(name: &str) -> (Handle, Arc<Machine>) {
+    let (is_next_slow, step_ms, thread_ms) = Default::default();
+    let machine = Arc::new(Machine { clock: TokioClock::new(), is_next_slow, step_ms, thread_ms });
+    let (mut ports, _) = ports(Arc::new(MemoryDisk::new()), 1);
+    (ports.offload, ports.clock) = (Arc::clone(&machine) as _, Arc::clone(&machine) as _);
+    let node = start(Config::founding(name, 2), ports).await.unwrap();
+    for made in [command(Op::CreateTenant), offer("one", 50, vec![profile_cap(99)]), offer("two", 40, vec![])] {
+        change(&node, made.clone()).await;
+        change(&node, of_neighbour(made)).await;
+    }
+    (node, machine)
+}
+
+/// Begins a change, and gives it time to commit.
+async fn begin(node: &Handle, command: Command) -> JoinHandle<Changed> {
+    let node = node.clone();
+    let changing = tokio::spawn(async move { change(&node, command).await });
+    sleep(Duration::from_millis(50)).await;
+    changing
+}
+
+async fn best(node: &Handle, tenant: TenantId) -> Result<String, Error> {
+    let decided = node.decide(Request { tenant, ..request(customer(1)) }, Call::until(soon())).await?;
+    Ok(decided.view.catalog.offers().get(decided.decision.propositions[0].offer).unwrap().id.clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
+    let (node, machine) = two_tenants("slow-compile").await;
+    machine.is_next_slow.store(true, Ordering::SeqCst);
+    let slow = begin(&node, offer("three", 90, vec![])).await;
+    let own_exclusion = begin(&node, exclude("one")).await;
+    // Several renewals of the lease name that exclusion.
+    sleep(Duration::from_secs(3)).await;
+
+    let begun = Instant::now();
+    assert_eq!(best(&node, neighbour()).await.unwrap(), "one");
+    change(&node, of_neighbour(exclude("one"))).await;
+    assert_eq!(best(&node, neighbour()).await.unwrap(), "two");
+    change(&node, of_neighbour(offer("three", 90, vec![]))).await;
+    assert_eq!(best(&node, neighbour()).await.unwrap(), "three");
+    change(&node, of_neighbour(command(api_key(7, Timestamp::FOREVER)))).await;
+    assert!(node.verify_api_key(&[7; 32]).unwrap().is_some());
+    assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
+    assert!(node.status().ready);
+
+    assert!(!slow.is_finished() && !own_exclusion.is_finished());
+    assert!(matches!(best(&node, tenant()).await, Err(Error::Unavailable { .. })), "its view lacks the exclusion");
+    own_exclusion.await.unwrap();
+    assert_eq!(best(&node, tenant()).await.unwrap(), "three");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_decides_and_loses_a_key_while_its_compile_runs() {
+    let (node, machine) = two_tenants("lagging").await;
+    let before = change(&node, command(api_key(7, Timestamp::FOREVER))).await.revision;
+    machine.is_next_slow.store(true, Ordering::SeqCst);
+    let slow = begin(&node, offer("three", 90, vec![])).await;
+    let revocation = begin(&node, command(Op::RevokeApiKey { id: "key".to_owned() })).await;
+    sleep(Duration::from_secs(3)).await;
+
+    assert!(node.verify_api_key(&[7; 32]).unwrap().is_none());
+    assert_eq!(best(&node, tenant()).await.unwrap(), "one");
+    let applied = node.revision();
+    assert_eq!((node.revision_of(&tenant()), node.revision_of(&neighbour())), (before, applied));
+    assert!(node.wait_for_revision(&tenant(), applied, soon()).await.is_err());
+    assert!(node.wait_everywhere(Some(&tenant()), applied, soon()).await.is_err());
+    assert!(node.wait_everywhere(None, applied, soon()).await.is_err());
+    node.wait_everywhere(Some(&neighbour()), applied, soon()).await.unwrap();
+    slow.await.unwrap();
+    revocation.await.unwrap();
+    node.wait_everywhere(Some(&tenant()), applied, soon()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn costly_changes_get_an_entry_each_so_leases_pass_between() {
+    let (node, machine) = two_tenants("costly-checks").await;
+    for (step, entries) in [(Duration::ZERO, 1), (ENTRY_CHECK_TIME, 5)] {
+        machine.step_ms.store(step.as_millis() as u64, Ordering::SeqCst);
+        let offers = (0..5).map(|number| offer(&format!("o{entries}_{number}"), 1, vec![])).collect();
+        let changed = node.change_many(offers, soon()).await.unwrap();
+        let mut revisions: Vec<_> = changed.into_iter().map(|changed| changed.unwrap().revision).collect();
+        revisions.dedup();
+        assert_eq!(revisions.len(), entries);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
+    let (node, machine) = two_tenants("paused").await;
+    let (busy, number) = (node.clone(), node.tenant(&neighbour()).unwrap().number);
+    tokio::spawn(async move {
+        for _ in 0..10_000 {
+            busy.activity().note(number);
+            (0..100).for_each(|_| busy.throttle(&neighbour()).count_call());
+            sleep(Duration::from_millis(10)).await;
+        }
+    });
+    sleep(Duration::from_secs(1)).await;
+    // Check, apply and compile take a second each.
+    machine.step_ms.store(1_000, Ordering::SeqCst);
+    change(&node, offer("three", 90, vec![])).await;
+    machine.step_ms.store(0, Ordering::SeqCst);
+
+    let refused = node.change(offer("four", 1, vec![]), soon()).await;
+    assert!(matches!(refused, Err(Error::Overloaded { retry_after_ms: 30_000..40_000 })), "{refused:?}");
+    let with_more = update("one", object([("emergencyExcluded", Value::Bool(true)), ("priority", Value::Number(1.0))]));
+    node.change(exclude("one"), soon()).await.unwrap();
+    assert!(matches!(node.change(with_more, soon()).await, Err(Error::Overloaded { .. })));
+    node.change(of_neighbour(offer("four", 1, vec![])), soon()).await.unwrap();
+}
