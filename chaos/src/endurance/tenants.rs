@@ -46,6 +46,10 @@ pub enum Abuse {
     DryCatalogue,
     /// An editor changes a rule that 30,000 offers are compiled for.
     Edits,
+    /// An editor publishes a flow with 64 ways and 16 costly regular expressions, which 30,000 offers are compiled for.
+    Flows,
+    /// The same, while other connections exclude offers. Every node has to enforce those before it renews its lease.
+    FlowsAndExclusions,
     /// A channel sends 8,000 bytes of text to a rule that searches it for each offer.
     Expressions,
     /// The same with 64 bytes, so that the decision stays in its shard's turn.
@@ -76,9 +80,25 @@ fn profiles(caller: &Caller, path: &str, count: usize, edition: usize) -> Reques
     caller.request(Method::POST, path).body((0..count).map(line).collect::<Vec<_>>().join("\n"))
 }
 
+/// Returns a flow that is costly to check and to compile. Each `edition` has other regular expressions.
+fn costly_flow(edition: usize) -> Value {
+    let node = |position: usize, kind, config| json!({"id": format!("n{position}"), "type": kind, "phase": 1, "position": position, "config": config});
+    let pattern =
+        |number| json!({"field": "name", "operator": "regex", "value": format!(r"(?i)[\w.]{{4}}{edition}_{number}")});
+    let filter = node(1, "filter", json!({"conditions": (0..16).map(pattern).collect::<Vec<_>>()}));
+    let fork =
+        |position| node(position, "conditional", json!({"branches": [{"when": "customer.age > 3", "nodes": []}]}));
+    let nodes: Vec<_> = [node(0, "inventory", json!({})), filter].into_iter().chain((2..8).map(fork)).collect();
+    json!({"key": "costly", "name": "costly", "draftConfig": {"version": 2, "nodes": nodes}})
+}
+
 impl Abuse {
+    fn publishes(self) -> bool {
+        matches!(self, Abuse::Flows | Abuse::FlowsAndExclusions)
+    }
+
     fn has_many_offers(self) -> bool {
-        matches!(self, Abuse::LargeCatalogue | Abuse::DryCatalogue | Abuse::Edits)
+        matches!(self, Abuse::LargeCatalogue | Abuse::DryCatalogue | Abuse::Edits) || self.publishes()
     }
 
     /// Waits until a large import has begun to write.
@@ -108,6 +128,9 @@ impl Abuse {
         if matches!(self, Abuse::Expressions | Abuse::ShortExpressions | Abuse::Edits) {
             let rule = json!({"name": "unseen", "expression": "!contains(attributes.seen, offer.name)"});
             admin.post("guardrails", rule).await?;
+        }
+        if self.publishes() {
+            admin.post("decision-flows", costly_flow(0)).await?;
         }
         if self == Abuse::Flood {
             let quotas = json!({"callsPerSecond": FLOOD_QUOTA});
@@ -142,6 +165,14 @@ impl Abuse {
                 let rule = json!({"expression": format!("offer.priority > {number}")});
                 caller.request(Method::PUT, "guardrails/unseen").json(&rule)
             }
+            Abuse::FlowsAndExclusions if number >= ATTACKERS => {
+                let patch = json!({"emergencyExcluded": true});
+                caller.request(Method::PUT, &format!("offers/o{number}")).json(&patch)
+            }
+            Abuse::Flows | Abuse::FlowsAndExclusions if number.is_multiple_of(2) => {
+                caller.request(Method::PUT, "decision-flows/costly").json(&costly_flow(number))
+            }
+            Abuse::Flows | Abuse::FlowsAndExclusions => post("decision-flows/costly/publish", json!({})),
             Abuse::Expressions => seen(8_000),
             Abuse::ShortExpressions => seen(64),
             Abuse::Nothing | Abuse::Flood | Abuse::UnlimitedFlood => {
