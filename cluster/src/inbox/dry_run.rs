@@ -13,7 +13,7 @@ use proffer_engine::limits::EXPLANATION_BUDGETS;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::decision::{Decision, Explanation, Proposition};
-use proffer_engine::profile::pending::Pending;
+use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::view::Instant as Moment;
 use proffer_engine::snapshot::Binding;
@@ -31,7 +31,7 @@ use crate::types::metrics::{Stage, Times};
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(crate) state: ShardState,
-    pub(crate) pending: Pending,
+    pub(crate) overlay: Overlay,
     pub(crate) view: Arc<TenantView>,
     pub(crate) learned: Arc<Learned>,
     pub(crate) request: Request,
@@ -60,7 +60,7 @@ pub(crate) struct Raw {
 impl Inputs {
     /// Decides as the batch did, with the larger budget of an explanation.
     fn decide_explained(&self) -> Decision {
-        let look = self.pending.view(&self.state);
+        let look = self.overlay.view(&self.state);
         let id = self.profile_id();
         let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
@@ -72,7 +72,7 @@ impl Inputs {
 
     /// Decides within the budget of a real call, and without an explanation.
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
-        let look = self.pending.view(&self.state);
+        let look = self.overlay.view(&self.state);
         let id = self.profile_id();
         let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
         let noting = Noting::new(&escrow);
@@ -141,7 +141,7 @@ impl Inputs {
     fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
         let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
         let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
-        let look = self.pending.view(&self.state);
+        let look = self.overlay.view(&self.state);
         let situation = Situation {
             snapshot: &self.view.snapshot,
             subject: look.subject(&self.profile_id()),

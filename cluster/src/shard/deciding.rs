@@ -88,13 +88,13 @@ impl ShardLeader {
         };
         let now = self.now();
         let id = ProfileId { tenant: request.request.tenant.clone(), customer: request.request.customer.clone() };
-        if let Some(Err(refusal)) = self.pending.view(&self.state).profile(&id).map(|profile| profile.is_home(now)) {
-            let until = self.pending.touched_profile(&id);
+        if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.is_home(now)) {
+            let until = self.overlay.touched_profile(&id);
             self.refuse_when(until, Work::ShardRequest(ShardRequest::Decide(request)), refused(&refusal));
             return;
         }
         if let Some(earlier) = request.call.supersedes
-            && first_call(&self.pending.view(&self.state), &id, &request.call, now).is_none()
+            && first_call(&self.overlay.view(&self.state), &id, &request.call, now).is_none()
         {
             // Given back first, in the same batch: this decision reads the overlay, and so finds the units.
             let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
@@ -103,7 +103,7 @@ impl ShardLeader {
         }
         let (budget, fenced) = (view.catalog.quotas().decision_steps, in_force.fenced_revision(&id.tenant));
         let (plan, revision) = match request.offloaded.take() {
-            Some(done) if done.is_fresh(self.pending.view(&self.state).profile(&id), now) => (done.plan, done.revision),
+            Some(done) if done.is_fresh(self.overlay.view(&self.state).profile(&id), now) => (done.plan, done.revision),
             Some(_) => return self.offload(request, id, view, fenced),
             None => match guarded(|| self.planner(&request, &id, &view, now, budget.min(BATCH_STEPS_MAX)).plan()) {
                 Err(Error::OverBudget { .. }) if budget > BATCH_STEPS_MAX => {
@@ -120,7 +120,7 @@ impl ShardLeader {
                 }
                 self.context.background.count(&id.tenant, &error);
                 self.refuse_when(
-                    self.pending.touched_profile(&id),
+                    self.overlay.touched_profile(&id),
                     Work::ShardRequest(ShardRequest::Decide(request)),
                     error,
                 );
@@ -153,7 +153,7 @@ impl ShardLeader {
         let Some(take) = take else {
             // What takes nothing writes nothing; it waits only for what it has read.
             let until =
-                self.pending.touched_profile(&id).max(self.pending.touched_escrow().filter(|_| !raw.decided.duplicate));
+                self.overlay.touched_profile(&id).max(self.overlay.touched_escrow().filter(|_| !raw.decided.duplicate));
             self.answer_decision(until, request, raw);
             return;
         };
@@ -245,7 +245,7 @@ impl ShardLeader {
         let now = self.now();
         let (_, _, frame) = self.frames.workbench(view, now);
         let at = Moment { now, frame };
-        let look = self.pending.view(&self.state);
+        let look = self.overlay.view(&self.state);
         let id = ProfileId { tenant: told.tenant().clone(), customer: told.customer().clone() };
         let subject = look.subject(&id);
         let at = view.snapshot.customer_instant(subject, now).unwrap_or(at);
@@ -293,7 +293,7 @@ impl ShardLeader {
             return ShardOp::Take(take);
         }
         let (_, _, frame) = self.frames.workbench(view, now);
-        let look = self.pending.view(&self.state);
+        let look = self.overlay.view(&self.state);
         let at = view.snapshot.customer_instant(look.subject(id), now).unwrap_or(Moment { now, frame });
         measuring::measure_take(&view.catalog, look.profile(id), take, &at)
     }
@@ -321,7 +321,7 @@ impl ShardLeader {
         match read {
             ReadRequest::Profile { tenant, customer, reply } => {
                 let id = ProfileId { tenant, customer };
-                if let Some(until) = self.pending.touched_profile(&id) {
+                if let Some(until) = self.overlay.touched_profile(&id) {
                     let ProfileId { tenant, customer } = id;
                     self.answer_read_later(until, ReadRequest::Profile { tenant, customer, reply });
                     return;
@@ -342,13 +342,13 @@ impl ShardLeader {
                 }
                 let (_, _, frame) = self.frames.workbench(&view, now);
                 let seed = self.context.entropy.u64();
-                let pending = proffer_engine::profile::pending::Pending::new();
+                let overlay = proffer_engine::profile::overlay::Overlay::new();
                 let at = Moment { now, frame };
                 let (state, masked) = (self.state.excerpt(&id), Vec::new());
                 let learned = self.context.learning.of(&view.tenant);
                 reply.send(Ok(Inputs {
                     state,
-                    pending,
+                    overlay,
                     view,
                     learned,
                     request,

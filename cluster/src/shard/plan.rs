@@ -10,7 +10,7 @@ use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::Revision;
 use proffer_engine::learn::Learned;
 use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::pending::Pending;
+use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::view::{EscrowView, Instant as Moment};
 use proffer_engine::snapshot::Binding;
@@ -33,7 +33,7 @@ pub(super) struct Planner<'a> {
     pub(super) incoming: &'a DecideRequest,
     pub(super) id: &'a ProfileId,
     pub(super) state: &'a ShardState,
-    pub(super) pending: &'a Pending,
+    pub(super) overlay: &'a Overlay,
     pub(super) view: &'a Arc<TenantView>,
     pub(super) learned: Arc<Learned>,
     pub(super) at: Moment,
@@ -56,7 +56,7 @@ impl ShardLeader {
         let (binding, scratch, frame) = self.frames.workbench(view, now);
         scratch.steps = Some(steps);
         let (learned, at) = (self.context.learning.of(&view.tenant), Moment { now, frame });
-        Planner { incoming, id, state: &self.state, pending: &self.pending, view, learned, at, seed, binding, scratch }
+        Planner { incoming, id, state: &self.state, overlay: &self.overlay, view, learned, at, seed, binding, scratch }
     }
 
     /// Plans on a background thread with the tenant's whole budget. The call then queues again, with its plan.
@@ -67,8 +67,8 @@ impl ShardLeader {
         view: Arc<TenantView>,
         revision: Revision,
     ) {
-        let Planner { state, pending, learned, at, seed, .. } = self.planner(&incoming, &id, &view, self.now(), 0);
-        let (state, pending, tenant) = (state.excerpt(&id), pending.clone(), id.tenant.clone());
+        let Planner { state, overlay, learned, at, seed, .. } = self.planner(&incoming, &id, &view, self.now(), 0);
+        let (state, overlay, tenant) = (state.excerpt(&id), overlay.clone(), id.tenant.clone());
         let work = move || {
             if incoming.reply.is_abandoned() {
                 return None;
@@ -78,7 +78,7 @@ impl ShardLeader {
                 incoming: &incoming,
                 id: &id,
                 state: &state,
-                pending: &pending,
+                overlay: &overlay,
                 view: &view,
                 learned,
                 at,
@@ -87,7 +87,7 @@ impl ShardLeader {
                 scratch,
             };
             let plan = guarded(|| planner.plan());
-            let profile = pending.view(&state).profile(&id).cloned();
+            let profile = overlay.view(&state).profile(&id).cloned();
             incoming.offloaded = Some(Box::new(Offloaded { plan, revision, profile, at: at.now }));
             Some(incoming)
         };
@@ -118,14 +118,14 @@ impl Planner<'_> {
     }
 
     fn decide(self) -> Result<Plan, Error> {
-        let Planner { incoming, id, state, pending, view, learned, at, seed, binding, scratch } = self;
+        let Planner { incoming, id, state, overlay, view, learned, at, seed, binding, scratch } = self;
         let now = at.now;
         let barren = incoming.contended >= CONTENTION_TRIES;
         let mut request = incoming.request.clone();
         let explain = std::mem::replace(&mut request.explain, Explain::Off);
         request.exclude_offers.extend(&incoming.masked);
 
-        let look = pending.view(state);
+        let look = overlay.view(state);
         request.exclude_offers.extend(offers_on_page(&look, id, &incoming.call, now));
 
         let escrow = Searched::new(&look, view.number, barren);
@@ -169,11 +169,11 @@ impl Planner<'_> {
         };
         let take = take_of(&view.snapshot, look.subject(id), binding, &held, &request, &decision, &at, taking);
         let inputs = (explain != Explain::Off).then(|| {
-            let (state, pending) = (state.excerpt(id), pending.clone());
+            let (state, overlay) = (state.excerpt(id), overlay.clone());
             let request = Request { explain, ..request };
             let masked = incoming.masked.clone();
             let view = Arc::clone(view);
-            Box::new(Inputs { state, pending, view, learned, request, at, seed, masked, barren, present: None })
+            Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, barren, present: None })
         });
         let raw = Raw {
             decided: Decided {

@@ -25,7 +25,7 @@ pub(super) fn first_call(look: &impl StateReader, id: &ProfileId, call: &Call, n
 impl Planner<'_> {
     /// The answer to a call whose key was answered before; `None`: it was not.
     pub(super) fn repeat(&mut self) -> Option<Result<Box<Raw>, Error>> {
-        let first = first_call(&self.pending.view(self.state), self.id, &self.incoming.call, self.at.now)?;
+        let first = first_call(&self.overlay.view(self.state), self.id, &self.incoming.call, self.at.now)?;
         Some(if first.body == self.incoming.call.idempotency?.body {
             self.replay(first)
         } else {
@@ -36,7 +36,7 @@ impl Planner<'_> {
     /// Repeats the first answer, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
     fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Raw>, Error> {
         let Planner { incoming, view, seed, .. } = *self;
-        let look = self.pending.view(self.state);
+        let look = self.overlay.view(self.state);
         let (mut request, subject) = (incoming.request.clone(), look.subject(self.id));
         if let Some((profile, page)) = subject.profile.zip(incoming.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));

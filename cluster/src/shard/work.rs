@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::pending::Sequence;
+use proffer_engine::profile::overlay::Sequence;
 
 use crate::inbox::dry_run::Raw;
 use crate::inbox::shard_request::{DecideRequest, ReadRequest, RecordRequest, ShardRequest};

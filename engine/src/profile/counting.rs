@@ -12,7 +12,7 @@ use crate::profile::apply::{Outcome, Refusal, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::metrics::{Feed, Group, GroupRef, Tally, Trigger, aggregate};
-use crate::profile::pending::Pending;
+use crate::profile::overlay::Overlay;
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
 use crate::time::{DAY_MS, HOUR_MS, Period, SECOND_MS, Timestamp};
@@ -106,20 +106,20 @@ proptest! {
         past in pasts(METRIC_BUCKETS_PER_SERIES / 2, 4 * DAY_MS), waits in prop::collection::vec(0..5 * DAY_MS, 1..6),
     ) {
         let (mut state, mut now, mut happened) = (ShardState::new(), START, Vec::new());
-        let mut pending = Pending::new();
+        let mut overlay = Overlay::new();
         for (key, (wait, of, number)) in (0..).zip(past) {
             now = now.plus_ms(wait);
             let command = event(now, key, feeds(now, of, number));
             // The leader sees at once what it proposes, and the same is committed.
-            let (_, foreseen) = pending.apply(&state, Position { leader: LEADER, index: 1 }, &command);
+            let (_, foreseen) = overlay.apply(&state, Position { leader: LEADER, index: 1 }, &command);
             prop_assert_eq!(&foreseen, &Outcome::Responded(Responded::default()));
             happened.push((now, of, number));
             for metric in 0..METRICS {
                 let expected = added_up(&happened, metric, of, now, 0);
-                prop_assert_eq!(tally(&pending.view(&state), metric, of, now), expected, "metric {} pending", metric);
+                prop_assert_eq!(tally(&overlay.view(&state), metric, of, now), expected, "metric {} pending", metric);
             }
             prop_assert_eq!(run(&mut state, &command), foreseen);
-            pending = Pending::new();
+            overlay = Overlay::new();
             // A retry counts once.
             prop_assert_eq!(run(&mut state, &command), Outcome::Responded(Responded { duplicate: true, ..Responded::default() }));
             for metric in 0..METRICS {

@@ -14,7 +14,7 @@ use crate::primitives::counting::Window;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::*;
-use crate::profile::pending::{Pending, Sequence};
+use crate::profile::overlay::{Overlay, Sequence};
 use crate::profile::shard::ShardState;
 use crate::time::{DAY_MS, Span, Timestamp};
 
@@ -67,7 +67,7 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Default)]
 struct Shard {
     base: ShardState,
-    pending: Pending,
+    overlay: Overlay,
     waiting: Vec<(Sequence, ShardCommand, Outcome)>,
     index: u64,
 }
@@ -137,7 +137,7 @@ impl World {
         let command = self.command(op);
         let shard = &mut self.shards[shard];
         let position = Position { leader: LEADER, index: 0 };
-        let (sequence, outcome) = shard.pending.apply(&shard.base, position, &command);
+        let (sequence, outcome) = shard.overlay.apply(&shard.base, position, &command);
         if !matches!(outcome, Outcome::Refused(_)) {
             shard.waiting.push((sequence, command, outcome.clone()));
         }
@@ -150,12 +150,12 @@ impl World {
             shard.index += 1;
             let position = Position { leader: LEADER, index: shard.index };
             assert_eq!(apply(&mut shard.base, position, &command), foreseen);
-            shard.pending.commit(sequence);
+            shard.overlay.commit(sequence);
         }
         for (customer, account) in (0..CUSTOMERS).map(|customer| (profile_id(customer), ACCOUNT)) {
             if shard.waiting.is_empty() {
-                assert!(shard.pending.is_empty());
-                let view = shard.pending.view(&shard.base);
+                assert!(shard.overlay.is_empty());
+                let view = shard.overlay.view(&shard.base);
                 assert_eq!(view.profile(&customer), shard.base.profile(&customer));
                 assert_eq!(view.account(account), shard.base.account(account));
             }
@@ -304,7 +304,7 @@ impl World {
             Step::Wait(ms) => self.now = self.now.plus_ms(ms),
             Step::Tick(shard) => assert_eq!(self.propose(shard, ShardOp::Tick), Outcome::Done),
             Step::Grant(shard) => {
-                let view = self.shards[shard].pending.view(&self.shards[shard].base);
+                let view = self.shards[shard].overlay.view(&self.shards[shard].base);
                 let seen = view.account(ACCOUNT).map_or(0, |account| account.granted_seen());
                 let message = self.ledger.grant(ACCOUNT, ShardId(shard as u16), seen, SHARDS as u64, self.now).unwrap();
                 self.propose(shard, ShardOp::Escrow(vec![message]));
@@ -343,7 +343,7 @@ impl World {
                 let id = profile_id(customer);
                 let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
                 self.propose(shard, ShardOp::DeleteProfile { tenant, customer });
-                assert!(self.shards[shard].pending.view(&self.shards[shard].base).profile(&id).is_none());
+                assert!(self.shards[shard].overlay.view(&self.shards[shard].base).profile(&id).is_none());
             }
         }
     }
@@ -358,7 +358,7 @@ impl World {
                 let held = self.sold.iter().filter(mine).filter(|sold| sold.held && !sold.global).count() as u64;
                 let used = self.used.get(&(shard, customer)).copied().unwrap_or(0);
                 assert!(used + held <= PROFILE_LIMIT, "profile cap exceeded");
-                let view = self.shards[shard].pending.view(&self.shards[shard].base);
+                let view = self.shards[shard].overlay.view(&self.shards[shard].base);
                 let counted = view
                     .profile(&profile_id(customer))
                     .map_or(0, |profile| profile.cap_used(PROFILE_CAP, Window::Lifetime, self.now));

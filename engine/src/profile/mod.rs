@@ -1,7 +1,7 @@
 //! A shard's profile state, as a pure state machine: commands in, outcomes out.
 //!
 //! [`apply::apply`] runs a [`command::ShardCommand`] on [`access::StateWriter`]: the committed [`shard::ShardState`], or the leader's
-//! [`pending::Pending`] view of what is proposed and not yet committed. The same code on both, so they agree.
+//! [`overlay::Overlay`] of what is proposed and not yet committed. The same code on both, so they agree.
 //!
 //! Invariant: `apply` and what it calls know no catalogue: what they need of it comes in the command. Only [`planning`],
 //! which makes commands, does.
@@ -29,9 +29,9 @@ pub mod measuring;
 pub mod merging;
 pub mod metrics;
 pub mod orders;
+pub mod overlay;
 pub mod pages;
 pub mod patch;
-pub mod pending;
 pub mod planning;
 pub mod receptions;
 pub mod respond;

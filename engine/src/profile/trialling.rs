@@ -12,7 +12,7 @@ use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
-use crate::profile::pending::Pending;
+use crate::profile::overlay::Overlay;
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
 use crate::profile::strata::{Cohort, Cohorts, Stratum, StratumKey};
@@ -266,10 +266,10 @@ proptest! {
                         Some(news) => {
                             // The leader foresees what is committed.
                             let command = command(now, taking(customer, number, now, news));
-                            let mut pending = Pending::new();
-                            let (_, foreseen) = pending.apply(shard, at(), &command);
+                            let mut overlay = Overlay::new();
+                            let (_, foreseen) = overlay.apply(shard, at(), &command);
                             prop_assert!(matches!(foreseen, Outcome::Took(_)));
-                            let seen = pending.view(shard).profile(&id(customer)).and_then(Profile::trials).cloned();
+                            let seen = overlay.view(shard).profile(&id(customer)).and_then(Profile::trials).cloned();
                             prop_assert_eq!(apply(shard, at(), &command), foreseen);
                             prop_assert_eq!(shard.profile(&id(customer)).and_then(Profile::trials), seen.as_ref());
                             prop_assert_eq!(seen.unwrap_or_default().news(enrolment, now), None);

@@ -9,7 +9,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::pending::Sequence;
+use proffer_engine::profile::overlay::Sequence;
 use proffer_engine::profile::usage::Allowance;
 use tokio::time::{Duration, Instant};
 
@@ -95,7 +95,7 @@ impl ShardLeader {
                 }
                 match through {
                     Some(through) if as_speculated => {
-                        self.pending.commit(through);
+                        self.overlay.commit(through);
                         self.release(through);
                     }
                     Some(_) | None => self.start_over(),
@@ -147,7 +147,7 @@ impl ShardLeader {
 
     /// Drops history that the tenant keeps no longer. It waits until an eighth is due, so few calls pay for it.
     fn trim_history(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
-        let (look, age_ms) = (self.pending.view(&self.state), view.catalog.quotas().history_ms());
+        let (look, age_ms) = (self.overlay.view(&self.state), view.catalog.quotas().history_ms());
         let start = look.profile(&id).and_then(|profile| profile.history_start());
         if start.is_some_and(|start| self.now().since_ms(start) > age_ms + age_ms / 8) {
             self.write(ShardOp::TrimHistory { tenant: id.tenant, customer: id.customer, age_ms }, Origin::Own, leader);
@@ -190,7 +190,7 @@ impl ShardLeader {
             })
         });
         let ran =
-            catch_unwind(AssertUnwindSafe(|| self.pending.apply_within(&self.state, position, command, allowance)));
+            catch_unwind(AssertUnwindSafe(|| self.overlay.apply_within(&self.state, position, command, allowance)));
         ran.map_err(|_| {
             tracing::error!(shard = self.context.shard.0, command = ?command, "applying a command panics; it is refused");
             // The overlay may be half written.
@@ -221,7 +221,7 @@ impl ShardLeader {
     /// Drops everything pending. What is in the log's hands stays there; what was only formed, and answers that read it, are
     /// begun again.
     pub(super) fn start_over(&mut self) {
-        self.pending.clear();
+        self.overlay.clear();
         // The names that only the overlay knew are taken back: their numbers will mean others.
         self.frames.forget_names();
         self.queued_bytes = 0;
@@ -242,10 +242,10 @@ impl ShardLeader {
         let Some(leader) = self.leader else { return };
         for pending_command in &mut self.in_flight {
             let position = Position { leader, index: self.applied.index };
-            let pending = &mut self.pending;
+            let overlay = &mut self.overlay;
             let state = &self.state;
             if let Ok((sequence, outcome)) =
-                catch_unwind(AssertUnwindSafe(|| pending.apply(state, position, &pending_command.command)))
+                catch_unwind(AssertUnwindSafe(|| overlay.apply(state, position, &pending_command.command)))
             {
                 pending_command.sequence = sequence;
                 pending_command.expected = outcome;
@@ -349,7 +349,7 @@ impl ShardLeader {
             | Refusal::Moved { .. }
             | Refusal::Unmergeable(_) => {
                 let error = crate::shard::deciding::refused(&refusal);
-                let until = (!self.pending.is_empty()).then(|| self.pending.last());
+                let until = (!self.overlay.is_empty()).then(|| self.overlay.last());
                 if let Some(work) = origin.into_work(command) {
                     self.refuse_when(until, work, error);
                 }

@@ -15,7 +15,7 @@ use proffer_engine::level::Level;
 use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
-use proffer_engine::profile::pending::Pending;
+use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::{Duration, Instant};
@@ -69,7 +69,7 @@ pub(crate) struct ShardLeader {
     applied: Position,
     /// Time when the state next has time-driven work.
     due: Option<Timestamp>,
-    pub(super) pending: Pending,
+    pub(super) overlay: Overlay,
     leader: Option<Leader>,
     /// Time when it lost leadership, if it did.
     lost_at: Option<Instant>,
@@ -108,7 +108,7 @@ impl ShardLeader {
             due: state.next_due(),
             state,
             applied,
-            pending: Pending::new(),
+            overlay: Overlay::new(),
             leader: None,
             lost_at: None,
             in_flight: Vec::new(),
@@ -311,7 +311,7 @@ impl ShardLeader {
 
     /// Cluster time, as log time has it.
     pub(super) fn now(&self) -> Timestamp {
-        self.context.clock.wall().max(self.pending.view(&self.state).log_time())
+        self.context.clock.wall().max(self.overlay.view(&self.state).log_time())
     }
 
     /// Does `work`. While tenants share the node, its processor time goes to its tenant's throttle.
@@ -345,7 +345,7 @@ impl ShardLeader {
             Work::ShardRequest(ShardRequest::Read(read)) => self.read(read),
             Work::ShardRequest(ShardRequest::Notice(notice)) if notice.generation != self.state.generation() => {}
             Work::ShardRequest(ShardRequest::Notice(notice)) => {
-                let told = self.escrow_client.hear(&self.pending.view(&self.state), notice);
+                let told = self.escrow_client.hear(&self.overlay.view(&self.state), notice);
                 if !told.is_empty() {
                     self.write(ShardOp::escrow(self.state.generation(), told), Origin::Own, leader);
                 }

@@ -1,6 +1,6 @@
 //! Callers that wait for an entry to commit, for units, or for another leader.
 
-use proffer_engine::profile::pending::Sequence;
+use proffer_engine::profile::overlay::Sequence;
 use tokio::time::Instant;
 
 use super::ShardLeader;

@@ -23,13 +23,13 @@ use crate::profile::symbols::Symbols;
 use crate::profile::usage::{Allowance, Usage};
 use crate::time::Timestamp;
 
-/// Number of a pending command, in the order proposed. Rises; never reused by one [`Pending`].
+/// Number of a pending command, in the order proposed. Rises; never reused by one [`Overlay`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sequence(pub u64);
 
 /// Copies of what pending commands touched.
 #[derive(Clone, Debug, Default)]
-pub struct Pending {
+pub struct Overlay {
     last: Sequence,
     committed: Sequence,
     log_time: Option<Touched<Timestamp>>,
@@ -53,7 +53,7 @@ struct Touched<T> {
     value: T,
 }
 
-impl Pending {
+impl Overlay {
     /// Nothing pending.
     pub fn new() -> Self {
         Self::default()
@@ -65,7 +65,7 @@ impl Pending {
         self.apply_within(base, position, command, None)
     }
 
-    /// As [`Pending::apply`], but it also refuses a command that needs more room than `allowance` gives.
+    /// As [`Overlay::apply`], but it also refuses a command that needs more room than `allowance` gives.
     pub fn apply_within(
         &mut self,
         base: &ShardState,
@@ -74,7 +74,7 @@ impl Pending {
         allowance: Option<Allowance<'_>>,
     ) -> (Sequence, Outcome) {
         let sequence = Sequence(self.last.0 + 1);
-        let outcome = apply_within(&mut Overlay { base, pending: self, sequence }, position, command, allowance);
+        let outcome = apply_within(&mut OverlayWriter { base, overlay: self, sequence }, position, command, allowance);
         if !matches!(outcome, Outcome::Refused(_)) {
             self.last = sequence;
         }
@@ -83,7 +83,7 @@ impl Pending {
 
     /// Returns the view that a decision reads: the committed state overlaid with all pending changes.
     pub fn view<'a>(&'a self, base: &'a ShardState) -> View<'a> {
-        View { base, pending: self }
+        View { base, overlay: self }
     }
 
     /// Commands up to `through` are in the committed state now: what they alone touched is dropped here.
@@ -106,7 +106,7 @@ impl Pending {
 
     /// Forgets everything pending: a refusal, another leader, a snapshot. Numbers go on.
     pub fn clear(&mut self) {
-        *self = Pending { last: self.last, committed: self.last, ..Pending::default() };
+        *self = Overlay { last: self.last, committed: self.last, ..Overlay::default() };
     }
 
     /// Returns the number of the last command. A reader of the view waits until that command has committed.
@@ -134,24 +134,24 @@ impl Pending {
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     base: &'a ShardState,
-    pending: &'a Pending,
+    overlay: &'a Overlay,
 }
 
 /// The same, to run a command on.
-struct Overlay<'a> {
+struct OverlayWriter<'a> {
     base: &'a ShardState,
-    pending: &'a mut Pending,
+    overlay: &'a mut Overlay,
     sequence: Sequence,
 }
 
-impl Overlay<'_> {
+impl OverlayWriter<'_> {
     fn view(&self) -> View<'_> {
-        View { base: self.base, pending: self.pending }
+        View { base: self.base, overlay: self.overlay }
     }
 
     fn symbols_mut(&mut self, tenant: &TenantId) -> &mut Symbols {
         let committed = || Touched { by: self.sequence, value: self.base.symbols(tenant).cloned().unwrap_or_default() };
-        let touched = self.pending.symbols.entry(tenant.clone()).or_insert_with(committed);
+        let touched = self.overlay.symbols.entry(tenant.clone()).or_insert_with(committed);
         touched.by = self.sequence;
         Arc::make_mut(&mut touched.value)
     }
@@ -163,33 +163,33 @@ impl Overlay<'_> {
 
 impl<'a> View<'a> {
     fn find_profile(self, id: &ProfileId) -> Option<&'a Profile> {
-        match self.pending.profiles.get(id) {
+        match self.overlay.profiles.get(id) {
             Some(touched) => touched.value.as_ref(),
             None => self.base.profile(id),
         }
     }
 
     fn find_account(self, id: AccountId) -> Option<&'a EscrowAccount> {
-        match self.pending.accounts.get(&id) {
+        match self.overlay.accounts.get(&id) {
             Some(touched) => touched.value.as_ref(),
             None => self.base.account(id),
         }
     }
 
     fn find_current(self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &'a EscrowAccount)> {
-        let touched = self.pending.accounts.range(Escrow::range_of(tenant, cap)).rev();
+        let touched = self.overlay.accounts.range(Escrow::range_of(tenant, cap)).rev();
         let pending = touched
             .filter_map(|(id, touched)| Some((*id, touched.value.as_ref()?)))
             .find(|(_, account)| account.span().contains(now));
         let base = || {
             let (id, account) = self.base.current_account(tenant, cap, now)?;
-            (!self.pending.accounts.contains_key(&id)).then_some((id, account))
+            (!self.overlay.accounts.contains_key(&id)).then_some((id, account))
         };
         pending.or_else(base)
     }
 
     fn find_symbols(self, tenant: &TenantId) -> Option<&'a Arc<Symbols>> {
-        match self.pending.symbols.get(tenant) {
+        match self.overlay.symbols.get(tenant) {
             Some(touched) => Some(&touched.value),
             None => self.base.symbols(tenant),
         }
@@ -197,16 +197,16 @@ impl<'a> View<'a> {
 
     fn find_due(self, now: Timestamp) -> Due {
         let mut due = self.base.due(now);
-        due.profiles.retain(|id| !self.pending.profiles.contains_key(id));
-        due.accounts.retain(|id| !self.pending.accounts.contains_key(id));
+        due.profiles.retain(|id| !self.overlay.profiles.contains_key(id));
+        due.accounts.retain(|id| !self.overlay.accounts.contains_key(id));
         let is_due = |at: Option<Timestamp>| at.is_some_and(|at| at <= now);
-        let profiles = self.pending.profiles.iter();
+        let profiles = self.overlay.profiles.iter();
         due.profiles.extend(
             profiles
                 .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(Profile::due)))
                 .map(|(id, _)| id.clone()),
         );
-        let accounts = self.pending.accounts.iter();
+        let accounts = self.overlay.accounts.iter();
         due.accounts.extend(
             accounts
                 .filter(|(_, touched)| is_due(touched.value.as_ref().and_then(EscrowAccount::due)))
@@ -218,11 +218,11 @@ impl<'a> View<'a> {
 
 impl StateReader for View<'_> {
     fn log_time(&self) -> Timestamp {
-        self.pending.log_time.as_ref().map_or(self.base.log_time(), |touched| touched.value)
+        self.overlay.log_time.as_ref().map_or(self.base.log_time(), |touched| touched.value)
     }
 
     fn fence(&self) -> Revision {
-        self.pending.fence.as_ref().map_or(self.base.fence(), |touched| touched.value)
+        self.overlay.fence.as_ref().map_or(self.base.fence(), |touched| touched.value)
     }
 
     fn generation(&self) -> u64 {
@@ -230,7 +230,7 @@ impl StateReader for View<'_> {
     }
 
     fn level(&self) -> Level {
-        self.pending.level.as_ref().map_or(self.base.level(), |touched| touched.value)
+        self.overlay.level.as_ref().map_or(self.base.level(), |touched| touched.value)
     }
 
     fn profile(&self, id: &ProfileId) -> Option<&Profile> {
@@ -246,7 +246,7 @@ impl StateReader for View<'_> {
     }
 
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
-        let touched = self.pending.closed_below.get(&(tenant, cap));
+        let touched = self.overlay.closed_below.get(&(tenant, cap));
         touched.map_or_else(|| self.base.closed_below(tenant, cap), |touched| touched.value)
     }
 
@@ -256,17 +256,17 @@ impl StateReader for View<'_> {
 
     fn usage(&self, tenant: &TenantId) -> Usage {
         let committed = self.base.usage(tenant);
-        let mut usage = self.pending.usage.get(tenant).map_or(committed, |touched| touched.value);
+        let mut usage = self.overlay.usage.get(tenant).map_or(committed, |touched| touched.value);
         usage[ShardTable::Names] = self.symbols(tenant).map_or(0, |symbols| symbols.names_in_use());
         for kind in KeyKind::ALL {
-            let pending = self.pending.keys.get(&(tenant.clone(), kind)).map_or(0, BTreeMap::len);
+            let pending = self.overlay.keys.get(&(tenant.clone(), kind)).map_or(0, BTreeMap::len);
             usage[kind.table()] = committed[kind.table()] + pending as u64;
         }
         usage
     }
 
     fn key(&self, tenant: &TenantId, kind: KeyKind, digest: u64, now: Timestamp) -> Option<u16> {
-        let pending = self.pending.keys.get(&(tenant.clone(), kind)).and_then(|keys| keys.get(&digest));
+        let pending = self.overlay.keys.get(&(tenant.clone(), kind)).and_then(|keys| keys.get(&digest));
         let tag = pending.filter(|touched| now < touched.value.until).map(|touched| touched.value.tag);
         tag.or_else(|| self.base.key(tenant, kind, digest, now))
     }
@@ -276,7 +276,7 @@ impl StateReader for View<'_> {
     }
 }
 
-impl StateReader for Overlay<'_> {
+impl StateReader for OverlayWriter<'_> {
     fn log_time(&self) -> Timestamp {
         self.view().log_time()
     }
@@ -326,24 +326,24 @@ impl StateReader for Overlay<'_> {
     }
 }
 
-impl StateWriter for Overlay<'_> {
+impl StateWriter for OverlayWriter<'_> {
     fn advance(&mut self, to: Timestamp) {
-        self.pending.log_time = Some(self.touch(self.log_time().max(to)));
+        self.overlay.log_time = Some(self.touch(self.log_time().max(to)));
     }
 
     fn raise_fence(&mut self, to: Revision) {
-        self.pending.fence = Some(self.touch(self.fence().max(to)));
+        self.overlay.fence = Some(self.touch(self.fence().max(to)));
     }
 
     fn raise_level(&mut self, to: Level) {
-        self.pending.level = Some(self.touch(self.level().max(to)));
+        self.overlay.level = Some(self.touch(self.level().max(to)));
     }
 
     fn put_profile(&mut self, id: &ProfileId, profile: Profile) {
-        let replaced = self.pending.profiles.remove(id);
+        let replaced = self.overlay.profiles.remove(id);
         let old = replaced.as_ref().map_or_else(|| self.base.profile(id), |touched| touched.value.as_ref());
         let usage = self
-            .pending
+            .overlay
             .usage
             .entry(id.tenant.clone())
             .or_insert_with(|| Touched { by: self.sequence, value: self.base.usage(&id.tenant) });
@@ -354,20 +354,20 @@ impl StateWriter for Overlay<'_> {
         }
         let value = (!profile.is_empty()).then_some(profile);
         let touched = self.touch(value);
-        self.pending.profiles.insert(id.clone(), touched);
+        self.overlay.profiles.insert(id.clone(), touched);
     }
 
     fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
         let touched = self.touch(Some(account));
-        self.pending.accounts.insert(id, touched);
+        self.overlay.accounts.insert(id, touched);
     }
 
     fn forget_account(&mut self, id: AccountId) {
         let removed = self.touch(None);
-        self.pending.accounts.insert(id, removed);
+        self.overlay.accounts.insert(id, removed);
         let below = self.closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));
         let touched = self.touch(below);
-        self.pending.closed_below.insert((id.tenant, id.cap), touched);
+        self.overlay.closed_below.insert((id.tenant, id.cap), touched);
     }
 
     fn intern(&mut self, tenant: &TenantId, names: &[Arc<str>]) {
@@ -379,7 +379,7 @@ impl StateWriter for Overlay<'_> {
 
     fn put_key(&mut self, tenant: &TenantId, kind: KeyKind, entry: KeyEntry) {
         let touched = self.touch(entry);
-        self.pending.keys.entry((tenant.clone(), kind)).or_default().insert(entry.digest, touched);
+        self.overlay.keys.entry((tenant.clone(), kind)).or_default().insert(entry.digest, touched);
     }
 
     /// Nothing: no command reads evidence, and what is published is committed.
