@@ -45,23 +45,23 @@ impl Handle {
             let make_request = |reply| ShardRequest::Decide(Box::new(DecideRequest::new(request, call, reply)));
             // What the answer that was overtaken took is held still.
             let doubt = |error: Error| if tries > 0 { error.in_doubt() } else { error };
-            let mut raw = self.ask(shard, call.deadline, lane, make_request).await.map_err(doubt)?;
+            let mut draft = self.ask(shard, call.deadline, lane, make_request).await.map_err(doubt)?;
             // A node that was stopped meanwhile may not know what has been excluded since; and what was taken is taken.
             self.leased_for(&raw.decided.view.tenant, call.deadline).await.map_err(Error::in_doubt)?;
             of_generation(shard, founder)?;
-            match raw.request.take() {
-                Some(again) if tries < EXCLUDED_TRIES && self.excludes(&again.tenant, &raw.decided) => {
+            match draft.request.take() {
+                Some(again) if tries < EXCLUDED_TRIES && self.excludes(&again.tenant, &draft.decided) => {
                     // Excluded since it was decided: decided again, and what was taken for it is given back. A key leads to
                     // the first answer, without the offer.
                     (request, tries) = (*again, tries + 1);
-                    call.supersedes = Some(raw.decided.id);
+                    call.supersedes = Some(draft.decided.id);
                 }
                 Some(_) | None => {
-                    let (decided, took) = match raw.inputs.as_ref().map(|inputs| inputs.request.tenant.clone()) {
-                        Some(tenant) => Box::pin(self.inner.background.run(&tenant, || raw.finish()))
+                    let (decided, took) = match draft.inputs.as_ref().map(|inputs| inputs.request.tenant.clone()) {
+                        Some(tenant) => Box::pin(self.inner.background.run(&tenant, || draft.finish()))
                             .await
                             .map_err(Error::in_doubt)?,
-                        None => raw.finish(),
+                        None => draft.finish(),
                     };
                     shard.meter.note_decided(&decided, &took);
                     return Ok(decided);

@@ -47,7 +47,7 @@ pub(crate) struct Inputs {
 
 /// A decision that is made but not yet explained or answered.
 #[derive(Debug)]
-pub(crate) struct Raw {
+pub(crate) struct Draft {
     pub(crate) decided: Decided,
     /// The inputs of the decision, if it still has to be explained.
     pub(crate) inputs: Option<Box<Inputs>>,
@@ -187,10 +187,10 @@ impl Inputs {
     }
 }
 
-impl Raw {
+impl Draft {
     /// The decision, explained if that was asked for, and how long it all took.
     pub(crate) fn finish(self) -> (Decided, Times) {
-        let Raw { mut decided, inputs, mut took, .. } = self;
+        let Draft { mut decided, inputs, mut took, .. } = self;
         if let Some(inputs) = inputs {
             let begun = Instant::now();
             decided.decision.explanation = inputs.explain(&decided.decision);

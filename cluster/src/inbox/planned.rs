@@ -11,14 +11,14 @@ use proffer_engine::profile::trials::Enrolment;
 use proffer_engine::profile::view::{EscrowView, Free};
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
-use crate::inbox::dry_run::Raw;
+use crate::inbox::dry_run::Draft;
 use crate::requests::Call;
 use crate::types::error::Error;
 use crate::types::limits::MISSES_MAX;
 
 /// A decision that is not proposed yet.
 pub(crate) struct Plan {
-    pub(crate) raw: Box<Raw>,
+    pub(crate) draft: Box<Draft>,
     pub(crate) take: Option<Box<Take>>,
     pub(crate) enrolments: Vec<Enrolment>,
     /// Accounts in which it found no unit.

@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use crate::inbox::dry_run::{Inputs, Raw};
+use crate::inbox::dry_run::{Draft, Inputs};
 use crate::inbox::planned::Offloaded;
 use crate::requests::{Call, ProfileView, RespondRequest, Responded};
 use crate::types::error::Error;
@@ -145,7 +145,7 @@ impl ShardRequest {
 pub(crate) struct DecideRequest {
     pub(crate) request: Request,
     pub(crate) call: Call,
-    pub(crate) reply: Reply<Raw>,
+    pub(crate) reply: Reply<Draft>,
     /// Offers that `apply` refused: not proposed again in this answer.
     pub(crate) masked: Vec<OfferKey>,
     /// Number of times `apply` refused the units that the decision takes.
@@ -161,7 +161,7 @@ pub(crate) struct DecideRequest {
 }
 
 impl DecideRequest {
-    pub(crate) fn new(request: Request, call: Call, reply: Reply<Raw>) -> Self {
+    pub(crate) fn new(request: Request, call: Call, reply: Reply<Draft>) -> Self {
         let stage_timer = StageTimer::begin();
         DecideRequest {
             request,
@@ -177,9 +177,9 @@ impl DecideRequest {
     }
 
     /// Answers, and gives the request back with it.
-    pub(crate) fn answer(self, raw: Box<Raw>) {
+    pub(crate) fn answer(self, draft: Box<Draft>) {
         let took = self.stage_timer.end();
-        self.reply.send(Ok(Raw { request: Some(Box::new(self.request)), took, ..*raw }));
+        self.reply.send(Ok(Draft { request: Some(Box::new(self.request)), took, ..*draft }));
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalogue::view::TenantView;
-use crate::inbox::dry_run::{Inputs, Raw};
+use crate::inbox::dry_run::{Draft, Inputs};
 use crate::inbox::planned::Plan;
 use crate::inbox::shard_request::{CustomerEvent, DecideRequest, Held, ReadRequest, RecordRequest, ShardRequest};
 use crate::requests::{CallKey, ProfileView, Responded};
@@ -137,10 +137,11 @@ impl ShardLeader {
         revision: Revision,
         leader: Leader,
     ) {
-        let Plan { raw, take, enrolments, missed } = plan;
+        let Plan { draft, take, enrolments, missed } = plan;
         if !missed.is_empty() {
-            let waits =
-                raw.decided.decision.remarks.budget_limited && !request.waited && self.escrow_client.may_have(&missed);
+            let waits = draft.decided.decision.remarks.budget_limited
+                && !request.waited
+                && self.escrow_client.may_have(&missed);
             self.escrow_client.want(&missed);
             if waits {
                 self.escrow_client.send(&self.state, &self.context.meta);
@@ -152,27 +153,29 @@ impl ShardLeader {
         }
         let Some(take) = take else {
             // What takes nothing writes nothing; it waits only for what it has read.
-            let until =
-                self.overlay.touched_profile(&id).max(self.overlay.touched_escrow().filter(|_| !raw.decided.duplicate));
-            self.answer_decision(until, request, raw);
+            let until = self
+                .overlay
+                .touched_profile(&id)
+                .max(self.overlay.touched_escrow().filter(|_| !draft.decided.duplicate));
+            self.answer_decision(until, request, draft);
             return;
         };
         let supersedes = request.call.supersedes.is_some();
-        let view = Arc::clone(&raw.decided.view);
-        let op = self.measure_take(take, &id, &view, raw.decided.at);
+        let view = Arc::clone(&draft.decided.view);
+        let op = self.measure_take(take, &id, &view, draft.decided.at);
         let op = enrolments.into_iter().fold(op, ShardOp::enrolling);
         let command = self.command(op, revision, leader);
         match self.apply_speculatively(&command, leader) {
-            Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Decide(request, raw), &command, refusal),
+            Ok((_, Outcome::Refused(refusal))) => self.reconsider(Origin::Decide(request, draft), &command, refusal),
             Ok((sequence, outcome)) => {
                 if supersedes {
                     // The old units do not go without the new ones being taken.
                     self.join_last();
                 }
                 request.stage_timer.enter(Stage::Commit, Instant::now());
-                self.enqueue(sequence, command, outcome, Origin::Decide(request, raw));
+                self.enqueue(sequence, command, outcome, Origin::Decide(request, draft));
             }
-            Err(error) => self.fail(Origin::Decide(request, raw), &error),
+            Err(error) => self.fail(Origin::Decide(request, draft), &error),
         }
         self.trim(id, &view, leader);
     }
@@ -183,21 +186,26 @@ impl ShardLeader {
         self.frames = Frames::default();
     }
 
-    pub(super) fn answer_applied_decision(&mut self, request: Box<DecideRequest>, mut raw: Box<Raw>, outcome: Outcome) {
+    pub(super) fn answer_applied_decision(
+        &mut self,
+        request: Box<DecideRequest>,
+        mut draft: Box<Draft>,
+        outcome: Outcome,
+    ) {
         match outcome {
             // Another call with its key came first. From the start, it is a retry.
             Outcome::Took(Took { first_answer: Some(_), .. }) => self.begin_again(ShardRequest::Decide(request)),
             Outcome::Took(Took { decision, at, first_answer: None }) => {
-                (raw.decided.id, raw.decided.at) = (decision, at);
-                request.answer(raw);
+                (draft.decided.id, draft.decided.at) = (decision, at);
+                request.answer(draft);
             }
             Outcome::Released { .. } | Outcome::Responded(_) | Outcome::Done => {
-                request.answer(raw);
+                request.answer(draft);
             }
             Outcome::Refused(refusal) => {
                 let op = ShardOp::Tick;
-                let command = self.command(op, raw.decided.view.revision, Leader::default());
-                self.reconsider(Origin::Decide(request, raw), &command, refusal);
+                let command = self.command(op, draft.decided.view.revision, Leader::default());
+                self.reconsider(Origin::Decide(request, draft), &command, refusal);
             }
         }
     }

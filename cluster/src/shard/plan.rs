@@ -17,7 +17,7 @@ use proffer_engine::snapshot::Binding;
 use proffer_engine::time::Timestamp;
 
 use crate::catalogue::view::TenantView;
-use crate::inbox::dry_run::{Inputs, Raw};
+use crate::inbox::dry_run::{Draft, Inputs};
 use crate::inbox::planned::{Offloaded, Plan, Searched, offers_on_page};
 use crate::inbox::shard_request::{DecideRequest, ShardRequest};
 use crate::requests::{Decided, Degraded};
@@ -112,7 +112,7 @@ impl Planner<'_> {
     /// The key came with another body, or the budget is exceeded.
     pub(super) fn plan(mut self) -> Result<Plan, Error> {
         match self.repeat() {
-            Some(raw) => Ok(Plan { raw: raw?, take: None, enrolments: Vec::new(), missed: Vec::new() }),
+            Some(draft) => Ok(Plan { draft: draft?, take: None, enrolments: Vec::new(), missed: Vec::new() }),
             None => self.decide(),
         }
     }
@@ -175,7 +175,7 @@ impl Planner<'_> {
             let view = Arc::clone(view);
             Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, barren, present: None })
         });
-        let raw = Raw {
+        let draft = Draft {
             decided: Decided {
                 expires: expiries(view, &decision),
                 id: decision_id,
@@ -193,6 +193,6 @@ impl Planner<'_> {
             request: None,
             took: Times::default(),
         };
-        Ok(Plan { raw: Box::new(raw), take: take.map(Box::new), enrolments, missed })
+        Ok(Plan { draft: Box::new(draft), take: take.map(Box::new), enrolments, missed })
     }
 }

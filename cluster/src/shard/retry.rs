@@ -9,7 +9,7 @@ use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
 
-use crate::inbox::dry_run::Raw;
+use crate::inbox::dry_run::Draft;
 use crate::requests::{Call, Decided, Degraded};
 use crate::shard::deciding::expiries;
 use crate::shard::plan::Planner;
@@ -24,7 +24,7 @@ pub(super) fn first_call(look: &impl StateReader, id: &ProfileId, call: &Call, n
 
 impl Planner<'_> {
     /// The answer to a call whose key was answered before; `None`: it was not.
-    pub(super) fn repeat(&mut self) -> Option<Result<Box<Raw>, Error>> {
+    pub(super) fn repeat(&mut self) -> Option<Result<Box<Draft>, Error>> {
         let first = first_call(&self.overlay.view(self.state), self.id, &self.incoming.call, self.at.now)?;
         Some(if first.body == self.incoming.call.idempotency?.body {
             self.replay(first)
@@ -34,7 +34,7 @@ impl Planner<'_> {
     }
 
     /// Repeats the first answer, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
-    fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Raw>, Error> {
+    fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Draft>, Error> {
         let Planner { incoming, view, seed, .. } = *self;
         let look = self.overlay.view(self.state);
         let (mut request, subject) = (incoming.request.clone(), look.subject(self.id));
@@ -67,7 +67,7 @@ impl Planner<'_> {
             view: Arc::clone(view),
             trace: None,
         };
-        Ok(Box::new(Raw { decided, inputs: None, request: None, took: Times::default() }))
+        Ok(Box::new(Draft { decided, inputs: None, request: None, took: Times::default() }))
     }
 }
 

@@ -6,7 +6,7 @@ use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::overlay::Sequence;
 
-use crate::inbox::dry_run::Raw;
+use crate::inbox::dry_run::Draft;
 use crate::inbox::shard_request::{DecideRequest, ReadRequest, RecordRequest, ShardRequest};
 use crate::shard::tally::Tally;
 use crate::types::error::Error;
@@ -26,7 +26,7 @@ pub(super) struct PendingCommand {
 
 /// The caller that waits for a command.
 pub(super) enum Origin {
-    Decide(Box<DecideRequest>, Box<Raw>),
+    Decide(Box<DecideRequest>, Box<Draft>),
     Respond(Box<RecordRequest>),
     Write(Arc<Tally>),
     /// No caller: ticks and escrow.
@@ -42,7 +42,7 @@ pub(super) struct Waiter {
 }
 
 pub(super) enum Answer {
-    Decide(Box<DecideRequest>, Box<Raw>),
+    Decide(Box<DecideRequest>, Box<Draft>),
     /// Read again when it is time: cheaper than to keep what it would have said.
     Read(ReadRequest),
     /// Refused for what is pending.

@@ -25,7 +25,7 @@ use crate::catalogue::compile::Compiler;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
 use crate::inbox::background::Background;
-use crate::inbox::dry_run::Raw;
+use crate::inbox::dry_run::Draft;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{
@@ -143,7 +143,7 @@ impl Bench {
         assert!(self.inbox.send(TrafficClass::Request(tenant()), request).is_ok());
     }
 
-    fn decide(&self, number: usize, call: Call) -> Answer<Raw> {
+    fn decide(&self, number: usize, call: Call) -> Answer<Draft> {
         let (reply, answer) = oneshot::channel();
         self.send(ShardRequest::Decide(Box::new(DecideRequest::new(
             request(customer(number)),
@@ -563,7 +563,7 @@ async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_
     };
     let _told = bench.write(vec![ShardOp::escrow(0, vec![message])]);
     bench.run_until_idle();
-    let proposes = |answer: &mut Answer<Raw>| {
+    let proposes = |answer: &mut Answer<Draft>| {
         let decision = answer.try_recv().ok()?.unwrap().decided.decision;
         Some((
             decision.propositions.iter().any(|proposition| proposition.offer == scarce),

@@ -276,7 +276,7 @@ impl ShardLeader {
     /// Answers the caller that waits for an applied command.
     pub(super) fn answer_applied_command(&mut self, origin: Origin, outcome: Outcome) {
         match (origin, outcome) {
-            (Origin::Decide(request, raw), outcome) => self.answer_applied_decision(request, raw, outcome),
+            (Origin::Decide(request, draft), outcome) => self.answer_applied_decision(request, draft, outcome),
             (Origin::Respond(request), outcome) => self.answer_applied_outcome(request, outcome),
             (Origin::Write(tally), Outcome::Refused(refusal)) => {
                 tally.refused(crate::shard::deciding::refused(&refusal))

@@ -4,7 +4,7 @@ use proffer_engine::profile::overlay::Sequence;
 use tokio::time::Instant;
 
 use super::ShardLeader;
-use crate::inbox::dry_run::Raw;
+use crate::inbox::dry_run::Draft;
 use crate::inbox::shard_request::{DecideRequest, ReadRequest, ShardRequest};
 use crate::shard::work::{Answer, Origin, Waiter, Work};
 use crate::types::error::Error;
@@ -52,14 +52,14 @@ impl ShardLeader {
         &mut self,
         until: Option<Sequence>,
         mut request: Box<DecideRequest>,
-        raw: Box<Raw>,
+        draft: Box<Draft>,
     ) {
         match until.filter(|_| !is(InjectedFault::AnsweredFromOverlay)) {
             Some(until) => {
                 request.stage_timer.enter(Stage::Commit, Instant::now());
-                self.waiting.push_back(Waiter { until, answer: Answer::Decide(request, raw) });
+                self.waiting.push_back(Waiter { until, answer: Answer::Decide(request, draft) });
             }
-            None => request.answer(raw),
+            None => request.answer(draft),
         }
     }
 
@@ -97,7 +97,7 @@ impl ShardLeader {
     pub(super) fn release(&mut self, through: Sequence) {
         while let Some(waiter) = self.waiting.pop_front_if(|waiter| waiter.until <= through) {
             match waiter.answer {
-                Answer::Decide(request, raw) => request.answer(raw),
+                Answer::Decide(request, draft) => request.answer(draft),
                 Answer::Read(read) => self.read(read),
                 Answer::Refused(work, error) => self.refuse(work, error),
             }
