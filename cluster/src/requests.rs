@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use proffer_engine::decide::comparisons::Comparison;
 use proffer_engine::decide::trace::Trace;
@@ -28,7 +31,7 @@ use crate::ports::propose::Pending;
 use crate::types::group::Group;
 
 /// Identifies a retried call: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CallKey {
     /// Hash of the key.
     pub key: u128,
@@ -72,6 +75,22 @@ impl Call {
         }
     }
 }
+
+// The deadline travels beside a request, and the leader reads only that one.
+impl Encode for Call {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Call { deadline: _, idempotency, supersedes, dry_run, trace, page, at, focus } = self;
+        (idempotency, supersedes, dry_run, trace, page, at, focus).encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for Call {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (idempotency, supersedes, dry_run, trace, page, at, focus) = Decode::decode(decoder)?;
+        Ok(Call { deadline: Instant::now(), idempotency, supersedes, dry_run, trace, page, at, focus })
+    }
+}
+bincode::impl_borrow_decode!(Call);
 
 /// The cluster as a node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -227,7 +246,7 @@ impl Listing {
 }
 
 /// An outcome, with names resolved by the caller.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct RespondRequest {
     /// The tenant.
     pub tenant: TenantId,
@@ -264,7 +283,7 @@ pub struct RespondRequest {
 }
 
 /// The result of recording an outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Responded {
     /// Stored now.
     pub recorded: bool,
@@ -305,7 +324,7 @@ pub struct ProfileWrite {
 }
 
 /// A profile as it is read.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct ProfileView {
     /// `customer.*`, in no order.
     pub attributes: Vec<(Arc<str>, Value)>,

@@ -10,7 +10,8 @@ use proffer_engine::profile::command::ShardOp;
 use tokio::sync::oneshot;
 
 use crate::inbox::meta_request::MetaRequest;
-use crate::inbox::shard_request::{Reply, ShardRequest, TrafficClass, WriteRequest};
+use crate::inbox::pending::Served;
+use crate::inbox::shard_request::ShardRequest;
 use crate::meta::job::{Acknowledgement, Duties};
 use crate::meta::leader::Context;
 use crate::requests::Changed;
@@ -80,12 +81,8 @@ async fn tell(context: &Context, told: Vec<(ShardId, EscrowMessage)>, generation
 }
 
 /// Has a shard do something, wherever it is led.
-pub(super) fn order(context: &Context, shard: ShardId, ops: Vec<ShardOp>) -> oneshot::Receiver<Result<usize, Error>> {
-    let (reply, answer) = oneshot::channel();
-    let request = ShardRequest::Write(WriteRequest { ops, deadline: None, reply: Reply::new(reply) });
-    // The cluster's own is never refused.
-    let _ = context.shards[usize::from(shard.0)].send(TrafficClass::Own, request);
-    answer
+pub(super) fn order(context: &Context, shard: ShardId, ops: Vec<ShardOp>) -> oneshot::Receiver<Result<Served, Error>> {
+    context.shards[usize::from(shard.0)].post(ShardRequest::internal_write(ops))
 }
 
 /// Waits a little for shards to give back what a lowered limit no longer covers; says what is still out.
@@ -123,7 +120,9 @@ mod tests {
     use crate::catalogue::view::Views;
     use crate::inbox::background::Background;
     use crate::inbox::meta::MetaInbox;
+    use crate::inbox::pending::Pending;
     use crate::inbox::shard::ShardInbox;
+    use crate::inbox::shard_request::ShardAnswer;
     use crate::lease::LeaseHolder;
     use crate::meta::membership_coordinator::Whereabouts;
     use crate::ports::clock::ManualClock;
@@ -165,13 +164,10 @@ mod tests {
     }
 
     /// Returns the operations that a shard was asked to apply.
-    fn asked(context: &Context, shard: usize) -> Option<(Vec<ShardOp>, Reply<usize>)> {
-        match context.shards[shard].next()? {
-            ShardRequest::Write(WriteRequest { ops, reply, .. }) => Some((ops, reply)),
-            ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_) | ShardRequest::Notice(_) => {
-                panic!("it is ordered, and nothing else")
-            }
-        }
+    fn asked(context: &Context, shard: usize) -> Option<(Vec<ShardOp>, Box<Pending>)> {
+        let pending = context.shards[shard].next()?;
+        let ShardRequest::Write { ops, .. } = &pending.request else { panic!("only writes are sent") };
+        Some((ops.clone(), pending))
     }
 
     /// Returns the acknowledgement of a change that must reach a leaderless shard, and the receiver of its answer.
@@ -228,18 +224,18 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         for shard in 0..2 {
-            let (ops, reply) = asked(&context, shard).unwrap();
+            let (ops, pending) = asked(&context, shard).unwrap();
             assert_eq!(ops, [ShardOp::Fence(Revision(1))]);
             assert!(asked(&context, shard).is_none(), "shard {shard} has not answered the first");
-            reply.send(Err(Error::Unknown));
+            pending.answer(Err(Error::Unknown));
         }
         tokio::time::sleep(Duration::from_millis(TELL_SHARDS_AGAIN_MS - 10)).await;
         assert!(asked(&context, 0).is_none(), "not again at once");
         tokio::time::sleep(Duration::from_millis(20)).await;
         for shard in 0..2 {
-            let (ops, reply) = asked(&context, shard).unwrap();
+            let (ops, pending) = asked(&context, shard).unwrap();
             assert_eq!(ops, [ShardOp::Fence(Revision(100))]);
-            reply.send(Ok(1));
+            pending.answer(Ok(Served::Answer(ShardAnswer::Applied(1))));
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(asked(&context, 0).is_none(), "it has heard");

@@ -4,7 +4,7 @@ mod acknowledge;
 mod fences;
 mod meta;
 pub(crate) mod root;
-mod shard;
+pub(crate) mod shard;
 mod timer;
 
 use proffer_engine::level::Level;

@@ -12,13 +12,12 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::actors::meta::{MetaActor, MetaMsg, MetaStart};
-use crate::actors::shard::{ShardActor, ShardMsg, ShardStart};
+use crate::actors::shard::{ShardActor, ShardContext, ShardMsg, ShardStart};
 use crate::catalogue::state::MetaState;
 use crate::meta::leader::Context as MetaContext;
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::Offload;
 use crate::raft::groups::Groups;
-use crate::shard::leader::Context as ShardContext;
 use crate::types::error::StartError;
 use crate::types::group::Group;
 use crate::types::limits::{
@@ -52,7 +51,7 @@ impl Recovered {
     fn group(&self) -> Group {
         match self {
             Recovered::Meta(..) => Group::Meta,
-            Recovered::Shard(context, ..) => Group::Shard(context.shard),
+            Recovered::Shard(context, ..) => Group::Shard(context.leader.shard),
         }
     }
 }
@@ -278,7 +277,7 @@ impl RootBody {
                 self.meta = Some(actor);
             }
             Recovered::Shard(context, state, applied) => {
-                let group = Group::Shard(context.shard);
+                let group = Group::Shard(context.leader.shard);
                 let start = ShardStart { context, groups, state, applied };
                 let (actor, _) = Actor::spawn_linked(name(group), ShardActor, start, myself).await?;
                 self.groups.insert(actor.get_id(), group);

@@ -1,8 +1,10 @@
-//! The actor of a shard: one batch at a time, and a tracked task for each proposal.
+//! The actor of a shard. It feeds the leader with calls, the time and seeds, and performs the leader's effects.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_engine::level::Level;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::profile::shard::ShardState;
@@ -13,11 +15,20 @@ use tokio::time::Instant;
 
 use crate::actors::check_level;
 use crate::actors::timer::Alarm;
-use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
+use crate::inbox::background::Background;
+use crate::inbox::meta::MetaInbox;
+use crate::inbox::pending::{CallStage, Pending};
+use crate::inbox::shard::{ShardInbox, not_led};
+use crate::inbox::shard_request::ShardRequest;
+use crate::learning::Posting;
+use crate::ports::clock::Clock;
+use crate::ports::entropy::Entropy;
+use crate::ports::propose::{self, Gone, InstallError, Machine, Pieces, Proposed, Replicated};
 use crate::raft::groups::{Groups, ProposeShard};
-use crate::shard::leader::{Context, ShardLeader};
+use crate::shard::leader::{Context, Effect, Now, ShardLeader};
+use crate::shard::plan::PlanJob;
 use crate::types::config::Reads;
-use crate::types::limits::{CONFIRM_MS_MAX, LEASE_RETRY_MS};
+use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, LEASE_RETRY_MS};
 use crate::types::shard_command::Command;
 use crate::types::task;
 
@@ -41,16 +52,67 @@ pub(crate) enum ShardMsg {
     Install { state: Box<ShardState>, position: Position, reply: oneshot::Sender<()> },
     /// Its log has ended: so must it.
     Abandon(String),
-    /// Whether nothing is under way.
+    /// Asks whether nothing is under way.
     IsIdle(oneshot::Sender<bool>),
 }
 
 /// The actor.
 pub(crate) struct ShardActor;
 
+/// The dependencies that a shard's actor gets from its node.
+#[derive(Clone)]
+pub(crate) struct ShardContext {
+    pub(crate) leader: Context,
+    pub(crate) inbox: Arc<ShardInbox>,
+    pub(crate) meta: Arc<MetaInbox>,
+    pub(crate) background: Arc<Background>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    /// The mechanism that keeps reads linearizable.
+    pub(crate) reads: Reads,
+    /// The highest feature level that this node supports.
+    pub(crate) can: Level,
+}
+
+impl ShardContext {
+    fn now(&self) -> Now {
+        Now { instant: Instant::now(), wall: self.clock.wall() }
+    }
+
+    fn perform(&self, effect: Effect) {
+        match effect {
+            Effect::Answer(pending, result) => {
+                if let (ShardRequest::Decide(decide), Err(error)) = (&pending.request, &result) {
+                    self.background.count(&decide.request.tenant, error);
+                }
+                pending.answer(result);
+            }
+            Effect::Report { generation, reports } => self.meta.report(self.leader.shard, generation, reports),
+            Effect::Offload(pending, job) => self.offload(pending, job),
+            Effect::Contended { is_for_cap } => self.inbox.meter.note_outrun(is_for_cap),
+        }
+    }
+
+    /// Plans on a background thread. The call then queues again, with its plan.
+    fn offload(&self, mut pending: Box<Pending>, job: Box<PlanJob>) {
+        let (background, inbox, tenant) = (Arc::clone(&self.background), Arc::clone(&self.inbox), job.tenant().clone());
+        let plan = move || {
+            (!pending.is_abandoned()).then(|| {
+                pending.stage = CallStage::Planned(Box::new(job.run()));
+                pending
+            })
+        };
+        task::spawn(async move {
+            if let Ok(Some(pending)) = background.run(&tenant, plan).await {
+                inbox.resume(tenant, pending);
+            }
+        });
+    }
+}
+
 /// The start arguments of a shard actor.
 pub(crate) struct ShardStart {
-    pub(crate) context: Context,
+    pub(crate) context: ShardContext,
     pub(crate) groups: Arc<dyn Groups>,
     pub(crate) state: ShardState,
     pub(crate) applied: Position,
@@ -59,10 +121,11 @@ pub(crate) struct ShardStart {
 /// The state of a shard actor.
 pub(crate) struct ShardBody {
     leader: ShardLeader,
-    context: Context,
+    context: ShardContext,
     propose: ProposeShard,
     proposals: JoinSet<()>,
     alarm: Alarm,
+    posting: Posting,
     /// A quorum is being asked whether this replica leads.
     confirming: bool,
     /// A `Work` is in the mailbox.
@@ -73,7 +136,7 @@ pub(crate) struct ShardBody {
 struct ShardMachine(ActorRef<ShardMsg>);
 
 impl Machine<Command, Outcome> for ShardMachine {
-    fn apply(&self, position: Position, commands: Vec<Command>) -> Pending<'_, Result<Vec<Outcome>, Gone>> {
+    fn apply(&self, position: Position, commands: Vec<Command>) -> propose::Pending<'_, Result<Vec<Outcome>, Gone>> {
         Box::pin(async move {
             let (reply, answer) = oneshot::channel();
             self.0.cast(ShardMsg::Apply { position, commands, reply }).map_err(|_| Gone)?;
@@ -83,7 +146,7 @@ impl Machine<Command, Outcome> for ShardMachine {
 }
 
 impl Replicated<Command, Outcome> for ShardMachine {
-    fn share(&self) -> Pending<'_, Result<Pieces, Gone>> {
+    fn share(&self) -> propose::Pending<'_, Result<Pieces, Gone>> {
         Box::pin(async move {
             let (reply, answer) = oneshot::channel();
             self.0.cast(ShardMsg::Share(reply)).map_err(|_| Gone)?;
@@ -93,7 +156,7 @@ impl Replicated<Command, Outcome> for ShardMachine {
         })
     }
 
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>> {
+    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> propose::Pending<'_, Result<(), InstallError>> {
         Box::pin(async move {
             let state = ShardState::decode_chunks(pieces);
             let state = Box::new(state.map_err(|error| InstallError::Unreadable(error.to_string()))?);
@@ -117,7 +180,7 @@ impl Actor for ShardActor {
     async fn pre_start(&self, myself: ActorRef<ShardMsg>, start: ShardStart) -> Result<ShardBody, ActorProcessingErr> {
         let ShardStart { context, groups, state, applied } = start;
         let machine = Arc::new(ShardMachine(myself.clone()));
-        let propose = groups.shard(context.shard, machine);
+        let propose = groups.shard(context.leader.shard, machine);
         let mut proposals = JoinSet::new();
         let mut leads = propose.leader();
         let follower = myself.clone();
@@ -129,17 +192,12 @@ impl Actor for ShardActor {
                 }
             }
         });
-        let leader = ShardLeader::new(context.clone(), state, applied);
-        check_level(leader.level(), context.can)?;
-        Ok(ShardBody {
-            leader,
-            context,
-            propose,
-            proposals,
-            alarm: Alarm::default(),
-            confirming: false,
-            summoned: false,
-        })
+        let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
+        let (alarm, posting) = Default::default();
+        let mut body =
+            ShardBody { leader, context, propose, proposals, alarm, posting, confirming: false, summoned: false };
+        body.publish_state()?;
+        Ok(body)
     }
 
     async fn handle(
@@ -148,12 +206,13 @@ impl Actor for ShardActor {
         message: ShardMsg,
         body: &mut ShardBody,
     ) -> Result<(), ActorProcessingErr> {
+        body.leader.set_time(body.context.now());
         match message {
             ShardMsg::Work => body.summoned = false,
             ShardMsg::Apply { position, commands, reply } => {
                 let outcomes = body.leader.apply(position, &commands);
-                check_level(body.leader.level(), body.context.can)?;
-                // Whoever proposed may have gone; the entry is applied all the same.
+                body.publish_state()?;
+                // The proposer may have gone. The entry is applied all the same.
                 let _ = reply.send(outcomes);
             }
             ShardMsg::Proposed(proposed) => {
@@ -165,27 +224,32 @@ impl Actor for ShardActor {
             ShardMsg::Leads(leader) => body.follow(leader, &myself),
             ShardMsg::Ring => {
                 body.alarm.rang();
+                if body.posting.due().is_some_and(|due| due <= Instant::now()) {
+                    body.publish_state()?;
+                }
                 body.leader.wake();
             }
             ShardMsg::Confirmed(leader, is_leader) => {
                 body.confirming = false;
                 if is_leader && *body.propose.leader().borrow() == Some(leader) {
-                    body.leader.work_staged();
+                    for _ in 0..body.leader.ready().len() {
+                        let Some(pending) = body.leader.ready().pop_front() else { break };
+                        body.begin(pending);
+                    }
                 }
             }
             ShardMsg::Share(reply) => {
-                let (state, _) = body.leader.share();
-                let _ = reply.send(state);
+                let _ = reply.send(body.leader.state().clone());
                 return Ok(());
             }
             ShardMsg::Install { state, position, reply } => {
                 body.leader.install(*state, position);
-                check_level(body.leader.level(), body.context.can)?;
+                body.publish_state()?;
                 let _ = reply.send(());
             }
             ShardMsg::Abandon(reason) => return Err(reason.into()),
             ShardMsg::IsIdle(reply) => {
-                let _ = reply.send(body.leader.is_idle());
+                let _ = reply.send(body.leader.is_idle() && body.context.inbox.waiting() == 0);
                 return Ok(());
             }
         }
@@ -200,6 +264,46 @@ impl Actor for ShardActor {
 }
 
 impl ShardBody {
+    /// Publishes the gauges and tallies of the committed state. Fails if the state is at a feature level that this release does not support.
+    fn publish_state(&mut self) -> Result<(), ActorProcessingErr> {
+        let (state, Context { shard, learning, .. }) = (self.leader.state(), &self.context.leader);
+        self.posting.look(*shard, state, learning);
+        self.context.inbox.note(state);
+        check_level(state.level(), self.context.can)
+    }
+
+    fn perform_effects(&mut self) {
+        self.leader.effects().for_each(|effect| self.context.perform(effect));
+    }
+
+    /// Begins one call and performs its effects at once. While tenants share the node, the processor time goes to the tenant's throttle.
+    fn begin(&mut self, pending: Box<Pending>) {
+        let (ShardContext { background, clock, entropy, .. }, request) = (&self.context, &pending.request);
+        let (now, commands) = (self.context.now(), request.command_count());
+        // Bulk writes and scans have their own pauses.
+        let payer = request.tenant().filter(|_| !request.is_bulk() && background.activity.is_shared());
+        let charge = payer.map(|tenant| (background.throttle(tenant), clock.thread_time()));
+        let seed = if request.needs_seed() { entropy.u64() } else { 0 };
+        self.leader.set_time(now);
+        self.leader.begin(pending, seed);
+        self.perform_effects();
+        if let Some((throttle, begun)) = charge {
+            throttle.charge(self.context.clock.thread_time().saturating_sub(begun));
+        }
+        self.context.inbox.observe(commands, now.instant.elapsed());
+    }
+
+    /// Begins a few calls. While the log is slower than the callers, they stay in the inbox, where they are counted.
+    fn begin_some(&mut self) {
+        for _ in 0..BATCH_REQUESTS_MAX {
+            if self.leader.is_held_up() {
+                break;
+            }
+            let Some(pending) = self.leader.ready().pop_front().or_else(|| self.context.inbox.next()) else { break };
+            self.begin(pending);
+        }
+    }
+
     /// This replica leads, or does not: calls are let in while it does.
     fn follow(&mut self, leader: Option<Leader>, myself: &ActorRef<ShardMsg>) {
         self.leader.follow(leader);
@@ -210,15 +314,24 @@ impl ShardBody {
                 let woken = myself.clone();
                 self.context.inbox.open(leader.replica, Arc::new(move || drop(woken.cast(ShardMsg::Work))));
             }
-            (None, true) => self.context.inbox.close(),
+            (None, true) => {
+                self.context.inbox.close();
+                self.context.inbox.turn_away().for_each(|pending| pending.answer(Err(not_led())));
+            }
             (Some(_), true) | (None, false) => {}
         }
     }
 
-    /// Has a quorum asked whether this replica leads, for the sake of what waits now.
+    /// Takes some calls from the inbox, and asks a quorum whether this replica leads. The confirmation does not cover later calls.
     fn confirm(&mut self, myself: &ActorRef<ShardMsg>) {
         let Some(leader) = *self.propose.leader().borrow() else { return };
-        if self.confirming || !self.leader.stage() {
+        if self.confirming || self.leader.is_held_up() {
+            return;
+        }
+        let ready = self.leader.ready();
+        let room = BATCH_REQUESTS_MAX.saturating_sub(ready.len());
+        ready.extend(std::iter::from_fn(|| self.context.inbox.next()).take(room));
+        if ready.is_empty() {
             return;
         }
         self.confirming = true;
@@ -235,6 +348,7 @@ impl ShardBody {
     }
 
     fn run_batch(&mut self, myself: &ActorRef<ShardMsg>) {
+        self.perform_effects();
         // Looked at before the state is: what is read then was the newest when it was looked at.
         let may_read = match self.context.reads {
             Reads::Lease => self.propose.may_read(),
@@ -243,9 +357,8 @@ impl ShardBody {
                 false
             }
         };
-        if may_read && self.leader.work() && !self.summoned {
-            self.summoned = true;
-            let _ = myself.cast(ShardMsg::Work);
+        if may_read {
+            self.begin_some();
         }
         if let Some(reason) = self.propose.stuck() {
             self.leader.refuse_queued(&reason);
@@ -259,15 +372,17 @@ impl ShardBody {
                 let _ = myself.cast(ShardMsg::Proposed(proposed));
             });
         }
+        self.perform_effects();
         // Only now is the inbox's next call a reason to come again: what came before has been looked at.
-        if self.context.inbox.rest() && !self.summoned && may_read && !self.leader.is_held_up() {
+        let has_more = self.context.inbox.rest() || !self.leader.ready().is_empty();
+        if has_more && !self.summoned && may_read && !self.leader.is_held_up() {
             self.summoned = true;
             let _ = myself.cast(ShardMsg::Work);
         }
         let ring = myself.clone();
         let lacks_lease = !may_read && self.context.reads == Reads::Lease && self.leader.leads();
         let again = lacks_lease.then(|| Instant::now() + Duration::from_millis(LEASE_RETRY_MS));
-        self.alarm
-            .set(self.leader.next_timer().into_iter().chain(again).min(), move || drop(ring.cast(ShardMsg::Ring)));
+        let next = [self.leader.next_timer(), self.posting.due(), again].into_iter().flatten().min();
+        self.alarm.set(next, move || drop(ring.cast(ShardMsg::Ring)));
     }
 }

@@ -8,7 +8,7 @@ use proffer_engine::profile::attributes::AttributeCounts;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::routing::{Answer, ToShard};
+use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::types::error::Error;
 use crate::types::limits::ATTRIBUTES_PAGE;
 
@@ -24,10 +24,11 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(AttributeCounts, bool), Error> {
         let mut all = AttributeCounts::new();
-        for answer in
-            self.ask_all(ToShard::Attributes { tenant: tenant.clone(), after: after.to_owned() }, deadline).await?
+        for answer in self
+            .ask_all(ShardRequest::Scan(Scan::Attributes { tenant: tenant.clone(), after: after.to_owned() }), deadline)
+            .await?
         {
-            let Answer::Attributes(counts) = answer else { return Err(Error::Unknown) };
+            let ShardAnswer::Attributes(counts) = answer else { return Err(Error::Unknown) };
             for (name, types) in counts {
                 let total = all.entry(name).or_default();
                 types.into_iter().for_each(|(of_type, count)| *total.entry(of_type).or_default() += count);
@@ -49,15 +50,15 @@ impl Handle {
     ) -> Result<Vec<String>, Error> {
         let mut names: Vec<String> = names.into_iter().take(ATTRIBUTES_PAGE).collect();
         for answer in
-            self.ask_all(ToShard::KnownNames { tenant: tenant.clone(), names: names.clone() }, deadline).await?
+            self.ask_all(ShardRequest::Lookup(tenant.clone(), Lookup::KnownNames(names.clone())), deadline).await?
         {
-            let Answer::Names(known) = answer else { return Err(Error::Unknown) };
+            let ShardAnswer::Names(known) = answer else { return Err(Error::Unknown) };
             names.retain(|name| known.binary_search(name).is_err());
         }
         Ok(names)
     }
 
-    pub(crate) async fn ask_all(&self, request: ToShard, deadline: Instant) -> Result<Vec<Answer>, Error> {
+    pub(crate) async fn ask_all(&self, request: ShardRequest, deadline: Instant) -> Result<Vec<ShardAnswer>, Error> {
         try_join_all(self.inner.router.all().map(|shard| self.inner.leader_client.call(shard, &request, deadline)))
             .await
     }

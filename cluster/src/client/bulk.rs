@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
+use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::{CustomerRow, Listing};
-use crate::routing::{Answer, ToShard};
 use crate::types::error::Error;
 use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
@@ -124,9 +124,13 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(Vec<CustomerId>, Option<Listing>), Error> {
         self.known(tenant)?;
-        let request = ToShard::Customers { tenant: tenant.clone(), segment: segment.map(str::to_owned), part: at.part };
+        let request = ShardRequest::Scan(Scan::Customers {
+            tenant: tenant.clone(),
+            segment: segment.map(str::to_owned),
+            part: at.part,
+        });
         let answer = self.inner.leader_client.call(at.shard, &request, deadline).await?;
-        let Answer::Customers(customers, part) = answer else { return Err(Error::Unknown) };
+        let ShardAnswer::Customers(customers, part) = answer else { return Err(Error::Unknown) };
         Ok((customers, part.map(|part| Listing { part, ..at })))
     }
 
@@ -239,10 +243,9 @@ async fn write_chunks(
         };
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
         let (indices, chunk): (Vec<usize>, Vec<ShardOp>) = next_part(&mut ops, bytes).into_iter().unzip();
-        let request = ToShard::Write { tenant: tenant.clone(), ops: chunk };
+        let request = ShardRequest::Write { class: TrafficClass::Bulk(tenant.clone()), ops: chunk };
         let result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
-            let Answer::Applied(applied) = answer else { return Err(Error::Unknown) };
-            Ok(usize::try_from(applied).unwrap_or(usize::MAX))
+            if let ShardAnswer::Applied(applied) = answer { Ok(applied) } else { Err(Error::Unknown) }
         });
         if !written.count(&indices, result) {
             break;

@@ -8,14 +8,14 @@ use proffer_engine::limits::EVENT_STEPS_MAX;
 use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
 use proffer_engine::profile::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::patch::ProfilePatch;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::reply::{answered, of_generation};
+use crate::inbox::pending::Served;
+use crate::inbox::reply::of_generation;
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{
-    CustomerEvent, DecideRequest, ReadRequest, RecordRequest, Reply, ShardRequest, TrafficClass, WriteRequest,
+    CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
 use crate::requests::{Call, Decided, ProfileView, ProfileWrite, ReleaseRequest, RespondRequest, Responded};
 use crate::types::error::Error;
@@ -26,47 +26,43 @@ impl Handle {
     ///
     /// # Errors
     /// See [`Error`]; [`Error::Unknown`] if the deadline passed while its units were being taken.
-    pub async fn decide(&self, mut request: Request, mut call: Call) -> Result<Decided, Error> {
+    pub async fn decide(&self, request: Request, call: Call) -> Result<Decided, Error> {
         self.leased_for(&request.tenant, call.deadline).await?;
         self.known(&request.tenant)?;
         let shard = self.shard_of(&request.tenant, &request.customer);
-        if call.dry_run {
-            let lane = TrafficClass::Request(request.tenant.clone());
-            let make_request = |reply| ShardRequest::Read(ReadRequest::Inputs { request, reply });
-            let inputs = self.ask(shard, call.deadline, lane, make_request).await?;
-            let tenant = inputs.request.tenant.clone();
-            let decided = Box::pin(self.inner.background.run(&tenant, move || inputs.try_out(&call))).await??;
-            shard.meter.tried.add(1);
-            return self.leased_for(&tenant, call.deadline).await.map(|()| decided);
-        }
+        let mut decide = Arc::new(DecideRequest { request, call });
         let (mut tries, founder) = (0, shard.founder());
         loop {
-            let lane = TrafficClass::Request(request.tenant.clone());
-            let make_request = |reply| ShardRequest::Decide(Box::new(DecideRequest::new(request, call, reply)));
             // What the answer that was overtaken took is held still.
             let doubt = |error: Error| if tries > 0 { error.in_doubt() } else { error };
-            let mut draft = self.ask(shard, call.deadline, lane, make_request).await.map_err(doubt)?;
+            let served = self.call_shard(shard, ShardRequest::Decide(Arc::clone(&decide)), call.deadline).await;
+            let tenant = &decide.request.tenant;
+            let draft = match served.map_err(doubt)? {
+                Served::Decision(draft) => draft,
+                Served::DryRun(inputs) => {
+                    let decided = Box::pin(self.inner.background.run(tenant, move || inputs.try_out(&call))).await??;
+                    shard.meter.tried.add(1);
+                    return self.leased_for(tenant, call.deadline).await.map(|()| decided);
+                }
+                Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
+            };
             // A node that was stopped meanwhile may not know what has been excluded since; and what was taken is taken.
-            self.leased_for(&raw.decided.view.tenant, call.deadline).await.map_err(Error::in_doubt)?;
+            self.leased_for(tenant, call.deadline).await.map_err(Error::in_doubt)?;
             of_generation(shard, founder)?;
-            match draft.request.take() {
-                Some(again) if tries < EXCLUDED_TRIES && self.excludes(&again.tenant, &draft.decided) => {
-                    // Excluded since it was decided: decided again, and what was taken for it is given back. A key leads to
-                    // the first answer, without the offer.
-                    (request, tries) = (*again, tries + 1);
-                    call.supersedes = Some(draft.decided.id);
-                }
-                Some(_) | None => {
-                    let (decided, took) = match draft.inputs.as_ref().map(|inputs| inputs.request.tenant.clone()) {
-                        Some(tenant) => Box::pin(self.inner.background.run(&tenant, || draft.finish()))
-                            .await
-                            .map_err(Error::in_doubt)?,
-                        None => draft.finish(),
-                    };
-                    shard.meter.note_decided(&decided, &took);
-                    return Ok(decided);
-                }
+            if tries < EXCLUDED_TRIES && self.excludes(tenant, &draft.decided) {
+                // Excluded since it was decided: decided again, and what was taken for it is given back. A key leads to
+                // the first answer, without the offer.
+                Arc::make_mut(&mut decide).call.supersedes = Some(draft.decided.id);
+                tries += 1;
+                continue;
             }
+            let (decided, took) = if draft.inputs.is_some() {
+                Box::pin(self.inner.background.run(tenant, || draft.finish())).await.map_err(Error::in_doubt)?
+            } else {
+                draft.finish()
+            };
+            shard.meter.note_decided(&decided, &took);
+            return Ok(decided);
         }
     }
 
@@ -84,7 +80,7 @@ impl Handle {
     /// # Errors
     /// See [`Error`].
     pub async fn respond(&self, request: RespondRequest, call: Call) -> Result<Responded, Error> {
-        self.tell(CustomerEvent::Outcome(request), call).await
+        self.record(CustomerEvent::Outcome(request), call).await
     }
 
     /// Records an event: what the tenant's metrics make of it. Whether it was recorded before under the same key is answered.
@@ -100,20 +96,20 @@ impl Handle {
             self.inner.background.count(&request.tenant, &error);
             return Err(error);
         }
-        self.tell(CustomerEvent::Event(request), call).await.map(|responded| responded.duplicate)
+        self.record(CustomerEvent::Event(request), call).await.map(|responded| responded.duplicate)
     }
 
-    async fn tell(&self, told: CustomerEvent, call: Call) -> Result<Responded, Error> {
+    async fn record(&self, event: CustomerEvent, call: Call) -> Result<Responded, Error> {
         self.leased(call.deadline).await?;
-        self.known(told.tenant())?;
+        self.known(event.tenant())?;
         if call.idempotency.is_none() {
             return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
         }
-        let shard = self.shard_of(told.tenant(), told.customer());
-        let is_outcome = matches!(told, CustomerEvent::Outcome(_));
-        let lane = TrafficClass::Request(told.tenant().clone());
-        let make_request = |reply| ShardRequest::Respond(Box::new(RecordRequest { told, call, reply, proposed: 0 }));
-        let responded = self.ask(shard, call.deadline, lane, make_request).await?;
+        let shard = self.shard_of(event.tenant(), event.customer());
+        let is_outcome = matches!(event, CustomerEvent::Outcome(_));
+        let request = ShardRequest::Record(Arc::new(RecordRequest { event, call }));
+        let answer = self.call_shard(shard, request, call.deadline).await?.into_answer()?;
+        let ShardAnswer::Recorded(responded) = answer else { return Err(Error::Unknown) };
         if is_outcome {
             shard.meter.note_responded(&responded);
         }
@@ -157,10 +153,13 @@ impl Handle {
     ) -> Result<Option<ProfileView>, Error> {
         self.known(tenant)?;
         let shard = self.shard_of(tenant, customer);
-        self.ask(shard, deadline, TrafficClass::Request(tenant.clone()), |reply| {
-            ShardRequest::Read(ReadRequest::Profile { tenant: tenant.clone(), customer: customer.clone(), reply })
-        })
-        .await
+        let request = ShardRequest::Profile { tenant: tenant.clone(), customer: customer.clone() };
+        let answer = self.call_shard(shard, request, deadline).await?.into_answer()?;
+        if let ShardAnswer::Profile(profile) = answer {
+            Ok(profile.map(|profile| *profile))
+        } else {
+            Err(Error::Unknown)
+        }
     }
 
     /// Removes a profile with all it owns, and other ids that lead to it, which are returned; of such an id that alone. Harmless when
@@ -200,19 +199,9 @@ impl Handle {
         &self.inner.shards[usize::from(self.inner.router.shard(tenant, customer).0)]
     }
 
-    async fn ask<T>(
-        &self,
-        shard: &ShardInbox,
-        deadline: Instant,
-        lane: TrafficClass,
-        make: impl FnOnce(Reply<T>) -> ShardRequest,
-    ) -> Result<T, Error> {
+    async fn call_shard(&self, shard: &ShardInbox, request: ShardRequest, deadline: Instant) -> Result<Served, Error> {
         self.open()?;
-        let founder = shard.founder();
-        let (reply, answer) = oneshot::channel();
-        shard.send(lane, make(Reply::new(reply)))?;
-        let answer = answered(deadline, answer).await?;
-        of_generation(shard, founder).map(|()| answer)
+        shard.call(request, deadline).await
     }
 
     pub(crate) async fn write_one(
@@ -224,10 +213,7 @@ impl Handle {
     ) -> Result<(), Error> {
         self.known(&tenant)?;
         let shard = self.shard_of(&tenant, &customer);
-        self.ask(shard, deadline, TrafficClass::Request(tenant), |reply| {
-            ShardRequest::Write(WriteRequest { ops: vec![op], deadline: Some(deadline), reply })
-        })
-        .await
-        .map(|_| ())
+        let request = ShardRequest::Write { class: TrafficClass::Interactive(tenant), ops: vec![op] };
+        self.call_shard(shard, request, deadline).await.map(drop)
     }
 }

@@ -9,8 +9,8 @@ use proffer_engine::profile::erasures::Erasure;
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::Handle;
+use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
 use crate::raft::groups::RaftGroups;
-use crate::routing::{Answer, ToShard};
 use crate::types::error::Error;
 use crate::types::limits::FIRST_SCRUB_S;
 
@@ -47,8 +47,11 @@ impl Handle {
         for shard in self.inner.router.all() {
             let mut next = Some(0);
             while let Some(part) = next {
-                let Answer::Erasures(some, rest) =
-                    self.inner.leader_client.call(shard, &ToShard::Erasures { part }, deadline).await?
+                let ShardAnswer::Erasures(some, rest) = self
+                    .inner
+                    .leader_client
+                    .call(shard, &ShardRequest::Scan(Scan::Erasures { part }), deadline)
+                    .await?
                 else {
                     return Err(Error::Unknown);
                 };

@@ -7,8 +7,8 @@ use proffer_engine::profile::trials::{ExperimentId, Slice};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
+use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
 use crate::requests::ExperimentReport;
-use crate::routing::{Answer, ToShard};
 use crate::types::error::Error;
 
 impl Handle {
@@ -30,12 +30,12 @@ impl Handle {
         self.known(tenant)?;
         let now = Instant::now();
         let patience = now + deadline.saturating_duration_since(now) * 4 / 5;
-        let request = &ToShard::Experiment { tenant: tenant.clone(), experiment, slice, versus };
+        let request = &ShardRequest::Scan(Scan::Experiment { tenant: tenant.clone(), experiment, slice, versus });
         let ask = async |shard| (shard, self.inner.leader_client.call(shard, request, patience).await);
         let mut report = ExperimentReport::default();
         for (shard, answer) in join_all(self.inner.router.all().map(ask)).await {
             match answer {
-                Ok(Answer::Experiment(tally)) => report.tally.add(&tally),
+                Ok(ShardAnswer::Experiment(tally)) => report.tally.add(&tally),
                 Ok(_) => report.unreachable.push(shard),
                 Err(error) if error.retryable() => report.unreachable.push(shard),
                 Err(error) => return Err(error),

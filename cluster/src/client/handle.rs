@@ -24,13 +24,14 @@ use crate::client::bulk::next_part;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::shard::ShardInbox;
+use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
 use crate::lease::LeaseHolder;
 use crate::membership::step_down::StepDown;
 use crate::ports::entropy::Entropy;
 use crate::raft::groups::Groups;
 use crate::requests::{BudgetReport, Changed, Examined, Forwarded, LeaderLocation, Status};
-use crate::routing::{Answer, LeaderClient, ToMeta, ToShard};
+use crate::routing::{Answer, LeaderClient, ToMeta};
 use crate::transport;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
@@ -374,8 +375,8 @@ impl Handle {
     pub async fn has_history(&self, tenant: &TenantId, offer: OfferKey, deadline: Instant) -> Result<bool, Error> {
         self.known(tenant)?;
         for shard in self.inner.router.all() {
-            let request = ToShard::History { tenant: tenant.clone(), offer };
-            if matches!(self.inner.leader_client.call(shard, &request, deadline).await?, Answer::Seen(true)) {
+            let request = ShardRequest::Scan(Scan::History { tenant: tenant.clone(), offer });
+            if matches!(self.inner.leader_client.call(shard, &request, deadline).await?, ShardAnswer::Seen(true)) {
                 return Ok(true);
             }
         }
@@ -409,12 +410,12 @@ impl Handle {
             let now = Instant::now();
             let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
             let asks = torn.into_iter().map(|shard| {
-                let request = ToShard::Held { tenant: tenant.clone(), accounts: accounts.clone() };
+                let request = ShardRequest::Lookup(tenant.clone(), Lookup::Held(accounts.clone()));
                 async move { (shard, self.inner.leader_client.call(shard, &request, patience).await) }
             });
             for (shard, answer) in join_all(asks).await {
                 match answer {
-                    Ok(Answer::Held(held)) => sides.put(shard, held),
+                    Ok(ShardAnswer::Held(held)) => sides.put(shard, held),
                     Err(error) if !linearizable && error.retryable() => sides.put_reported(shard),
                     Ok(_) => {}
                     Err(error) => return Err(error),

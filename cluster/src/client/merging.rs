@@ -13,11 +13,14 @@ use futures_util::stream::FuturesUnordered;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::command::ShardOp;
-use proffer_engine::profile::merging::{Arrival, Arriving, Merge, MergeId, MergeStep, Merges, OpenMerge};
+use proffer_engine::profile::merging::{
+    Arrival, Arriving, Merge, MergeId, MergeStep, Merges, OpenMerge, ProfileTransfer,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
-use crate::routing::{Answer, LeaderClient, ToShard};
+use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
+use crate::routing::LeaderClient;
 use crate::types::error::Error;
 use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
 use crate::types::sharding::Router;
@@ -47,9 +50,9 @@ impl Merging {
         deadline: Instant,
     ) -> Result<(), Error> {
         let merge = Merge { tenant: of.tenant.clone(), customer: at.clone(), merge: of.merge, step };
-        let order = ToShard::Order(vec![ShardOp::Merge(Box::new(merge))]);
-        let answer = self.leader_client.call(self.router.shard(of.tenant, at), &order, deadline).await?;
-        if let Answer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
+        let write = ShardRequest::internal_write(vec![ShardOp::Merge(Box::new(merge))]);
+        let answer = self.leader_client.call(self.router.shard(of.tenant, at), &write, deadline).await?;
+        if let ShardAnswer::Applied(_) = answer { Ok(()) } else { Err(Error::Unknown) }
     }
 
     /// The source is sealed, and the target takes in what it holds. What cannot be is given up.
@@ -76,14 +79,17 @@ impl Merging {
     }
 
     async fn try_to_bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let Pair { tenant, source, target, merge } = of;
-        let (tenant, customer, into) = (tenant.clone(), source.clone(), target.clone());
-        let shard = self.router.shard(&tenant, source);
-        let seal = ToShard::Seal { tenant, customer, into, merge };
-        let Answer::ProfileTransfer(transfer) = self.leader_client.call(shard, &seal, deadline).await? else {
-            return Err(Error::Unknown);
-        };
-        self.step(of, target, MergeStep::Receive(transfer), deadline).await
+        let transfer = self.seal(of, deadline).await?;
+        self.step(of, of.target, MergeStep::Receive(transfer), deadline).await
+    }
+
+    /// Seals the source, and returns its contents.
+    pub(crate) async fn seal(&self, of: Pair<'_>, deadline: Instant) -> Result<Box<ProfileTransfer>, Error> {
+        self.step(of, of.source, MergeStep::Seal { into: of.target.clone() }, deadline).await?;
+        let request =
+            ShardRequest::Lookup(of.tenant.clone(), Lookup::Transfer { customer: of.source.clone(), merge: of.merge });
+        let answer = self.leader_client.call(self.router.shard(of.tenant, of.source), &request, deadline).await?;
+        if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
     }
 
     /// The source leaves, and the target is told.
@@ -95,9 +101,9 @@ impl Merging {
     /// Looks up the state of the merge for which a profile is sealed, and acts on it.
     async fn look_after(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
-        let request = ToShard::Arrival { tenant, customer, merge };
+        let request = ShardRequest::Lookup(tenant, Lookup::Arrival { customer, merge });
         let answer = self.leader_client.call(self.router.shard(of.tenant, of.target), &request, deadline).await?;
-        let Answer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
+        let ShardAnswer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
         match arriving {
             None => self.step(of, of.source, MergeStep::Reopen, deadline).await,
             Some(Arriving::Settled) => self.step(of, of.source, MergeStep::Leave, deadline).await,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::catalogue::view::TenantView;
 use crate::client::handle::Handle;
-use crate::routing::{Answer, ToShard};
+use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::types::activity::Activity;
 use crate::types::error::Error;
 use crate::types::limits::HOLDINGS_WAIT_MS;
@@ -46,8 +46,8 @@ impl Handle {
     /// # Errors
     /// A shard does not answer in time.
     pub async fn usage(&self, view: &TenantView, deadline: Instant) -> Result<Vec<TableUse>, Error> {
-        let answers = self.ask_all(ToShard::Usage { tenant: view.tenant.clone() }, deadline).await?;
-        let usage = |answer| if let Answer::Usage(usage) = answer { Ok(usage) } else { Err(Error::Unknown) };
+        let answers = self.ask_all(ShardRequest::Lookup(view.tenant.clone(), Lookup::Usage), deadline).await?;
+        let usage = |answer| if let ShardAnswer::Usage(usage) = answer { Ok(usage) } else { Err(Error::Unknown) };
         Ok(self.tables(view, &answers.into_iter().map(usage).collect::<Result<Vec<_>, _>>()?))
     }
 

@@ -51,8 +51,6 @@ pub(crate) struct Draft {
     pub(crate) decided: Decided,
     /// The inputs of the decision, if it still has to be explained.
     pub(crate) inputs: Option<Box<Inputs>>,
-    /// The request, once it is answered.
-    pub(crate) request: Option<Box<Request>>,
     /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
 }
@@ -190,7 +188,7 @@ impl Inputs {
 impl Draft {
     /// The decision, explained if that was asked for, and how long it all took.
     pub(crate) fn finish(self) -> (Decided, Times) {
-        let Draft { mut decided, inputs, mut took, .. } = self;
+        let Draft { mut decided, inputs, mut took } = self;
         if let Some(inputs) = inputs {
             let begun = Instant::now();
             decided.decision.explanation = inputs.explain(&decided.decision);

@@ -6,6 +6,7 @@ pub(crate) mod local_grantor;
 pub(crate) mod meta;
 pub(crate) mod meta_request;
 pub mod meter;
+pub(crate) mod pending;
 pub(crate) mod planned;
 pub(crate) mod reply;
 pub mod shard;

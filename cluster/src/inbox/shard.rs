@@ -10,10 +10,13 @@ use std::time::Duration;
 
 use proffer_engine::keys::{ShardId, TenantId};
 use proffer_engine::profile::shard::ShardState;
-use tokio::sync::{Mutex as Turnstile, OwnedMutexGuard, Semaphore};
+use tokio::sync::{Mutex as Turnstile, OwnedMutexGuard, Semaphore, oneshot};
+use tokio::time::Instant;
 
 use crate::inbox::meter::ShardMeter;
-use crate::inbox::shard_request::{ShardRequest, TrafficClass};
+use crate::inbox::pending::{Pending, Served};
+use crate::inbox::reply::{answered, of_generation};
+use crate::inbox::shard_request::ShardRequest;
 use crate::inbox::wake_signal::{WakeSignal, Waker};
 use crate::types::error::Error;
 use crate::types::limits::{
@@ -46,7 +49,7 @@ pub(crate) struct ShardInbox {
 #[derive(Default)]
 struct Waiting {
     /// The cluster's own: before all others, never refused.
-    own: VecDeque<ShardRequest>,
+    internal: VecDeque<Box<Pending>>,
     /// The calls of each tenant that has any. The first tenant is served next, and then goes to the end.
     by_tenant: VecDeque<(TenantId, VecDeque<Waiter>)>,
     /// An empty queue, kept for its memory.
@@ -59,7 +62,7 @@ struct Waiting {
 }
 
 struct Waiter {
-    request: ShardRequest,
+    pending: Box<Pending>,
     bulk: bool,
     work_ns: u64,
 }
@@ -112,7 +115,7 @@ impl ShardInbox {
         self.wake_signal.is_up() && !self.is_lost()
     }
 
-    /// Whether an actor serves the inbox, whatever it is of.
+    /// Returns true if an actor of any generation serves the inbox.
     pub(crate) fn is_open(&self) -> bool {
         self.wake_signal.is_up()
     }
@@ -134,7 +137,7 @@ impl ShardInbox {
         self.founder.load(Ordering::SeqCst)
     }
 
-    /// Whether what served the inbox last is of a generation that was lost: its answers are none.
+    /// Returns true if the last replica behind the inbox belongs to a lost generation. Its answers are void.
     fn is_lost(&self) -> bool {
         self.behind.load(Ordering::SeqCst) < self.founder()
     }
@@ -145,11 +148,11 @@ impl ShardInbox {
     }
 
     /// Takes out every call that waits, to be answered: the shard is led elsewhere. The cluster's own goes on waiting.
-    pub(crate) fn turn_away(&self) -> Vec<ShardRequest> {
+    pub(crate) fn turn_away(&self) -> impl Iterator<Item = Box<Pending>> + use<> {
         let mut waiting = self.lock();
-        let own = std::mem::take(&mut waiting.own);
-        let turned_away = std::mem::replace(&mut *waiting, Waiting { own, ..Waiting::default() });
-        turned_away.by_tenant.into_iter().flat_map(|(_, calls)| calls).map(|waiter| waiter.request).collect()
+        let internal = std::mem::take(&mut waiting.internal);
+        let turned_away = std::mem::replace(&mut *waiting, Waiting { internal, ..Waiting::default() });
+        turned_away.by_tenant.into_iter().flat_map(|(_, calls)| calls).map(|waiter| waiter.pending)
     }
 
     /// The actor is gone: what waits goes on waiting, nothing new is admitted.
@@ -163,25 +166,46 @@ impl ShardInbox {
     }
 
     /// Takes the waiting internal requests, if this node does not lead the shard.
-    pub(crate) fn take_own_unless_led(&self) -> VecDeque<ShardRequest> {
-        if self.is_up() { VecDeque::new() } else { std::mem::take(&mut self.lock().own) }
+    pub(crate) fn take_internal_unless_led(&self) -> VecDeque<Box<Pending>> {
+        if self.is_up() { VecDeque::new() } else { std::mem::take(&mut self.lock().internal) }
+    }
+
+    /// Queues a request, if this node leads the shard, and waits for the leader's result.
+    ///
+    /// # Errors
+    /// [`Error::Unknown`] if no result comes in time, or if the shard's generation is lost meanwhile. Otherwise, the refusal or the leader's error.
+    pub(crate) async fn call(&self, request: ShardRequest, deadline: Instant) -> Result<Served, Error> {
+        let founder = self.founder();
+        if !self.is_up() {
+            return Err(not_led());
+        }
+        // An internal request does not expire.
+        let expires = request.tenant().map(|_| deadline);
+        let (pending, result) = Pending::new(request, expires);
+        self.send(pending)?;
+        let served = answered(deadline, result).await?;
+        of_generation(self, founder).map(|()| served)
+    }
+
+    /// Queues an internal request, which reaches the leader wherever that is. Returns the receiver of the result.
+    pub(crate) fn post(&self, request: ShardRequest) -> oneshot::Receiver<Result<Served, Error>> {
+        let (pending, result) = Pending::new(request, None);
+        self.push_internal(pending);
+        result
+    }
+
+    fn push_internal(&self, pending: Box<Pending>) {
+        self.lock().internal.push_back(pending);
+        self.wake_signal.ring();
     }
 
     /// Admits a call, or refuses it. O(tenants waiting).
-    pub(crate) fn send(&self, lane: TrafficClass, mut request: ShardRequest) -> Result<(), Error> {
-        let (tenant, bulk) = match lane {
-            TrafficClass::Own => {
-                self.lock().own.push_back(request);
-                self.wake_signal.ring();
-                return Ok(());
-            }
-            TrafficClass::Request(tenant) => (tenant, false),
-            TrafficClass::Bulk(tenant) => (tenant, true),
+    fn send(&self, mut pending: Box<Pending>) -> Result<(), Error> {
+        let Some(tenant) = pending.request.tenant().cloned() else {
+            self.push_internal(pending);
+            return Ok(());
         };
-        if !self.is_up() {
-            let error = Error::NotLed { reason: "the customer's shard".to_owned() };
-            return Err(error);
-        }
+        let (request, bulk) = (&pending.request, pending.request.is_bulk());
         let work_ns = self.command_ns.load(Ordering::Relaxed).saturating_mul(request.command_count() as u64);
         let mut waiting = self.lock();
         let place = waiting.has_room(&tenant, bulk, work_ns).then(|| Arc::clone(&self.places).try_acquire_owned());
@@ -193,27 +217,27 @@ impl ShardInbox {
             }
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
-        request.hold(place);
-        waiting.push(tenant, Waiter { request, bulk, work_ns });
+        pending.place = Some(place);
+        waiting.push(tenant, Waiter { pending, bulk, work_ns });
         drop(waiting);
         self.wake_signal.ring();
         Ok(())
     }
 
     /// Queues a call again that was admitted before, and still has its place.
-    pub(crate) fn resume(&self, tenant: TenantId, request: ShardRequest) {
+    pub(crate) fn resume(&self, tenant: TenantId, pending: Box<Pending>) {
         if !self.is_up() {
-            return request.fail(Error::NotLed { reason: "the customer's shard".to_owned() });
+            return pending.answer(Err(not_led()));
         }
-        self.lock().push(tenant, Waiter { request, bulk: false, work_ns: 0 });
+        self.lock().push(tenant, Waiter { pending, bulk: false, work_ns: 0 });
         self.wake_signal.ring();
     }
 
     /// The next call, the cluster's own first.
-    pub(crate) fn next(&self) -> Option<ShardRequest> {
+    pub(crate) fn next(&self) -> Option<Box<Pending>> {
         let mut waiting = self.lock();
-        if let Some(own) = waiting.own.pop_front() {
-            return Some(own);
+        if let Some(internal) = waiting.internal.pop_front() {
+            return Some(internal);
         }
         let (tenant, mut calls) = waiting.by_tenant.pop_front()?;
         let waiter = calls.pop_front().expect("a tenant is listed while it has calls");
@@ -228,7 +252,7 @@ impl ShardInbox {
         } else {
             waiting.by_tenant.push_back((tenant, calls));
         }
-        Some(waiter.request)
+        Some(waiter.pending)
     }
 
     /// The actor has looked: says whether it has to come again.
@@ -250,12 +274,17 @@ impl ShardInbox {
     /// Returns the number of waiting calls.
     pub(crate) fn waiting(&self) -> usize {
         let waiting = self.lock();
-        waiting.calls + waiting.own.len()
+        waiting.calls + waiting.internal.len()
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().expect("no holder panics")
     }
+}
+
+/// Returns the error of a call to a replica that does not lead.
+pub(crate) fn not_led() -> Error {
+    Error::NotLed { reason: "the customer's shard".to_owned() }
 }
 
 impl Waiting {
@@ -311,17 +340,16 @@ pub struct ShardGauges {
 #[cfg(test)]
 mod tests {
     use proffer_engine::profile::command::ShardOp;
-    use tokio::sync::oneshot;
 
     use super::*;
-    use crate::inbox::shard_request::{Reply, WriteRequest};
+    use crate::inbox::shard_request::TrafficClass;
 
-    fn request() -> ShardRequest {
-        ShardRequest::Write(WriteRequest {
-            ops: vec![ShardOp::Tick],
-            deadline: None,
-            reply: Reply::new(oneshot::channel().0),
-        })
+    fn write(class: TrafficClass, commands: usize) -> Box<Pending> {
+        Pending::new(ShardRequest::Write { class, ops: vec![ShardOp::Tick; commands] }, None).0
+    }
+
+    fn request(tenant: &str) -> Box<Pending> {
+        write(TrafficClass::Interactive(TenantId::new(tenant)), 1)
     }
 
     fn open_inbox() -> ShardInbox {
@@ -332,61 +360,58 @@ mod tests {
         inbox
     }
 
-    fn admitted(inbox: &ShardInbox, lane: impl Fn(TenantId) -> TrafficClass, tenant: &str, tries: usize) -> usize {
-        (0..tries).filter(|_| inbox.send(lane(TenantId::new(tenant)), request()).is_ok()).count()
+    fn admitted(inbox: &ShardInbox, class: impl Fn(TenantId) -> TrafficClass, tenant: &str, tries: usize) -> usize {
+        (0..tries).filter(|_| inbox.send(write(class(TenantId::new(tenant)), 1)).is_ok()).count()
     }
 
     #[test]
     fn no_more_wait_than_may() {
         let inbox = open_inbox();
-        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), SHARD_WAITING_MAX);
+        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), SHARD_WAITING_MAX);
         assert!(inbox.next().is_some());
-        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 1, "room is given back");
+        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), 1, "room is given back");
     }
 
     #[test]
     fn a_call_keeps_its_place_until_it_is_answered() {
         let inbox = open_inbox();
         let mut open = Vec::new();
-        while open.len() < 2 * SHARD_OPEN_MAX
-            && inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_ok()
-        {
+        while open.len() < 2 * SHARD_OPEN_MAX && inbox.send(request("a")).is_ok() {
             open.extend(inbox.next());
         }
-        assert_eq!(open.len(), SHARD_OPEN_MAX, "nothing waits in the door, and yet no more is admitted");
+        assert_eq!(open.len(), SHARD_OPEN_MAX, "nothing waits in the inbox, and yet no more is admitted");
         open.pop();
-        assert!(inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_ok());
+        assert!(inbox.send(request("a")).is_ok());
     }
 
     #[test]
     fn bulk_keeps_to_its_share_and_leaves_the_rest() {
         let inbox = open_inbox();
         assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 1_000), SHARD_WAITING_MAX / BULK_SHARE_DIVISOR);
-        assert!(admitted(&inbox, TrafficClass::Request, "b", 1_000) >= SHARD_WAITING_MAX / 2);
+        assert!(admitted(&inbox, TrafficClass::Interactive, "b", 1_000) >= SHARD_WAITING_MAX / 2);
     }
 
     #[test]
     fn one_tenant_cannot_take_all_room_while_another_waits() {
         let inbox = open_inbox();
-        assert!(inbox.send(TrafficClass::Request(TenantId::new("small")), request()).is_ok());
-        assert_eq!(admitted(&inbox, TrafficClass::Request, "big", 1_000), SHARD_WAITING_MAX / 2);
-        assert!(inbox.send(TrafficClass::Request(TenantId::new("small")), request()).is_ok());
+        assert!(inbox.send(request("small")).is_ok());
+        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "big", 1_000), SHARD_WAITING_MAX / 2);
+        assert!(inbox.send(request("small")).is_ok());
     }
 
     #[test]
     fn a_tenant_gets_into_a_full_queue_and_waits_for_one_call_of_another() {
         let inbox = open_inbox();
-        admitted(&inbox, TrafficClass::Request, "big", 1_000);
-        let two = WriteRequest { ops: vec![ShardOp::Tick; 2], deadline: None, reply: Reply::new(oneshot::channel().0) };
-        inbox.send(TrafficClass::Request(TenantId::new("small")), ShardRequest::Write(two)).unwrap();
-        assert_eq!([(); 3].map(|()| inbox.next().unwrap().command_count()), [1, 2, 1]);
+        admitted(&inbox, TrafficClass::Interactive, "big", 1_000);
+        inbox.send(write(TrafficClass::Interactive(TenantId::new("small")), 2)).unwrap();
+        assert_eq!([(); 3].map(|()| inbox.next().unwrap().request.command_count()), [1, 2, 1]);
     }
 
     #[test]
     fn estimated_work_binds_before_the_count_does() {
         let inbox = open_inbox();
         inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 4);
+        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), 4);
     }
 
     #[test]
@@ -395,7 +420,7 @@ mod tests {
         inbox.command_ns.store(2 * SHARD_WORK_NS_MAX, Ordering::Relaxed);
         assert_eq!(admitted(&inbox, TrafficClass::Bulk, "a", 2), 1);
         inbox.command_ns.store(SHARD_WORK_NS_MAX / 4, Ordering::Relaxed);
-        assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 1_000), 4);
+        assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 1_000), 4);
     }
 
     #[test]
@@ -403,15 +428,15 @@ mod tests {
         for (samples, expected) in [(1, 64), (100, 1)] {
             let inbox = open_inbox();
             (0..samples).for_each(|_| inbox.observe(1, Duration::from_millis(50)));
-            assert_eq!(admitted(&inbox, TrafficClass::Request, "a", 64), expected);
+            assert_eq!(admitted(&inbox, TrafficClass::Interactive, "a", 64), expected);
         }
     }
 
-    #[test]
-    fn an_inbox_without_an_actor_refuses_calls_but_keeps_the_clusters_own() {
+    #[tokio::test]
+    async fn an_inbox_without_an_actor_refuses_calls_but_keeps_the_clusters_own() {
         let inbox = ShardInbox::new();
-        assert!(inbox.send(TrafficClass::Request(TenantId::new("a")), request()).is_err());
-        assert!(inbox.send(TrafficClass::Own, request()).is_ok());
+        assert_eq!(inbox.call(request("a").request, Instant::now()).await.unwrap_err(), not_led());
+        inbox.post(ShardRequest::internal_write(vec![ShardOp::Tick]));
         assert_eq!(inbox.waiting(), 1);
     }
 }

@@ -1,198 +1,121 @@
-//! Requests to a shard, each with its reply port.
+//! The requests to a shard's leader, and its answers. Both are plain data: the same value crosses the network and waits in the inbox.
+
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
-use proffer_engine::profile::command::{Position, ShardOp};
+use proffer_engine::primitives::challenge::Versus;
+use proffer_engine::profile::attributes::AttributeCounts;
+use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::erasures::Erasure;
+use proffer_engine::profile::experiment_tally::ExperimentTally;
 use proffer_engine::profile::measuring::EventRequest;
-use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
+use proffer_engine::profile::trials::{ExperimentId, Slice};
+use proffer_engine::profile::usage::Usage;
 use proffer_engine::time::Timestamp;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
-use tokio::time::Instant;
 
-use crate::inbox::dry_run::{Draft, Inputs};
-use crate::inbox::planned::Offloaded;
 use crate::requests::{Call, ProfileView, RespondRequest, Responded};
-use crate::types::error::Error;
-use crate::types::metrics::StageTimer;
 
-/// The reply port of a request, with what is known about the attempts so far.
-pub(crate) struct Reply<T> {
-    port: oneshot::Sender<Result<T, Error>>,
-    in_doubt: bool,
-    /// The call's place in the shard, given back when it is answered.
-    place: Option<OwnedSemaphorePermit>,
-}
-
-impl<T> Reply<T> {
-    pub(crate) fn new(port: oneshot::Sender<Result<T, Error>>) -> Self {
-        Reply { port, in_doubt: false, place: None }
-    }
-
-    /// Holds a place until the answer is given.
-    pub(crate) fn hold(&mut self, place: OwnedSemaphorePermit) {
-        self.place = Some(place);
-    }
-
-    /// It is not known what became of an attempt: however the next ones end, none of them can say that nothing was applied.
-    pub(crate) fn doubt(&mut self) {
-        self.in_doubt = true;
-    }
-
-    /// Whether the caller has stopped waiting for the answer.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        self.port.is_closed()
-    }
-
-    /// Answers. The caller may have stopped waiting.
-    pub(crate) fn send(self, result: Result<T, Error>) {
-        let in_doubt = self.in_doubt;
-        let _ = self.port.send(result.map_err(|error| if in_doubt { error.in_doubt() } else { error }));
-    }
-}
-
-/// The share of a shard's capacity that a call uses.
-pub(crate) enum TrafficClass {
-    /// The cluster's own: escrow, fences, ticks.
-    Own,
-    /// A tenant's request.
-    Request(TenantId),
-    /// A tenant's bulk write.
-    Bulk(TenantId),
-}
-
-/// One call to a shard.
+/// A request to the leader of a shard.
+#[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum ShardRequest {
-    Decide(Box<DecideRequest>),
-    Respond(Box<RecordRequest>),
-    Write(WriteRequest),
-    Read(ReadRequest),
-    /// The ledger's totals.
+    /// Makes a decision, or prepares a dry run.
+    Decide(Arc<DecideRequest>),
+    /// Records an outcome or an event.
+    Record(Arc<RecordRequest>),
+    /// Reads a profile, once all changes to it have committed.
+    Profile { tenant: TenantId, customer: CustomerId },
+    /// Applies commands that need no catalogue, in order.
+    Write { class: TrafficClass, ops: Vec<ShardOp> },
+    /// Delivers the ledger's totals. Safe to lose.
     Notice(Notice),
+    /// Reads a little of the committed state, on the shard's actor.
+    Lookup(TenantId, Lookup),
+    /// Reads much of the committed state, on a background thread.
+    Scan(Scan),
+    /// Shares the committed state with a task on the leader's own node.
+    State,
 }
 
 impl ShardRequest {
+    /// Returns a write of the cluster's own: fences, recalls, steps of a merge.
+    pub(crate) fn internal_write(ops: Vec<ShardOp>) -> Self {
+        ShardRequest::Write { class: TrafficClass::Internal, ops }
+    }
+
+    /// Returns the tenant in whose queue the request waits. Internal requests have none.
+    pub(crate) fn tenant(&self) -> Option<&TenantId> {
+        match self {
+            ShardRequest::Decide(decide) => Some(&decide.request.tenant),
+            ShardRequest::Record(record) => Some(record.event.tenant()),
+            ShardRequest::Profile { tenant, .. }
+            | ShardRequest::Write { class: TrafficClass::Interactive(tenant) | TrafficClass::Bulk(tenant), .. }
+            | ShardRequest::Lookup(tenant, _)
+            | ShardRequest::Scan(
+                Scan::History { tenant, .. }
+                | Scan::Customers { tenant, .. }
+                | Scan::Experiment { tenant, .. }
+                | Scan::Attributes { tenant, .. },
+            ) => Some(tenant),
+            ShardRequest::Write { class: TrafficClass::Internal, .. }
+            | ShardRequest::Notice(_)
+            | ShardRequest::Scan(Scan::Erasures { .. })
+            | ShardRequest::State => None,
+        }
+    }
+
+    /// Returns true if the request may use only the bulk share of the inbox.
+    pub(crate) fn is_bulk(&self) -> bool {
+        matches!(self, ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(_))
+    }
+
     /// Returns the size of the request, as a number of commands of about equal cost.
     pub(crate) fn command_count(&self) -> usize {
-        match self {
-            ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_) | ShardRequest::Notice(_) => 1,
-            ShardRequest::Write(write) => write.ops.len().max(1),
-        }
+        if let ShardRequest::Write { ops, .. } = self { ops.len().max(1) } else { 1 }
     }
 
-    /// Returns the tenant that pays for its processor time. The cluster's own calls have none, and bulk writes have their own pauses.
-    pub(crate) fn payer(&self) -> Option<&TenantId> {
-        match self {
-            ShardRequest::Decide(request) => Some(&request.request.tenant),
-            ShardRequest::Respond(request) => Some(request.told.tenant()),
-            ShardRequest::Read(ReadRequest::Profile { tenant, .. }) => Some(tenant),
-            ShardRequest::Read(ReadRequest::Inputs { request, .. }) => Some(&request.tenant),
-            ShardRequest::Write(write) => match &write.ops[..] {
-                [ShardOp::PutProfile(put)] => Some(&put.tenant),
-                [ShardOp::PutRow(put)] => Some(&put.tenant),
-                [ShardOp::PatchProfile { tenant, .. } | ShardOp::DeleteProfile { tenant, .. }] => Some(tenant),
-                _ => None,
-            },
-            ShardRequest::Read(ReadRequest::State { .. } | ReadRequest::Escrow { .. }) | ShardRequest::Notice(_) => {
-                None
-            }
-        }
+    /// Returns true if the request needs a random seed. A decision with an idempotency key derives its seed from the key.
+    pub(crate) fn needs_seed(&self) -> bool {
+        matches!(self, ShardRequest::Decide(decide) if decide.call.dry_run || decide.call.idempotency.is_none())
     }
 
-    /// Holds a place until it is answered.
-    pub(crate) fn hold(&mut self, place: OwnedSemaphorePermit) {
-        match self {
-            ShardRequest::Decide(request) => request.reply.hold(place),
-            ShardRequest::Respond(request) => request.reply.hold(place),
-            ShardRequest::Write(write) => write.reply.hold(place),
-            ShardRequest::Read(ReadRequest::Profile { reply, .. }) => reply.hold(place),
-            ShardRequest::Read(ReadRequest::Inputs { reply, .. }) => reply.hold(place),
-            ShardRequest::Read(ReadRequest::State { reply }) => reply.hold(place),
-            ShardRequest::Read(ReadRequest::Escrow { reply, .. }) => reply.hold(place),
-            ShardRequest::Notice(_) => {}
-        }
-    }
-
-    /// Whether the caller has stopped waiting for the answer.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        match self {
-            ShardRequest::Decide(request) => request.reply.is_abandoned(),
-            ShardRequest::Respond(request) => request.reply.is_abandoned(),
-            ShardRequest::Write(write) => write.reply.is_abandoned(),
-            ShardRequest::Read(read) => read.is_abandoned(),
-            ShardRequest::Notice(_) => false,
-        }
-    }
-
-    /// Answers that it failed.
-    pub(crate) fn fail(self, error: Error) {
-        match self {
-            ShardRequest::Decide(request) => request.reply.send(Err(error)),
-            ShardRequest::Respond(request) => request.reply.send(Err(error)),
-            ShardRequest::Write(write) => write.reply.send(Err(error)),
-            ShardRequest::Read(ReadRequest::Profile { reply, .. }) => reply.send(Err(error)),
-            ShardRequest::Read(ReadRequest::Inputs { reply, .. }) => reply.send(Err(error)),
-            ShardRequest::Read(ReadRequest::State { reply }) => reply.send(Err(error)),
-            ShardRequest::Read(ReadRequest::Escrow { reply, .. }) => reply.send(Err(error)),
-            ShardRequest::Notice(_) => {}
-        }
+    /// Returns true if applying the request twice does no harm: it carries an idempotency key, or names its result.
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(self, ShardRequest::Decide(decide) if decide.call.idempotency.is_none())
     }
 }
 
-/// A decision to make, with what became of it so far.
+/// The share of a shard's capacity that a write uses.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) enum TrafficClass {
+    /// The cluster's own. It goes first, and is never refused.
+    Internal,
+    /// A tenant's write to one profile.
+    Interactive(TenantId),
+    /// A part of a tenant's bulk write.
+    Bulk(TenantId),
+}
+
+/// A decision to make.
+#[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct DecideRequest {
     pub(crate) request: Request,
     pub(crate) call: Call,
-    pub(crate) reply: Reply<Draft>,
-    /// Offers that `apply` refused: not proposed again in this answer.
-    pub(crate) masked: Vec<OfferKey>,
-    /// Number of times `apply` refused the units that the decision takes.
-    pub(crate) contended: u8,
-    /// Number of times the log refused the proposal.
-    pub(crate) proposed: u8,
-    /// It has waited for escrow: it takes what there is now.
-    pub(crate) waited: bool,
-    /// Time spent in each stage.
-    pub(crate) stage_timer: StageTimer,
-    /// The plan that a background thread has made for it.
-    pub(crate) offloaded: Option<Box<Offloaded>>,
 }
 
-impl DecideRequest {
-    pub(crate) fn new(request: Request, call: Call, reply: Reply<Draft>) -> Self {
-        let stage_timer = StageTimer::begin();
-        DecideRequest {
-            request,
-            call,
-            reply,
-            masked: Vec::new(),
-            contended: 0,
-            proposed: 0,
-            waited: false,
-            stage_timer,
-            offloaded: None,
-        }
-    }
-
-    /// Answers, and gives the request back with it.
-    pub(crate) fn answer(self, draft: Box<Draft>) {
-        let took = self.stage_timer.end();
-        self.reply.send(Ok(Draft { request: Some(Box::new(self.request)), took, ..*draft }));
-    }
-}
-
-/// Something that happened, to record.
+/// An outcome or event to record.
+#[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct RecordRequest {
-    pub(crate) told: CustomerEvent,
+    pub(crate) event: CustomerEvent,
     pub(crate) call: Call,
-    pub(crate) reply: Reply<Responded>,
-    /// Number of times the log refused the proposal.
-    pub(crate) proposed: u8,
 }
 
 /// An outcome or event of a customer.
+#[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum CustomerEvent {
     /// An outcome.
     Outcome(RespondRequest),
@@ -218,37 +141,77 @@ impl CustomerEvent {
     }
 }
 
-/// Commands that need no catalogue: applied in order.
-pub(crate) struct WriteRequest {
-    pub(crate) ops: Vec<ShardOp>,
-    /// `None`: the cluster's own, which does not lapse.
-    pub(crate) deadline: Option<Instant>,
-    /// Told how many were applied.
-    pub(crate) reply: Reply<usize>,
+/// A notice from the ledger to a shard.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub(crate) struct Notice {
+    /// The generation of the shard that the notice is for.
+    pub(crate) generation: u64,
+    pub(crate) messages: Vec<EscrowMessage>,
+    /// The reports that it answers. The ledger has booked them.
+    pub(crate) booked: Vec<EscrowReport>,
 }
 
-/// Questions about a shard's state.
-pub(crate) enum ReadRequest {
-    /// A profile.
-    Profile { tenant: TenantId, customer: CustomerId, reply: Reply<Option<ProfileView>> },
-    /// Everything a decision reads, copied.
-    Inputs { request: Request, reply: Reply<Inputs> },
-    /// The committed state, shared, and the entry it stands at.
-    State { reply: Reply<(ShardState, Position)> },
-    /// Reads the shard's escrow for these accounts. Accounts unknown to the shard are left out.
-    Escrow { accounts: Vec<AccountId>, reply: Reply<Vec<Held>> },
+/// A short read of one tenant's data.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) enum Lookup {
+    /// The shard's escrow in these accounts. Accounts unknown to the shard are left out.
+    Held(Vec<AccountId>),
+    /// The contents of a profile that is sealed for a merge.
+    Transfer { customer: CustomerId, merge: MergeId },
+    /// The progress of a merge into this profile.
+    Arrival { customer: CustomerId, merge: MergeId },
+    /// Those of these attribute names that a profile has.
+    KnownNames(Vec<String>),
+    /// The tenant's use of the tables.
+    Usage,
 }
 
-impl ReadRequest {
-    /// Whether the caller has stopped waiting for the answer.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        match self {
-            ReadRequest::Profile { reply, .. } => reply.is_abandoned(),
-            ReadRequest::Inputs { reply, .. } => reply.is_abandoned(),
-            ReadRequest::State { reply } => reply.is_abandoned(),
-            ReadRequest::Escrow { reply, .. } => reply.is_abandoned(),
-        }
-    }
+/// A long read.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) enum Scan {
+    /// Checks whether any profile has an impression or outcome of an offer.
+    History { tenant: TenantId, offer: OfferKey },
+    /// Lists the shard's customers, part by part.
+    Customers { tenant: TenantId, segment: Option<String>, part: u16 },
+    /// Sums the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
+    Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, versus: Option<Versus> },
+    /// Counts the types of a page of attributes.
+    Attributes { tenant: TenantId, after: String },
+    /// Lists the erasures of all tenants, part by part.
+    Erasures { part: u8 },
+}
+
+/// The answer to a [`ShardRequest`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) enum ShardAnswer {
+    /// The outcome or event is recorded.
+    Recorded(Responded),
+    /// The profile, if there is one.
+    Profile(Option<Box<ProfileView>>),
+    /// The number of commands applied.
+    Applied(usize),
+    /// The notice has arrived.
+    Noted,
+    /// The shard's escrow.
+    Held(Vec<Held>),
+    /// The contents of a sealed profile.
+    Transfer(Box<ProfileTransfer>),
+    /// The progress of the merge; `None` if the merge is unknown.
+    Arriving(Option<Arriving>),
+    /// The names that are known.
+    Names(Vec<String>),
+    /// A tenant's use of the tables.
+    Usage(Usage),
+    /// True if a profile has seen the offer.
+    Seen(bool),
+    /// Some customers, and the part of the shard to go on with.
+    Customers(Vec<CustomerId>, Option<u16>),
+    /// The results of an experiment.
+    Experiment(ExperimentTally),
+    /// A page of attributes.
+    Attributes(AttributeCounts),
+    /// Some erasures, and the part to go on with.
+    Erasures(Vec<Erasure>, Option<u8>),
 }
 
 /// A shard's escrow for one account.
@@ -262,14 +225,4 @@ pub(crate) struct Held {
     pub(crate) reserved: u64,
     pub(crate) spent: u64,
     pub(crate) as_of: Timestamp,
-}
-
-/// A notice from the ledger to a shard.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Notice {
-    /// The generation of the shard that the notice is for.
-    pub(crate) generation: u64,
-    pub(crate) messages: Vec<EscrowMessage>,
-    /// The reports that it answers: what they said is booked.
-    pub(crate) booked: Vec<EscrowReport>,
 }

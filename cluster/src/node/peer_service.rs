@@ -79,7 +79,7 @@ impl PeerService {
                 let (counts, has_more) = self.learning.later_than(&marks, room_on(lane));
                 Ok(Answer::Learned(counts, has_more))
             }
-            Message::Shard(shard, request) => client.local.shard(shard, request, deadline).await,
+            Message::Shard(shard, request) => client.local.shard(shard, request, deadline).await.map(Answer::Shard),
             Message::Meta(request) => client.local.meta(request, deadline).await,
             Message::Recover(request) => request.serve(client, Group::Meta, deadline).await,
             Message::Leader(group, request) => request.serve(client, group, deadline).await,

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::actors::root::{self, RootStart, Supervisor};
+use crate::actors::shard::ShardContext;
 use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::view::Views;
 use crate::client::erasure;
@@ -39,7 +40,7 @@ use crate::raft::{self, ReplicaPorts};
 use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::routing::directory::Directory;
 use crate::routing::{self, LeaderClient, Local, NearestGrantor, PeerCarrier, PeerLinks};
-use crate::shard::leader::Context as ShardContext;
+use crate::shard::leader::Context as LeaderContext;
 use crate::storage::identity::{self, Belonging, FOUNDER, Reach};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::storage::log::{LogOptions, LogPorts};
@@ -256,13 +257,16 @@ async fn build(
     let background = Arc::new(Background::new(Arc::clone(&ports.offload)));
     let inboxes: Vec<_> = (0..founding.shards).map(|_| Arc::new(ShardInbox::new())).collect();
     let context = inboxes.iter().zip((0..).map(ShardId)).map(|(inbox, shard)| ShardContext {
-        shard,
-        shards: founding.shards,
-        memory: Arc::clone(&memory),
+        leader: LeaderContext {
+            shard,
+            shards: founding.shards,
+            memory: Arc::clone(&memory),
+            views: Arc::clone(&views),
+            learning: Arc::clone(&learning),
+            timing: config.timing,
+        },
         background: Arc::clone(&background),
         inbox: Arc::clone(inbox),
-        views: Arc::clone(&views),
-        learning: Arc::clone(&learning),
         meta: Arc::clone(&meta),
         clock: if is(InjectedFault::TimeFromLocalClock) {
             Arc::clone(&ports.clock)
@@ -271,7 +275,6 @@ async fn build(
         },
         entropy: Arc::clone(&ports.entropy),
         reads: config.reads,
-        timing: config.timing,
         can: config.level,
     });
     let context: Vec<_> = context.collect();

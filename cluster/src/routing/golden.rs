@@ -1,39 +1,47 @@
 //! Bytes of all that nodes say to each other. A change here needs a higher `format::FORMAT`.
 
+use std::sync::Arc;
+
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Unseen};
 use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
+use proffer_engine::decide::request::{Duplicates, Explain, Request};
 use proffer_engine::keys::{
-    CapKey, CategoryKey, CustomerId, ModelKey, OfferKey, OutcomeKey, Revision, ShardId, TenantId,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
+    ShardId, TenantId,
 };
 use proffer_engine::learn::Tallies;
 use proffer_engine::level::Level;
 use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::attributes::AttributeType;
-use proffer_engine::profile::command::{Leader, Position, ShardOp};
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
+use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::time::{Span, Timestamp};
+use tokio::time::Instant;
 
 use super::failure::{Failure, Plain};
-use super::message::{Answer, Message, Recipient, ToMeta, ToRecover, ToShard};
+use super::message::{Answer, Message, Recipient, ToMeta, ToRecover};
 use crate::catalogue::roster::{Configured, Members, NodeInfo};
 use crate::catalogue::view::TenantSet;
 use crate::inbox::meta_request::LedgerRow;
-use crate::inbox::shard_request::Held;
+use crate::inbox::shard_request::{
+    CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
+};
 use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
-use crate::requests::{Changed, Operation};
+use crate::requests::{Call, CallKey, Changed, Operation, RespondRequest, Responded};
 use crate::routing::directory::LeadershipGossip;
 use crate::routing::message::Condition;
 use crate::routing::{ToLeader, ToNode};
@@ -95,7 +103,7 @@ fn info() -> NodeInfo {
     NodeInfo { disk: 1, boots: 2, peer_address: text("p"), http_address: text("h"), zone: text("z") }
 }
 
-fn shard(request: ToShard) -> Message {
+fn shard(request: ShardRequest) -> Message {
     Message::Shard(ShardId(5), request)
 }
 
@@ -104,19 +112,27 @@ fn name(message: &Message) -> &'static str {
     match message {
         Message::Leading(_) => "leading",
         Message::Shard(_, request) => match request {
-            ToShard::Notice { .. } => "notice",
-            ToShard::Order(_) => "order",
-            ToShard::Write { .. } => "write",
-            ToShard::Held { .. } => "held",
-            ToShard::History { .. } => "history",
-            ToShard::Customers { .. } => "customers",
-            ToShard::Experiment { .. } => "experiment",
-            ToShard::Attributes { .. } => "attributes",
-            ToShard::KnownNames { .. } => "known names",
-            ToShard::Usage { .. } => "usage",
-            ToShard::Erasures { .. } => "erasures",
-            ToShard::Seal { .. } => "seal",
-            ToShard::Arrival { .. } => "arrival",
+            ShardRequest::Decide(_) => "decide",
+            ShardRequest::Record(record) => match record.event {
+                CustomerEvent::Outcome(_) => "outcome",
+                CustomerEvent::Event(_) => "event",
+            },
+            ShardRequest::Profile { .. } => "profile",
+            ShardRequest::Write { class: TrafficClass::Internal, .. } => "internal write",
+            ShardRequest::Write { class: TrafficClass::Interactive(_), .. } => "write",
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } => "bulk write",
+            ShardRequest::Notice(_) => "notice",
+            ShardRequest::Lookup(_, Lookup::Held(_)) => "held",
+            ShardRequest::Lookup(_, Lookup::Transfer { .. }) => "profile transfer",
+            ShardRequest::Lookup(_, Lookup::Arrival { .. }) => "arrival",
+            ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
+            ShardRequest::Lookup(_, Lookup::Usage) => "usage",
+            ShardRequest::Scan(Scan::History { .. }) => "history",
+            ShardRequest::Scan(Scan::Customers { .. }) => "customers",
+            ShardRequest::Scan(Scan::Experiment { .. }) => "experiment",
+            ShardRequest::Scan(Scan::Attributes { .. }) => "attributes",
+            ShardRequest::Scan(Scan::Erasures { .. }) => "erasures",
+            ShardRequest::State => "state",
         },
         Message::Meta(request) => match request {
             ToMeta::Report { .. } => "report",
@@ -177,7 +193,56 @@ fn messages() -> Vec<Message> {
         version: 5,
         soft: None,
     };
-    let fence = ShardOp::Fence(Revision(9));
+    let call = Call { idempotency: Some(CallKey { key: 1, body: 2 }), trace: true, ..Call::until(Instant::now()) };
+    let request = Request {
+        tenant: tenant(),
+        customer: customer("c"),
+        channel: None,
+        slots: Vec::new(),
+        flow: None,
+        limit: Some(1),
+        attributes: Vec::new(),
+        context: Vec::new(),
+        segments: Vec::new(),
+        exclude_offers: Vec::new(),
+        exclude_creatives: Vec::new(),
+        duplicates: Duplicates::Never,
+        arbitration: None,
+        explain: Explain::Off,
+        counters: true,
+    };
+    let outcome = RespondRequest {
+        tenant: tenant(),
+        customer: customer("c"),
+        proposition: Some((DecisionId(1), 2)),
+        decided_at: Some(Timestamp(3)),
+        offer: OfferKey(6),
+        creative: CreativeKey(7),
+        channel: ChannelKey(8),
+        placement: PlacementKey(9),
+        outcome: OutcomeKey(2),
+        value: None,
+        order: None,
+        client_time: None,
+        evidence: true,
+        feature_bins: Vec::new(),
+        opt_out: None,
+        withheld: false,
+    };
+    let event = EventRequest {
+        tenant: tenant(),
+        customer: customer("c"),
+        event_type: "e".to_owned(),
+        value: Some(2.0),
+        offer: Some(OfferKey(6)),
+        channel: None,
+        properties: Default::default(),
+        order: None,
+    };
+    let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call })));
+    let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });
+    let lookup = |lookup| shard(ShardRequest::Lookup(tenant(), lookup));
+    let scan = |scan| shard(ShardRequest::Scan(scan));
     let actor = Actor::system("a");
     let command = Command::V1(CommandV1 { tenant: tenant(), actor, at: Timestamp(8), op: Op::CreateTenant });
     let in_force =
@@ -188,19 +253,25 @@ fn messages() -> Vec<Message> {
     let operate = |operation| Message::Meta(ToMeta::Operate(operation));
     vec![
         Message::Leading(vec![claim]),
-        shard(ToShard::Notice { generation: 1, messages: vec![escrow], booked: vec![report()] }),
-        shard(ToShard::Order(vec![fence.clone()])),
-        shard(ToShard::Write { tenant: tenant(), ops: vec![fence] }),
-        shard(ToShard::Held { tenant: tenant(), accounts: vec![ACCOUNT] }),
-        shard(ToShard::History { tenant: tenant(), offer: OfferKey(6) }),
-        shard(ToShard::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
-        shard(ToShard::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, versus }),
-        shard(ToShard::Attributes { tenant: tenant(), after: "age".to_owned() }),
-        shard(ToShard::KnownNames { tenant: tenant(), names: vec!["age".to_owned()] }),
-        shard(ToShard::Usage { tenant: tenant() }),
-        shard(ToShard::Erasures { part: 2 }),
-        shard(ToShard::Seal { tenant: tenant(), customer: customer("c"), into: customer("d"), merge: MergeId(9) }),
-        shard(ToShard::Arrival { tenant: tenant(), customer: customer("c"), merge: MergeId(9) }),
+        shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call }))),
+        record(CustomerEvent::Outcome(outcome)),
+        record(CustomerEvent::Event(event)),
+        shard(ShardRequest::Profile { tenant: tenant(), customer: customer("c") }),
+        write(TrafficClass::Internal),
+        write(TrafficClass::Interactive(tenant())),
+        write(TrafficClass::Bulk(tenant())),
+        shard(ShardRequest::Notice(Notice { generation: 1, messages: vec![escrow], booked: vec![report()] })),
+        lookup(Lookup::Held(vec![ACCOUNT])),
+        lookup(Lookup::Transfer { customer: customer("c"), merge: MergeId(9) }),
+        lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
+        lookup(Lookup::KnownNames(vec!["age".to_owned()])),
+        lookup(Lookup::Usage),
+        scan(Scan::History { tenant: tenant(), offer: OfferKey(6) }),
+        scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
+        scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, versus }),
+        scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
+        scan(Scan::Erasures { part: 2 }),
+        shard(ShardRequest::State),
         Message::Meta(ToMeta::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
         Message::Meta(ToMeta::Change(vec![command])),
         Message::Meta(ToMeta::Budget { tenant: tenant(), offer: OfferKey(6) }),
@@ -237,9 +308,6 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
     match answer {
         Ok(answer) => match answer {
             Answer::Heard => "heard",
-            Answer::Applied(_) => "applied",
-            Answer::Held(_) => "held",
-            Answer::Seen(_) => "seen",
             Answer::Changed(_) => "changed",
             Answer::Rows(_) => "rows",
             Answer::Enrolled { .. } => "enrolled",
@@ -247,21 +315,29 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Operated(_) => "operated",
             Answer::Granted(_) => "granted",
             Answer::ReplicaSurvey(_) => "remains",
-            Answer::Customers(..) => "customers",
             Answer::Learned(..) => "learned",
-            Answer::Experiment(_) => "experiment",
-            Answer::Attributes(_) => "attributes",
-            Answer::Names(_) => "names",
-            Answer::Usage(_) => "usage",
-            Answer::Erasures(..) => "erasures",
-            Answer::ProfileTransfer(_) => "luggage",
-            Answer::Arriving(_) => "arriving",
             Answer::Cut { .. } => "cut",
             Answer::Pieces(..) => "pieces",
             Answer::Condition(_) => "condition",
             Answer::Marked(_) => "marked",
             Answer::Hash(_) => "hash",
             Answer::Grants(_) => "grants",
+            Answer::Shard(answer) => match answer {
+                ShardAnswer::Recorded(_) => "recorded",
+                ShardAnswer::Profile(_) => "profile",
+                ShardAnswer::Noted => "noted",
+                ShardAnswer::Applied(_) => "applied",
+                ShardAnswer::Held(_) => "held",
+                ShardAnswer::Seen(_) => "seen",
+                ShardAnswer::Customers(..) => "customers",
+                ShardAnswer::Experiment(_) => "experiment",
+                ShardAnswer::Attributes(_) => "attributes",
+                ShardAnswer::Names(_) => "names",
+                ShardAnswer::Usage(_) => "usage",
+                ShardAnswer::Erasures(..) => "erasures",
+                ShardAnswer::Transfer(_) => "profile transfer",
+                ShardAnswer::Arriving(_) => "arriving",
+            },
         },
         Err(Failure::Partial { .. }) => "partial",
         Err(Failure::Plain(plain)) => match plain {
@@ -309,12 +385,10 @@ fn answers() -> Vec<Result<Answer, Failure>> {
     let remains = ReplicaSurvey { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
     let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };
     let why = || "no".to_owned();
+    let of_shard = |answer| Ok(Answer::Shard(answer));
     let plain = |plain| Err(Failure::Plain(plain));
     vec![
         Ok(Answer::Heard),
-        Ok(Answer::Applied(3)),
-        Ok(Answer::Held(vec![held])),
-        Ok(Answer::Seen(true)),
         Ok(Answer::Changed(vec![Ok(changed), Err(Failure::Plain(Plain::Expired))])),
         Ok(Answer::Rows(vec![row])),
         Ok(Answer::Enrolled { node: 3, replica: 11 }),
@@ -322,15 +396,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Operated(why())),
         Ok(Answer::Granted(grant)),
         Ok(Answer::ReplicaSurvey(Some(remains))),
-        Ok(Answer::Customers(vec![CustomerId::new("c")], Some(8))),
         Ok(Answer::Learned(vec![counted()], true)),
-        Ok(Answer::Experiment(ExperimentTally { treatment: arm(9), control: arm(1) })),
-        Ok(Answer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
-        Ok(Answer::Names(vec!["age".to_owned()])),
-        Ok(Answer::Usage(Default::default())),
-        Ok(Answer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
-        Ok(Answer::ProfileTransfer(Box::default())),
-        Ok(Answer::Arriving(Some(Arriving::Received))),
         Ok(Answer::Cut { node: 3, position: AT }),
         Ok(Answer::Pieces(vec![vec![1, 2]], 3)),
         Ok(Answer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
@@ -340,6 +406,26 @@ fn answers() -> Vec<Result<Answer, Failure>> {
             with: [(ShardId(5), 7)].into(),
             unseen: vec![Unseen { account: ACCOUNT, shard: ShardId(5), granted: 9, actions: 2 }],
         })),
+        of_shard(ShardAnswer::Recorded(Responded {
+            recorded: true,
+            duplicate: false,
+            late: true,
+            repeat: false,
+            over_cap: true,
+        })),
+        of_shard(ShardAnswer::Profile(Some(Box::default()))),
+        of_shard(ShardAnswer::Noted),
+        of_shard(ShardAnswer::Applied(3)),
+        of_shard(ShardAnswer::Held(vec![held])),
+        of_shard(ShardAnswer::Seen(true)),
+        of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(8))),
+        of_shard(ShardAnswer::Experiment(ExperimentTally { treatment: arm(9), control: arm(1) })),
+        of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
+        of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
+        of_shard(ShardAnswer::Usage(Default::default())),
+        of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
+        of_shard(ShardAnswer::Transfer(Box::default())),
+        of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Failure::Partial { applied: 3, asked: 5, refused: vec![(4, Plain::KeyReused)], cause: Plain::Expired }),
         plain(Plain::Refused(Refusal::NotFound(why()))),
         plain(Plain::UnknownTenant(why())),
@@ -383,19 +469,25 @@ fn bytes_of_protocol_1() {
 
 const MESSAGES: &str = "\
 leading 0001010203020004010505010607
-notice 01050001010102030400fbd007010000000500010102030a01020304000506010710
-order 010501010809
-write 0105020174010809
-held 010503017401010203
-history 010504017406
-customers 010505017401017307
-experiment 0105060174090106010201016d0000000000004940
-attributes 010509017403616765
-known names 01050a01740103616765
-usage 01050b0174
-erasures 01050c02
-seal 01050701740163016409
-arrival 0105080174016309
+decide 010500017401630000000101000000000000000001010102000001000000
+outcome 01050100017401630101020106060708090200000001000000010102000001000000
+event 010501010174016301650100000000000000400106000000010102000001000000
+profile 01050201740163
+internal write 01050300010809
+write 010503010174010809
+bulk write 010503020174010809
+notice 01050401010102030400fbd007010000000500010102030a01020304000506010710
+held 01050501740001010203
+profile transfer 010505017401016309
+arrival 010505017402016309
+known names 0105050174030103616765
+usage 010505017404
+history 01050600017406
+customers 01050601017401017307
+experiment 010506020174090106010201016d0000000000004940
+attributes 01050603017403616765
+erasures 0105060402
+state 010507
 report 02000501010102030a01020304000506010710
 change 020101000174016101001000
 budget 0202017406
@@ -428,31 +520,34 @@ survey 04030105
 
 const ANSWERS: &str = "\
 heard 0000
-applied 000103
-held 0002010102030a010502030410
-seen 000301
-changed 0004020007016901690000000001010009
-rows 00050101020300fbd007640101050a010501050102030a01020304000506010710
-enrolled 0006030b
-barred 0007026e6f
-operated 0008026e6f
-granted 0009010201fa
-remains 000a010b010203040201020b0c01
-customers 000b0101630108
-learned 000c0105010901017407020106070201080301010104060306020100010906fb010305010201
-experiment 000d09010303080101030308
-attributes 00160103616765010202
-names 00170103616765
-usage 001800000000000000
-erasures 001901090200
-luggage 000e0000000000000000
-arriving 000f0101
-cut 001003020304
-pieces 00110102010203
-condition 00120101010901026e6f
-marked 0013020304
-hash 001405
-grants 001501050701010203050902
+changed 0001020007016901690000000001010009
+rows 00020101020300fbd007640101050a010501050102030a01020304000506010710
+enrolled 0003030b
+barred 0004026e6f
+operated 0005026e6f
+granted 0006010201fa
+remains 0007010b010203040201020b0c01
+learned 00080105010901017407020106070201080301010104060306020100010906fb010305010201
+cut 000903020304
+pieces 000a0102010203
+condition 000b0101010901026e6f
+marked 000c020304
+hash 000d05
+grants 000e01050701010203050902
+recorded 000f000100010001
+profile 000f01010000000000
+noted 000f03
+applied 000f0203
+held 000f04010102030a010502030410
+seen 000f0901
+customers 000f0a0101630108
+experiment 000f0b09010303080101030308
+attributes 000f0c0103616765010202
+names 000f070103616765
+usage 000f0800000000000000
+erasures 000f0d01090200
+profile transfer 000f050000000000000000
+arriving 000f060101
 partial 0101030501040409
 refused 01000002026e6f
 unknown tenant 010001026e6f

@@ -2,32 +2,29 @@
 
 use std::sync::Arc;
 
-use proffer_engine::keys::{OfferKey, ShardId, TenantId};
-use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::command::{Counted, ShardOp};
-use proffer_engine::profile::merging::{Merge, MergeStep, Merges, OpenMerge};
+use proffer_engine::keys::ShardId;
+use proffer_engine::profile::merging::OpenMerge;
 use proffer_engine::profile::shard::ShardState;
-use proffer_engine::profile::state::Profile;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, LeaderClient, Message, Request, Retry, ToMeta, ToShard};
+use super::{Answer, LeaderClient, Message, Request, Retry, ToMeta};
 use crate::catalogue::roster::Roster;
 use crate::inbox::local_grantor::LocalGrantor;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{Enrolled, MetaRequest, Verdict};
-use crate::inbox::reply::{answered, of_generation};
+use crate::inbox::reply::answered;
 use crate::inbox::shard::ShardInbox;
-use crate::inbox::shard_request::{Notice, ReadRequest, Reply, ShardRequest, TrafficClass, WriteRequest};
+use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::lease::{Grantor, LeaseHolder};
 use crate::ports::disk::Disk;
 use crate::ports::offload::{self, Offload};
 use crate::raft::groups::Groups;
 use crate::routing::consistent_snapshot::ConsistentSnapshots;
+use crate::shard::reading::run_scan;
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
-use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
 use crate::types::memory::Memory;
 
 use super::failure::Failure;
@@ -62,124 +59,42 @@ impl Local {
         }
     }
 
-    /// Asks a shard that is led here.
-    pub(crate) async fn shard(&self, shard: ShardId, request: ToShard, deadline: Instant) -> Result<Answer, Error> {
+    /// Serves a request to a shard that is led here.
+    pub(crate) async fn shard(
+        &self,
+        shard: ShardId,
+        request: ShardRequest,
+        deadline: Instant,
+    ) -> Result<ShardAnswer, Error> {
         let inbox = self.inbox(shard)?;
         match request {
-            ToShard::Notice { generation, messages, booked } => {
-                if !inbox.is_up() {
-                    return Err(super::not_led("the shard"));
-                }
-                let sent = inbox.send(TrafficClass::Own, ShardRequest::Notice(Notice { generation, messages, booked }));
-                sent.map(|()| Answer::Heard)
+            ShardRequest::Scan(scan) => self.scan(inbox, scan, deadline).await,
+            ShardRequest::Decide(_) | ShardRequest::State => {
+                Err(Error::Invalid("only the leader's own node makes this request".to_owned()))
             }
-            ToShard::Order(ops) => {
-                if !inbox.is_up() {
-                    return Err(super::not_led("the shard"));
-                }
-                let make = |reply| ShardRequest::Write(WriteRequest { ops, deadline: None, reply });
-                self.put(inbox, TrafficClass::Own, make, deadline)
-                    .await
-                    .map(|count: usize| Answer::Applied(count as u64))
-            }
-            ToShard::Write { tenant, ops } => {
-                let make = |reply| ShardRequest::Write(WriteRequest { ops, deadline: Some(deadline), reply });
-                let applied: usize = self.put(inbox, TrafficClass::Bulk(tenant), make, deadline).await?;
-                Ok(Answer::Applied(applied as u64))
-            }
-            ToShard::Held { tenant, accounts } => {
-                let make = |reply| ShardRequest::Read(ReadRequest::Escrow { accounts, reply });
-                self.put(inbox, TrafficClass::Request(tenant), make, deadline).await.map(Answer::Held)
-            }
-            ToShard::History { tenant, offer } => {
-                let lane = TrafficClass::Bulk(tenant.clone());
-                let (state, _) =
-                    self.put(inbox, lane, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline).await?;
-                let search = move || state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer));
-                let found = offload::call(&*self.offload, offload::Pool::Background, search).await;
-                found.map(Answer::Seen).map_err(|_lost| Error::Poisonous)
-            }
-            ToShard::Customers { tenant, segment, part } => {
-                let lane = TrafficClass::Bulk(tenant.clone());
-                let (state, _) =
-                    self.put(inbox, lane, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline).await?;
-                let list = move || state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
-                let found = offload::call(&*self.offload, offload::Pool::Background, list).await;
-                found.map(|(some, next)| Answer::Customers(some, next)).map_err(|_lost| Error::Poisonous)
-            }
-            ToShard::Seal { tenant, customer, into, merge } => {
-                if !inbox.is_up() {
-                    return Err(super::not_led("the shard"));
-                }
-                let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-                let step = Merge { tenant: tenant.clone(), customer, merge, step: MergeStep::Seal { into } };
-                let ops = vec![ShardOp::Merge(Box::new(step))];
-                let make = |reply| ShardRequest::Write(WriteRequest { ops, deadline: None, reply });
-                let _: usize = self.put(inbox, TrafficClass::Own, make, deadline).await?;
-                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
-                let (state, _) = self.put(inbox, TrafficClass::Request(tenant), read, deadline).await?;
-                // It may have been opened again, or have left, since.
-                state.transfer(&id, merge).map(|held| Answer::ProfileTransfer(Box::new(held))).ok_or(Error::Unknown)
-            }
-            ToShard::Arrival { tenant, customer, merge } => {
-                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
-                let (state, _) = self.put(inbox, TrafficClass::Request(tenant.clone()), read, deadline).await?;
-                let merges = state.profile(&ProfileId { tenant, customer }).and_then(Profile::merges);
-                let arrivals = merges.map_or(&[][..], Merges::arrivals);
-                let found = arrivals.iter().find(|arrival| arrival.merge == merge);
-                Ok(Answer::Arriving(found.map(|arrival| arrival.arriving)))
-            }
-            ToShard::Experiment { tenant, experiment, slice, versus } => {
-                self.scan(inbox, tenant, deadline, move |state, tenant| {
-                    Answer::Experiment(state.experiment(tenant, experiment, slice, versus.as_ref()))
-                })
-                .await
-            }
-            ToShard::Attributes { tenant, after } => {
-                self.scan(inbox, tenant, deadline, move |state, tenant| {
-                    Answer::Attributes(state.count_attributes(tenant, &after, ATTRIBUTES_PAGE))
-                })
-                .await
-            }
-            ToShard::KnownNames { tenant, mut names } => {
-                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
-                let (state, _) = self.put(inbox, TrafficClass::Request(tenant.clone()), read, deadline).await?;
-                names.retain(|name| state.symbols(&tenant).is_some_and(|symbols| symbols.find(name).is_some()));
-                Ok(Answer::Names(names))
-            }
-            ToShard::Usage { tenant } => {
-                let read = |reply| ShardRequest::Read(ReadRequest::State { reply });
-                let (state, _) = self.put(inbox, TrafficClass::Request(tenant.clone()), read, deadline).await?;
-                Ok(Answer::Usage(state.usage(&tenant)))
-            }
-            ToShard::Erasures { part } => {
-                let (some, next) = self.state(shard, deadline).await?.erasures(part, ERASURES_PAGE);
-                Ok(Answer::Erasures(some, next))
-            }
+            ShardRequest::Record(_)
+            | ShardRequest::Profile { .. }
+            | ShardRequest::Write { .. }
+            | ShardRequest::Notice(_)
+            | ShardRequest::Lookup(..) => inbox.call(request, deadline).await?.into_answer(),
         }
     }
 
-    /// Counts over all profiles of a shard, on a copy and outside its batch.
-    async fn scan(
-        &self,
-        inbox: &ShardInbox,
-        tenant: TenantId,
-        deadline: Instant,
-        count: impl FnOnce(&ShardState, &TenantId) -> Answer + Send + 'static,
-    ) -> Result<Answer, Error> {
-        // One at a time: whoever asks again while one goes on, or has given up waiting for it, does not add another.
-        let counting = timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?;
-        let lane = TrafficClass::Bulk(tenant.clone());
-        let (state, _) =
-            self.put(inbox, lane, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline).await?;
-        let count = move || {
-            let answer = count(&state, &tenant);
-            drop(counting);
-            answer
+    /// Runs a scan on a background thread, on the state that the leader shares.
+    async fn scan(&self, inbox: &ShardInbox, scan: Scan, deadline: Instant) -> Result<ShardAnswer, Error> {
+        // Sums over all profiles run one at a time. A sum keeps its turn to its end, even if its caller has gone.
+        let counting = if matches!(scan, Scan::Experiment { .. } | Scan::Attributes { .. }) {
+            Some(timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?)
+        } else {
+            None
         };
-        // A count that nobody waits for goes to its end, and holds its place until then.
-        let counted = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, count)).await;
-        counted.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
+        let state = inbox.call(ShardRequest::Scan(scan.clone()), deadline).await?.into_state()?;
+        let run = move || {
+            let _counting = counting;
+            run_scan(&state, scan)
+        };
+        let answer = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, run)).await;
+        answer.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }
 
     /// Merges of profiles that are not over in a shard that is led here.
@@ -189,28 +104,7 @@ impl Local {
 
     /// Returns the committed state of a shard that is led here, shared.
     pub(crate) async fn state(&self, shard: ShardId, deadline: Instant) -> Result<ShardState, Error> {
-        let inbox = self.inbox(shard)?;
-        if !inbox.is_up() {
-            return Err(super::not_led("the shard"));
-        }
-        let (state, _) = self
-            .put(inbox, TrafficClass::Own, |reply| ShardRequest::Read(ReadRequest::State { reply }), deadline)
-            .await?;
-        Ok(state)
-    }
-
-    async fn put<T>(
-        &self,
-        inbox: &ShardInbox,
-        lane: TrafficClass,
-        make: impl FnOnce(Reply<T>) -> ShardRequest,
-        deadline: Instant,
-    ) -> Result<T, Error> {
-        let founder = inbox.founder();
-        let (reply, answer) = oneshot::channel();
-        inbox.send(lane, make(Reply::new(reply)))?;
-        let answer = answered(deadline, answer).await?;
-        of_generation(inbox, founder).map(|()| answer)
+        self.inbox(shard)?.call(ShardRequest::State, deadline).await?.into_state()
     }
 
     /// Asks the meta group, if it is led here.
@@ -287,31 +181,26 @@ impl Local {
     }
 }
 
-impl Request for ToShard {
+impl Request for ShardRequest {
     type Group = ShardId;
-    type Answer = Answer;
+    type Answer = ShardAnswer;
 
     fn retry(&self) -> Retry {
         match self {
-            ToShard::Notice { .. } => Retry::Never,
-            ToShard::Order(_) | ToShard::Write { .. } | ToShard::Seal { .. } => Retry::IfNotApplied,
-            ToShard::Held { .. }
-            | ToShard::History { .. }
-            | ToShard::Customers { .. }
-            | ToShard::Experiment { .. }
-            | ToShard::Arrival { .. }
-            | ToShard::Attributes { .. }
-            | ToShard::KnownNames { .. }
-            | ToShard::Usage { .. }
-            | ToShard::Erasures { .. } => Retry::Read,
+            ShardRequest::Notice(_) | ShardRequest::State => Retry::Never,
+            ShardRequest::Decide(_) | ShardRequest::Record(_) | ShardRequest::Write { .. } => Retry::IfNotApplied,
+            ShardRequest::Profile { .. } | ShardRequest::Lookup(..) | ShardRequest::Scan(_) => Retry::Read,
         }
     }
 
     fn waits_for_room(&self) -> bool {
-        matches!(self, ToShard::Write { .. } | ToShard::Experiment { .. })
+        matches!(
+            self,
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Scan(Scan::Experiment { .. })
+        )
     }
 
-    async fn serve(&self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<Answer, Error> {
+    async fn serve(&self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<ShardAnswer, Error> {
         client.local.shard(shard, self.clone(), deadline).await
     }
 
@@ -347,12 +236,4 @@ fn enrolled(verdict: Verdict<Enrolled>) -> Answer {
         Ok(Enrolled { node, replica }) => Answer::Enrolled { node, replica },
         Err(reason) => Answer::Barred(reason),
     }
-}
-
-/// Whether a profile has an impression or outcome of the offer, also one of which only the count is left.
-fn has_seen(profile: &Profile, offer: OfferKey) -> bool {
-    let older = profile.interactions.iter().flat_map(|interactions| &interactions.older);
-    profile.exposures.iter().any(|seen| seen.offer == offer)
-        || profile.outcomes().iter().any(|outcome| outcome.offer == offer)
-        || older.into_iter().any(|(counted, _)| *counted == Counted::Offer(offer))
 }

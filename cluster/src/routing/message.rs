@@ -5,25 +5,17 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::Grants;
-use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::Command;
 use proffer_engine::codec::{self, DecodeError};
-use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
+use proffer_engine::keys::{OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::level::Level;
-use proffer_engine::primitives::challenge::Versus;
-use proffer_engine::profile::attributes::AttributeCounts;
-use proffer_engine::profile::command::{Position, ShardOp};
-use proffer_engine::profile::erasures::Erasure;
-use proffer_engine::profile::experiment_tally::ExperimentTally;
-use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
-use proffer_engine::profile::trials::{ExperimentId, Slice};
-use proffer_engine::profile::usage::Usage;
+use proffer_engine::profile::command::Position;
 
 use super::failure::Failure;
 use crate::catalogue::roster::{Configured, NodeInfo};
 use crate::catalogue::view::TenantSet;
 use crate::inbox::meta_request::LedgerRow;
-use crate::inbox::shard_request::Held;
+use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
@@ -40,7 +32,7 @@ pub(crate) enum Message {
     /// The groups that the sender leads, and the announcements that it has heard from other nodes.
     Leading(Vec<LeadershipGossip>),
     /// A request to the shard's leader.
-    Shard(ShardId, ToShard),
+    Shard(ShardId, ShardRequest),
     /// A request to the meta group's leader.
     Meta(ToMeta),
     /// An encoded message to pass on, from a sender that has no link to its recipient. A message passes through one relay at most.
@@ -74,37 +66,6 @@ pub(crate) struct ToRecover {
     pub(crate) accept_loss: bool,
     /// The requester.
     pub(crate) by: String,
-}
-
-/// A request to a shard on behalf of another node.
-#[derive(Clone, Debug, Encode, Decode)]
-pub(crate) enum ToShard {
-    /// The ledger's totals. Safe to lose.
-    Notice { generation: u64, messages: Vec<EscrowMessage>, booked: Vec<EscrowReport> },
-    /// Commands of the cluster's own: fences, recalls.
-    Order(Vec<ShardOp>),
-    /// A share of a tenant's bulk write.
-    Write { tenant: TenantId, ops: Vec<ShardOp> },
-    /// Return the shard's holdings in these accounts.
-    Held { tenant: TenantId, accounts: Vec<AccountId> },
-    /// Whether any profile has an impression or outcome of an offer.
-    History { tenant: TenantId, offer: OfferKey },
-    /// List the shard's customers, part by part.
-    Customers { tenant: TenantId, segment: Option<String>, part: u16 },
-    /// Return the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
-    Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, versus: Option<Versus> },
-    /// Seal a profile that is merged into another, and say what it holds.
-    Seal { tenant: TenantId, customer: CustomerId, into: CustomerId, merge: MergeId },
-    /// Return the progress of a merge into this profile.
-    Arrival { tenant: TenantId, customer: CustomerId, merge: MergeId },
-    /// Count the types of a page of attributes.
-    Attributes { tenant: TenantId, after: String },
-    /// Return those of these names that a profile has.
-    KnownNames { tenant: TenantId, names: Vec<String> },
-    /// Return a tenant's use of the tables.
-    Usage { tenant: TenantId },
-    /// List erasures, part by part.
-    Erasures { part: u8 },
 }
 
 /// A request to the meta group on behalf of another node.
@@ -141,12 +102,6 @@ pub(crate) enum ToMeta {
 pub(crate) enum Answer {
     /// It was heard.
     Heard,
-    /// Number of commands applied.
-    Applied(u64),
-    /// The shard's holdings.
-    Held(Vec<Held>),
-    /// Whether there is one.
-    Seen(bool),
     /// The result of each change.
     Changed(Vec<Result<Changed, Failure>>),
     /// The ledger's rows.
@@ -161,16 +116,8 @@ pub(crate) enum Answer {
     Granted(Grant),
     /// The survey of the node's replica, if it has one.
     ReplicaSurvey(Option<ReplicaSurvey>),
-    /// Some customers, and the part of the shard to go on with.
-    Customers(Vec<CustomerId>, Option<u16>),
     /// The shards' counts, and whether there are more than fit in the answer.
     Learned(Vec<Counted>, bool),
-    /// The results of an experiment.
-    Experiment(ExperimentTally),
-    /// The contents of a sealed profile.
-    ProfileTransfer(Box<ProfileTransfer>),
-    /// The progress of the merge; `None` if the merge is unknown.
-    Arriving(Option<Arriving>),
     /// This node keeps the group's state as it stood at this entry.
     Cut { node: u64, position: Position },
     /// Pieces of that state, and how many come after them.
@@ -183,14 +130,16 @@ pub(crate) enum Answer {
     Hash(u128),
     /// The units that shards were granted and have not counted.
     Grants(Grants),
-    /// A page of attributes.
-    Attributes(AttributeCounts),
-    /// The names that are known.
-    Names(Vec<String>),
-    /// A tenant's use of the tables.
-    Usage(Usage),
-    /// Some erasures, and the part to go on with.
-    Erasures(Vec<Erasure>, Option<u8>),
+    /// The answer of a shard.
+    Shard(ShardAnswer),
+}
+
+impl TryFrom<Answer> for ShardAnswer {
+    type Error = ();
+
+    fn try_from(answer: Answer) -> Result<Self, ()> {
+        if let Answer::Shard(answer) = answer { Ok(answer) } else { Err(()) }
+    }
 }
 
 /// An answer's bytes.

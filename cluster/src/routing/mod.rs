@@ -32,6 +32,7 @@ use arc_swap::ArcSwapOption;
 use proffer_engine::codec;
 use tokio::time::Instant;
 
+use crate::inbox::shard_request::{Lookup, ShardRequest, TrafficClass};
 use crate::requests::Forwarded;
 use crate::routing::directory::Directory;
 use crate::transport::{Class, Lane, Peers, Unreached};
@@ -46,7 +47,7 @@ pub(crate) use grantor::NearestGrantor;
 pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
-pub(crate) use message::{Answer, Message, Recipient, ToMeta, ToRecover, ToShard};
+pub(crate) use message::{Answer, Message, Recipient, ToMeta, ToRecover};
 pub(crate) use node_request::{ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
@@ -206,7 +207,10 @@ impl LeaderClient {
 fn lane_of(message: &Message) -> Lane {
     match message {
         // What a profile holds does not fit between heartbeats.
-        Message::Shard(_, ToShard::Write { .. } | ToShard::Seal { .. })
+        Message::Shard(
+            _,
+            ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Lookup(_, Lookup::Transfer { .. }),
+        )
         | Message::Meta(ToMeta::Change(_) | ToMeta::Budget { .. } | ToMeta::Grants)
         | Message::Node(ToNode::Fetch { .. }) => Lane::Bulk,
         Message::Shard(_, _)

@@ -7,9 +7,9 @@ use proffer_engine::keys::ShardId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Answer, LeaderClient, ToMeta, ToShard};
-use crate::inbox::shard_request::{Notice, ShardRequest, WriteRequest};
-use crate::types::error::Error;
+use super::{LeaderClient, ToMeta, not_led};
+use crate::inbox::pending::{Pending, Served};
+use crate::inbox::shard_request::ShardRequest;
 use crate::types::group::Group;
 use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
@@ -28,8 +28,8 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
     loop {
         wake_signal.notified().await;
         for (inbox, shard) in leader_client.local.shards.iter().zip((0..).map(ShardId)) {
-            for request in inbox.take_own_unless_led() {
-                task::spawn(bring(leader_client.clone(), shard, request));
+            for pending in inbox.take_internal_unless_led() {
+                task::spawn(forward(leader_client.clone(), shard, pending));
             }
         }
         while let Some((shard, generation, reports)) = leader_client.local.meta.take_reports_unless_led() {
@@ -42,26 +42,14 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
     }
 }
 
-async fn bring(leader_client: LeaderClient, shard: ShardId, request: ShardRequest) {
-    match request {
-        ShardRequest::Notice(notice) => {
-            let Notice { generation, messages, booked } = notice;
-            let told = ToShard::Notice { generation, messages, booked };
-            // The ledger tells again what a shard does not confirm.
-            let _ = leader_client.call(shard, &told, soon()).await;
-        }
-        ShardRequest::Write(WriteRequest { ops, reply, .. }) => {
-            let done = leader_client.call(shard, &ToShard::Order(ops), soon()).await;
-            reply.send(match done {
-                Ok(Answer::Applied(count)) => Ok(usize::try_from(count).unwrap_or(usize::MAX)),
-                Ok(_) => Err(Error::Unknown),
-                Err(error) => Err(error),
-            });
-        }
-        request @ (ShardRequest::Decide(_) | ShardRequest::Respond(_) | ShardRequest::Read(_)) => {
-            request.fail(Error::NotLed { reason: "the shard".to_owned() });
-        }
-    }
+async fn forward(leader_client: LeaderClient, shard: ShardId, pending: Box<Pending>) {
+    let result = if matches!(pending.request, ShardRequest::Write { .. } | ShardRequest::Notice(_)) {
+        leader_client.call(shard, &pending.request, soon()).await
+    } else {
+        // The sender of a read wants this node's own state.
+        Err(not_led("the shard"))
+    };
+    pending.answer(result.map(Served::Answer));
 }
 
 fn soon() -> Instant {

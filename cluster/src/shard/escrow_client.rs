@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
-use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::measured::{Measured, MeasuredOp};
@@ -17,14 +17,12 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::inbox::meta::MetaInbox;
 use crate::inbox::shard_request::Notice;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, SOFT_SHARES};
 
 /// One shard's client of the ledger.
 pub(crate) struct EscrowClient {
-    shard: ShardId,
     /// Written since the last report.
     touched: BTreeSet<AccountId>,
     /// Units were taken here since the last report: only then is more asked for ahead of need. A shard that gave units back
@@ -36,32 +34,31 @@ pub(crate) struct EscrowClient {
     unbooked: BTreeSet<AccountId>,
     /// Decisions looked here in vain.
     wanted: BTreeSet<AccountId>,
-    /// Asked for: one question in flight per account, until what it brought is committed. What the shard reports meanwhile would not
+    /// Requested from the ledger: one request in flight per account, until what it brought is committed. What the shard reports meanwhile would not
     /// show it, and the ledger, which adds nothing while a grant is on its way, would seem to have nothing.
-    asked: BTreeSet<AccountId>,
+    requested: BTreeSet<AccountId>,
     /// The pool had nothing: not asked again until it has, or until the next round.
     empty: BTreeSet<AccountId>,
     /// The last reported total counted on this shard, for each soft account.
-    told: BTreeMap<AccountId, u64>,
+    reported: BTreeMap<AccountId, u64>,
     /// Others starve, or the limit was lowered: what becomes free goes back.
     recalled: BTreeMap<AccountId, EscrowMessage>,
     last_round: Instant,
 }
 
 impl EscrowClient {
-    pub(crate) fn new(shard: ShardId) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         EscrowClient {
-            shard,
             touched: BTreeSet::new(),
             used: BTreeSet::new(),
             freed: BTreeSet::new(),
             unbooked: BTreeSet::new(),
             wanted: BTreeSet::new(),
-            asked: BTreeSet::new(),
+            requested: BTreeSet::new(),
             empty: BTreeSet::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             recalled: BTreeMap::new(),
-            last_round: Instant::now(),
+            last_round: now,
         }
     }
 
@@ -91,7 +88,7 @@ impl EscrowClient {
             ShardOp::Escrow(messages) | ShardOp::EscrowOf { messages, .. } => {
                 for message in messages {
                     self.touched.insert(message.account);
-                    self.asked.remove(&message.account);
+                    self.requested.remove(&message.account);
                     self.note_recall(message);
                 }
             }
@@ -137,18 +134,18 @@ impl EscrowClient {
         self.wanted.extend(missed);
     }
 
-    /// Whether the pool of one of these accounts may have units.
+    /// Returns true if the pool of one of these accounts may have units.
     pub(crate) fn may_have(&self, accounts: &[AccountId]) -> bool {
         accounts.iter().any(|account| !self.empty.contains(account))
     }
 
-    /// Whether no question is open.
+    /// Returns true if the ledger has answered every request.
     pub(crate) fn is_settled(&self) -> bool {
-        self.asked.is_empty()
+        self.requested.is_empty()
     }
 
-    /// Reports what the ledger has to know now: units that went back, units wished for.
-    pub(crate) fn send(&mut self, state: &ShardState, meta: &MetaInbox) {
+    /// Returns the reports that the ledger needs now: units that went back, and units that are wanted.
+    pub(crate) fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
         let used = std::mem::take(&mut self.used);
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(&used);
@@ -156,7 +153,7 @@ impl EscrowClient {
         for id in touched.union(&self.wanted) {
             let Some(account) = state.account(*id) else { continue };
             let mut report = account.report(*id, state.log_time());
-            let is_open = !self.asked.contains(id) && !self.empty.contains(id);
+            let is_open = !self.requested.contains(id) && !self.empty.contains(id);
             report.wish = match (is_open, self.wanted.contains(id)) {
                 (true, true) => report.wish.max(1),
                 (true, false) if used.contains(id) && !self.recalled.contains_key(id) => report.wish,
@@ -167,35 +164,34 @@ impl EscrowClient {
                 self.unbooked.insert(*id);
             }
             if report.wish > 0 || is_open && self.is_news(*id, account) {
-                self.asked.insert(*id);
-                self.told.insert(*id, account.minted());
+                self.requested.insert(*id);
+                self.reported.insert(*id, account.minted());
                 reports.push(report);
             } else if returns && touched.contains(id) {
                 reports.push(report);
             }
         }
-        meta.report(self.shard, state.generation(), reports);
+        reports
     }
 
-    /// Whether so much was counted in a soft account since the last report that others should not be left to count on without
+    /// Returns true if so much was counted in a soft account since the last report that others should not be left to count on without
     /// knowing of it: a share of what is left, as small as a grant would be.
     fn is_news(&self, id: AccountId, account: &EscrowAccount) -> bool {
         let Some(left) = account.left() else { return false };
-        let untold = account.minted().saturating_sub(self.told.get(&id).copied().unwrap_or(0));
-        untold > 0 && untold >= left / SOFT_SHARES
+        let unreported = account.minted().saturating_sub(self.reported.get(&id).copied().unwrap_or(0));
+        unreported > 0 && unreported >= left / SOFT_SHARES
     }
 
-    /// Once a round: what is not known to be booked is reported again, and empty pools are asked again for what is still
-    /// wanted. `true`: a round was made.
-    pub(crate) fn round(&mut self, state: &ShardState, meta: &MetaInbox, now: Instant) -> bool {
+    /// Returns the reports of a new round, if one is due. They repeat what is not known to be booked, and ask empty pools again.
+    pub(crate) fn round(&mut self, state: &ShardState, now: Instant) -> Option<Vec<EscrowReport>> {
         if now < self.last_round + Duration::from_millis(LEDGER_ROUND_MS) {
-            return false;
+            return None;
         }
         self.last_round = now;
         if is(InjectedFault::SaidOnce) {
-            return false;
+            return None;
         }
-        self.asked.clear();
+        self.requested.clear();
         self.empty.clear();
         self.freed.extend(self.recalled.keys());
         self.touched.clear();
@@ -205,39 +201,38 @@ impl EscrowClient {
             let Some(account) = state.account(*id) else { continue };
             let mut report = account.report(*id, state.log_time());
             if account.left().is_some() {
-                self.told.insert(*id, account.minted());
+                self.reported.insert(*id, account.minted());
             }
             if self.wanted.contains(id) {
                 report.wish = report.wish.max(1);
-                self.asked.insert(*id);
+                self.requested.insert(*id);
             } else {
                 report.wish = 0;
             }
             reports.push(report);
         }
         self.unbooked.retain(|id| state.account(*id).is_some());
-        self.told.retain(|id, _| state.account(*id).is_some());
+        self.reported.retain(|id, _| state.account(*id).is_some());
         self.wanted.clear();
-        meta.report(self.shard, state.generation(), reports);
-        true
+        Some(reports)
     }
 
     /// Returns the time when the next round is due; `None` while there is nothing to report.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
         let idle = self.unbooked.is_empty()
             && self.wanted.is_empty()
-            && self.asked.is_empty()
+            && self.requested.is_empty()
             && self.empty.is_empty()
             && self.recalled.is_empty();
         (!idle).then(|| self.last_round + Duration::from_millis(LEDGER_ROUND_MS))
     }
 
-    /// Takes in what the ledger says; returns what of it the shard has to commit.
-    pub(crate) fn hear(&mut self, look: &impl StateReader, notice: Notice) -> Vec<EscrowMessage> {
-        let mut told = Vec::new();
+    /// Handles a notice from the ledger. Returns the messages that the shard has to commit.
+    pub(crate) fn receive(&mut self, reader: &impl StateReader, notice: Notice) -> Vec<EscrowMessage> {
+        let mut to_commit = Vec::new();
         for message in notice.messages {
             let id = message.account;
-            let account = look.account(id);
+            let account = reader.account(id);
             // What has changed since that report was made is not booked, and the report that said so may be lost.
             let is_all = |report: &EscrowReport| {
                 account.is_none_or(|account| account.report(id, report.as_of).has_nothing_beyond(report))
@@ -249,7 +244,7 @@ impl EscrowClient {
             if grows {
                 self.empty.remove(&id);
                 self.wanted.remove(&id);
-            } else if self.asked.remove(&id) && message.soft.is_none() {
+            } else if self.requested.remove(&id) && message.soft.is_none() {
                 self.empty.insert(id);
             }
             // A recall is committed when it is first heard; from then on, when something has become free. Otherwise what a shard
@@ -267,10 +262,10 @@ impl EscrowClient {
                 }
             };
             if news {
-                told.push(message);
+                to_commit.push(message);
             }
         }
-        told
+        to_commit
     }
 
     /// Returns a command that commits the recall again, to give back the units that became free in recalled accounts.
@@ -356,51 +351,48 @@ mod tests {
 
     #[test]
     fn the_ledger_is_not_asked_again_before_its_answer_is_committed() {
-        let (mut escrow_client, mut state, meta) =
-            (EscrowClient::new(ShardId(0)), ShardState::new(), MetaInbox::default());
+        let (mut escrow_client, mut state) = (EscrowClient::new(Instant::now()), ShardState::new());
         commit(&mut escrow_client, &mut state, granted(1));
         escrow_client.want(&[ACCOUNT]);
-        escrow_client.send(&state, &meta);
+        escrow_client.reports(&state);
         assert!(!escrow_client.is_settled());
-        let told = escrow_client.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
-        assert_eq!(told, [granted(2)]);
+        let to_commit = escrow_client.receive(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
+        assert_eq!(to_commit, [granted(2)]);
         escrow_client.want(&[ACCOUNT]);
-        escrow_client.send(&state, &meta);
+        escrow_client.reports(&state);
         // An answer to what was said before the grant: it brings nothing, and says nothing of the pool.
         commit(&mut escrow_client, &mut state, granted(2));
-        assert!(escrow_client.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() }).is_empty());
+        assert!(escrow_client.receive(&state, Notice { messages: vec![granted(2)], ..Notice::default() }).is_empty());
         assert!(escrow_client.may_have(&[ACCOUNT]), "the pool is not taken for empty");
     }
 
     #[test]
     fn what_changed_after_a_report_is_not_booked_by_its_answer() {
-        let (mut escrow_client, mut state, meta) =
-            (EscrowClient::new(ShardId(0)), ShardState::new(), MetaInbox::default());
+        let (mut escrow_client, mut state) = (EscrowClient::new(Instant::now()), ShardState::new());
         commit(&mut escrow_client, &mut state, granted(3));
-        escrow_client.send(&state, &meta);
+        escrow_client.reports(&state);
         let report = |state: &ShardState| state.account(ACCOUNT).unwrap().report(ACCOUNT, state.log_time());
         let before = report(&state);
         // All goes back, and the report that says so is lost; the answer to the one before is not.
         commit(&mut escrow_client, &mut state, EscrowMessage { recall: Recall::All, ..granted(3) });
-        escrow_client.send(&state, &meta);
+        escrow_client.reports(&state);
         assert_eq!(report(&state).returned, 3);
         let answers = |booked| Notice { messages: vec![granted(3)], booked: vec![booked], ..Notice::default() };
-        escrow_client.hear(&state, answers(before));
+        escrow_client.receive(&state, answers(before));
         assert!(escrow_client.unbooked.contains(&ACCOUNT), "it is reported again");
-        escrow_client.hear(&state, answers(report(&state)));
+        escrow_client.receive(&state, answers(report(&state)));
         assert!(!escrow_client.unbooked.contains(&ACCOUNT), "once is enough");
     }
 
     #[test]
     fn a_pool_that_answers_with_nothing_is_left_alone() {
-        let (mut escrow_client, mut state, meta) =
-            (EscrowClient::new(ShardId(0)), ShardState::new(), MetaInbox::default());
+        let (mut escrow_client, mut state) = (EscrowClient::new(Instant::now()), ShardState::new());
         commit(&mut escrow_client, &mut state, granted(1));
         escrow_client.want(&[ACCOUNT]);
-        escrow_client.send(&state, &meta);
-        escrow_client.hear(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
+        escrow_client.reports(&state);
+        escrow_client.receive(&state, Notice { messages: vec![granted(1)], ..Notice::default() });
         assert!(!escrow_client.may_have(&[ACCOUNT]));
-        escrow_client.hear(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
+        escrow_client.receive(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
         assert!(escrow_client.may_have(&[ACCOUNT]), "until units are announced");
     }
 }

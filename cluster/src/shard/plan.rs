@@ -7,101 +7,118 @@ use std::sync::Arc;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
-use proffer_engine::keys::Revision;
+use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::learn::Learned;
+use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::command::{CapTake, CountEvent, DecisionId};
+use proffer_engine::profile::decision::{Decision, Proposition};
 use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::view::{EscrowView, Instant as Moment};
 use proffer_engine::snapshot::Binding;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{CalendarFrame, Timestamp};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalogue::view::TenantView;
 use crate::inbox::dry_run::{Draft, Inputs};
+use crate::inbox::pending::Attempts;
 use crate::inbox::planned::{Offloaded, Plan, Searched, offers_on_page};
-use crate::inbox::shard_request::{DecideRequest, ShardRequest};
-use crate::requests::{Decided, Degraded};
-use crate::shard::deciding::{decision_id, expiries, idempotency, seed_of};
-use crate::shard::leader::ShardLeader;
+use crate::inbox::shard_request::DecideRequest;
+use crate::requests::{Call, Decided, Degraded};
+use crate::shard::retry::idempotency;
 use crate::types::error::Error;
 use crate::types::limits::CONTENTION_TRIES;
 use crate::types::metrics::Times;
-use crate::types::task;
+
+/// A seed that makes the planner panic.
+#[cfg(test)]
+pub(crate) const PANICKING_SEED: u64 = u64::MAX;
+
+/// Caches kept between decisions for speed. They never change an answer.
+#[derive(Default)]
+pub(super) struct Caches {
+    by_tenant: BTreeMap<TenantId, TenantCache>,
+    scratch: Scratch,
+}
+
+struct TenantCache {
+    binding: Binding,
+    /// The calendar of a snapshot around the last decision, while it holds.
+    frame: Option<(Revision, CalendarFrame)>,
+}
+
+impl Caches {
+    /// Clears the cached meanings of symbols, so that they are looked up again.
+    pub(super) fn forget_names(&mut self) {
+        self.by_tenant.clear();
+    }
+
+    /// Returns the binding, the buffers and the calendar for a decision of the tenant.
+    pub(super) fn of(&mut self, view: &TenantView, now: Timestamp) -> (&mut Binding, &mut Scratch, CalendarFrame) {
+        if !self.by_tenant.contains_key(&view.tenant) {
+            self.by_tenant.insert(view.tenant.clone(), TenantCache { binding: Binding::new(), frame: None });
+        }
+        let cache = self.by_tenant.get_mut(&view.tenant).expect("inserted above");
+        let frame = match cache.frame {
+            Some((revision, frame)) if revision == view.revision && frame.valid.contains(now) => frame,
+            Some(_) | None => view.snapshot.calendar().frame(now),
+        };
+        cache.frame = Some((view.revision, frame));
+        (&mut cache.binding, &mut self.scratch, frame)
+    }
+}
+
+/// The parameters of one attempt at a decision.
+pub(super) struct Params {
+    pub(super) id: ProfileId,
+    pub(super) call: Call,
+    pub(super) at: Moment,
+    pub(super) seed: u64,
+    pub(super) learned: Arc<Learned>,
+}
 
 /// The inputs and buffers of one plan.
 pub(super) struct Planner<'a> {
-    pub(super) incoming: &'a DecideRequest,
-    pub(super) id: &'a ProfileId,
+    pub(super) request: &'a Request,
+    pub(super) params: &'a Params,
+    pub(super) attempts: &'a Attempts,
     pub(super) state: &'a ShardState,
     pub(super) overlay: &'a Overlay,
     pub(super) view: &'a Arc<TenantView>,
-    pub(super) learned: Arc<Learned>,
-    pub(super) at: Moment,
-    pub(super) seed: u64,
     pub(super) binding: &'a mut Binding,
     pub(super) scratch: &'a mut Scratch,
 }
 
-impl ShardLeader {
-    /// Returns a planner over the shard's own state, with a budget of `steps`.
-    pub(super) fn planner<'a>(
-        &'a mut self,
-        incoming: &'a DecideRequest,
-        id: &'a ProfileId,
-        view: &'a Arc<TenantView>,
-        now: Timestamp,
-        steps: u32,
-    ) -> Planner<'a> {
-        let seed = incoming.call.idempotency.map_or_else(|| self.context.entropy.u64(), |key| seed_of(id, key));
-        let (binding, scratch, frame) = self.frames.workbench(view, now);
-        scratch.steps = Some(steps);
-        let (learned, at) = (self.context.learning.of(&view.tenant), Moment { now, frame });
-        Planner { incoming, id, state: &self.state, overlay: &self.overlay, view, learned, at, seed, binding, scratch }
+/// A long decision, with a copy of everything that it reads.
+pub(crate) struct PlanJob {
+    pub(super) decide: Arc<DecideRequest>,
+    pub(super) params: Params,
+    pub(super) attempts: Attempts,
+    pub(super) state: ShardState,
+    pub(super) overlay: Overlay,
+    pub(super) view: Arc<TenantView>,
+    pub(super) revision: Revision,
+}
+
+impl PlanJob {
+    /// Returns the tenant that the decision is for.
+    pub(crate) fn tenant(&self) -> &TenantId {
+        &self.params.id.tenant
     }
 
-    /// Plans on a background thread with the tenant's whole budget. The call then queues again, with its plan.
-    pub(super) fn offload(
-        &mut self,
-        mut incoming: Box<DecideRequest>,
-        id: ProfileId,
-        view: Arc<TenantView>,
-        revision: Revision,
-    ) {
-        let Planner { state, overlay, learned, at, seed, .. } = self.planner(&incoming, &id, &view, self.now(), 0);
-        let (state, overlay, tenant) = (state.excerpt(&id), overlay.clone(), id.tenant.clone());
-        let work = move || {
-            if incoming.reply.is_abandoned() {
-                return None;
-            }
-            let (binding, scratch) = (&mut Binding::new(), &mut Scratch::new());
-            let planner = Planner {
-                incoming: &incoming,
-                id: &id,
-                state: &state,
-                overlay: &overlay,
-                view: &view,
-                learned,
-                at,
-                seed,
-                binding,
-                scratch,
-            };
-            let plan = guarded(|| planner.plan());
-            let profile = overlay.view(&state).profile(&id).cloned();
-            incoming.offloaded = Some(Box::new(Offloaded { plan, revision, profile, at: at.now }));
-            Some(incoming)
-        };
-        let (background, inbox) = (Arc::clone(&self.context.background), Arc::clone(&self.context.inbox));
-        task::spawn(async move {
-            if let Ok(Some(incoming)) = background.run(&tenant, work).await {
-                inbox.resume(tenant, ShardRequest::Decide(incoming));
-            }
-        });
+    /// Plans with the tenant's whole budget.
+    pub(crate) fn run(&self) -> Offloaded {
+        let PlanJob { decide, params, attempts, state, overlay, view, revision } = self;
+        let (request, binding, scratch) = (&decide.request, &mut Binding::new(), &mut Scratch::new());
+        let plan = guarded(|| Planner { request, params, attempts, state, overlay, view, binding, scratch }.plan());
+        let profile = overlay.view(state).profile(&params.id).cloned();
+        Offloaded { plan, revision: *revision, profile, at: params.at.now }
     }
 }
 
 /// Turns a panic into an error. It then costs one answer, and not the shard.
-pub(super) fn guarded(plan: impl FnOnce() -> Result<Plan, Error>) -> Result<Plan, Error> {
+pub(super) fn guarded<T>(plan: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(plan)).unwrap_or(Err(Error::Poisonous))
 }
 
@@ -111,6 +128,8 @@ impl Planner<'_> {
     /// # Errors
     /// The key came with another body, or the budget is exceeded.
     pub(super) fn plan(mut self) -> Result<Plan, Error> {
+        #[cfg(test)]
+        assert_ne!(self.params.seed, PANICKING_SEED);
         match self.repeat() {
             Some(draft) => Ok(Plan { draft: draft?, take: None, enrolments: Vec::new(), missed: Vec::new() }),
             None => self.decide(),
@@ -118,61 +137,61 @@ impl Planner<'_> {
     }
 
     fn decide(self) -> Result<Plan, Error> {
-        let Planner { incoming, id, state, overlay, view, learned, at, seed, binding, scratch } = self;
+        let Planner { request, params, attempts, state, overlay, view, binding, scratch } = self;
+        let Params { ref id, ref call, at, seed, ref learned } = *params;
         let now = at.now;
-        let barren = incoming.contended >= CONTENTION_TRIES;
-        let mut request = incoming.request.clone();
+        let barren = attempts.contended >= CONTENTION_TRIES;
+        let mut request = request.clone();
         let explain = std::mem::replace(&mut request.explain, Explain::Off);
-        request.exclude_offers.extend(&incoming.masked);
+        request.exclude_offers.extend(&attempts.masked);
 
-        let look = overlay.view(state);
-        request.exclude_offers.extend(offers_on_page(&look, id, &incoming.call, now));
+        let reader = overlay.view(state);
+        request.exclude_offers.extend(offers_on_page(&reader, id, call, now));
 
-        let escrow = Searched::new(&look, view.number, barren);
+        let escrow = Searched::new(&reader, view.number, barren);
         let noting = Noting::new(&escrow);
-        let seen: &dyn EscrowView = if incoming.call.trace { &noting } else { &escrow };
+        let seen: &dyn EscrowView = if call.trace { &noting } else { &escrow };
         let mut decision =
-            decide(&view.snapshot, look.subject(id), binding, seen, &learned, &request, &at, seed, scratch);
+            decide(&view.snapshot, reader.subject(id), binding, seen, learned, &request, &at, seed, scratch);
         if let Some(spender) = decision.remarks.over_budget {
             return Err(view.over_budget(spender));
         }
         let noted = noting.into_seen();
         let missed = if barren { Vec::new() } else { escrow.missed.into_inner() };
-        // Whatever still takes units lost three times: it is left out. What is refused even so waits for a policy or the
-        // mandatory limit: then only what takes nothing at all is left, and that no one refuses.
-        let contention = match (barren, incoming.contended > CONTENTION_TRIES) {
+        // After three refusals, offers that take units are left out. After one more, for a policy or the mandatory limit, so is every offer
+        // that takes anything.
+        let contention = match (barren, attempts.contended > CONTENTION_TRIES) {
             (false, _) => Contention::None,
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
         };
         contention.withhold(&mut decision);
-        let trace = incoming.call.trace.then(|| {
-            let (refused, learned) = (incoming.masked.clone(), Arc::clone(&learned));
+        let trace = call.trace.then(|| {
+            let (refused, learned) = (attempts.masked.clone(), Arc::clone(learned));
             let (rows, strata) = (scratch.take_rows(), scratch.strata());
             let read = Read { at, seed, escrow: noted, refused, contention, learned, rows, strata };
-            Box::new(Trace::new(look.subject(id), &request, read, &decision))
+            Box::new(Trace::new(reader.subject(id), &request, read, &decision))
         });
 
-        let decision_id = decision_id(seed, now, incoming.proposed);
-        let held = look.escrow(view.number);
-        let enrolments = enrolments_of(&view.snapshot, look.profile(id), &request, &decision, &at);
+        let decision_id = decision_id(seed, now, attempts.proposed);
+        let held = reader.escrow(view.number);
+        let enrolments = enrolments_of(&view.snapshot, reader.profile(id), &request, &decision, &at);
         let taking = Taking {
             decision: decision_id,
-            idempotency: incoming
-                .call
+            idempotency: call
                 .idempotency
                 .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
-            supersedes: incoming.call.supersedes,
+            supersedes: call.supersedes,
             contended: barren,
             enrols: !enrolments.is_empty(),
-            page: incoming.call.page,
+            page: call.page,
         };
-        let take = take_of(&view.snapshot, look.subject(id), binding, &held, &request, &decision, &at, taking);
+        let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
         let inputs = (explain != Explain::Off).then(|| {
             let (state, overlay) = (state.excerpt(id), overlay.clone());
             let request = Request { explain, ..request };
-            let masked = incoming.masked.clone();
-            let view = Arc::clone(view);
+            let masked = attempts.masked.clone();
+            let (view, learned) = (Arc::clone(view), Arc::clone(learned));
             Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, barren, present: None })
         });
         let draft = Draft {
@@ -190,9 +209,33 @@ impl Planner<'_> {
                 trace,
             },
             inputs,
-            request: None,
             took: Times::default(),
         };
         Ok(Plan { draft: Box::new(draft), take: take.map(Box::new), enrolments, missed })
     }
+}
+
+/// Derives the id of a decision from its seed and time. A key that is used again after it was forgotten thus names another decision.
+fn decision_id(seed: u64, now: Timestamp, tries: u8) -> DecisionId {
+    let mut bytes = [0; 17];
+    bytes[..8].copy_from_slice(&seed.to_le_bytes());
+    bytes[8..16].copy_from_slice(&now.0.to_le_bytes());
+    bytes[16] = tries;
+    DecisionId(xxh3_64(&bytes))
+}
+
+/// Returns the expiry time of each proposition's earliest reservation. Units that the decision itself consumes are not reserved. If the decision also
+/// counts as the impression, that is most of them.
+pub(super) fn expiries(view: &TenantView, decision: &Decision) -> Vec<Option<Timestamp>> {
+    let of_one = |proposition: &Proposition| {
+        let channel = view.catalog.channels().get(proposition.channel);
+        let is_shown = channel.is_some_and(|channel| channel.body.impression_mode == ImpressionMode::Implicit);
+        let is_held = |take: &&CapTake| match take.count_on {
+            CountEvent::Decision => false,
+            CountEvent::Impression => !is_shown,
+            CountEvent::Outcome(_) => true,
+        };
+        proposition.takes.iter().filter(is_held).map(|take| take.expires_at).min()
+    };
+    decision.propositions.iter().map(of_one).collect()
 }

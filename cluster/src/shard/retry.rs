@@ -1,53 +1,71 @@
-//! The answer to a decision whose idempotency key was answered before.
+//! Idempotency keys, and the answer to a decision whose key was answered before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::decide::Situation;
 use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::command::{Idempotency, Leader};
 use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::time::Timestamp;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::inbox::dry_run::Draft;
-use crate::requests::{Call, Decided, Degraded};
-use crate::shard::deciding::expiries;
-use crate::shard::plan::Planner;
+use crate::requests::{Call, CallKey, Decided, Degraded};
+use crate::shard::plan::{Params, Planner, expiries};
 use crate::types::error::Error;
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::metrics::Times;
 
+/// Returns the form in which a key is stored. It is the same under every leader.
+pub(super) fn stored_key(key: CallKey, leader: Leader) -> CallKey {
+    if is(InjectedFault::KeysForgottenOnFailover) {
+        CallKey { key: key.key & !0xFFFF | u128::from(leader.term), ..key }
+    } else {
+        key
+    }
+}
+
+pub(super) fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
+    Idempotency { key: key.key, body: key.body, until }
+}
+
+/// Returns the seed of a call with a key: XXH3-64 of `tenant NUL customer NUL key`. A retry draws the same, and another customer does not.
+pub(super) fn seed_of(id: &ProfileId, key: CallKey) -> u64 {
+    let (tenant, customer) = (id.tenant.0.as_bytes(), id.customer.0.as_bytes());
+    xxh3_64(&[tenant, &[0], customer, &[0], &key.key.to_le_bytes()].concat())
+}
+
 /// Returns the earlier call with the same key.
-pub(super) fn first_call(look: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {
+pub(super) fn first_call(reader: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Option<Keyed> {
     let key = call.idempotency?.key;
-    look.profile(id)?.interactions.as_ref()?.keyed.iter().find(|keyed| keyed.key == key && now < keyed.until).cloned()
+    reader.profile(id)?.interactions.as_ref()?.keyed.iter().find(|keyed| keyed.key == key && now < keyed.until).cloned()
 }
 
 impl Planner<'_> {
-    /// The answer to a call whose key was answered before; `None`: it was not.
+    /// Returns the answer to a call whose key was answered before.
     pub(super) fn repeat(&mut self) -> Option<Result<Box<Draft>, Error>> {
-        let first = first_call(&self.overlay.view(self.state), self.id, &self.incoming.call, self.at.now)?;
-        Some(if first.body == self.incoming.call.idempotency?.body {
-            self.replay(first)
-        } else {
-            Err(Error::KeyReused)
-        })
+        let Params { id, call, at, .. } = self.params;
+        let first = first_call(&self.overlay.view(self.state), id, call, at.now)?;
+        Some(if first.body == call.idempotency?.body { self.replay(first) } else { Err(Error::KeyReused) })
     }
 
     /// Repeats the first answer, less what may not be shown now. All propositions keep their ranks, because outcomes name them.
     fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Draft>, Error> {
-        let Planner { incoming, view, seed, .. } = *self;
-        let look = self.overlay.view(self.state);
-        let (mut request, subject) = (incoming.request.clone(), look.subject(self.id));
-        if let Some((profile, page)) = subject.profile.zip(incoming.call.page) {
+        let Planner { request, params, view, .. } = *self;
+        let reader = self.overlay.view(self.state);
+        let (mut request, subject) = (request.clone(), reader.subject(&params.id));
+        if let Some((profile, page)) = subject.profile.zip(params.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));
         }
         let situation = Situation {
             snapshot: &view.snapshot,
             subject,
-            escrow: &look.escrow(view.number),
-            learned: &self.learned,
+            escrow: &reader.escrow(view.number),
+            learned: &params.learned,
             request: &request,
-            at: &self.at,
+            at: &params.at,
         };
         let withdrawn = situation
             .withdrawn((id, at), &first, self.binding, self.scratch)
@@ -59,7 +77,7 @@ impl Planner<'_> {
             decision,
             id,
             at,
-            seed,
+            seed: params.seed,
             duplicate: true,
             excluded: withdrawn.into_iter().collect(),
             comparisons: BTreeMap::new(),
@@ -67,7 +85,7 @@ impl Planner<'_> {
             view: Arc::clone(view),
             trace: None,
         };
-        Ok(Box::new(Draft { decided, inputs: None, request: None, took: Times::default() }))
+        Ok(Box::new(Draft { decided, inputs: None, took: Times::default() }))
     }
 }
 

@@ -12,7 +12,6 @@ use super::cluster::{Cluster, address};
 use super::world::*;
 use crate::client::merging::Pair;
 use crate::requests::{LeaderLocation, ProfileWrite};
-use crate::routing::{Answer, ToShard};
 use crate::types::error::Error;
 
 async fn open(name: &'static str) -> Cluster {
@@ -70,12 +69,7 @@ async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize
     if steps == 0 {
         return;
     }
-    let shard = inner.router.shard(&tenant, &source);
-    let (customer, into) = (source.clone(), target.clone());
-    let seal = ToShard::Seal { tenant: tenant.clone(), customer, into, merge };
-    let Answer::ProfileTransfer(transfer) = inner.leader_client.call(shard, &seal, soon()).await.unwrap() else {
-        panic!("it says")
-    };
+    let transfer = merging.seal(of, soon()).await.unwrap();
     let rest = [(&target, MergeStep::Receive(transfer)), (&source, MergeStep::Leave), (&target, MergeStep::Settle)];
     for (at, next) in rest.into_iter().take(steps - 1) {
         step(at, next).await;
@@ -230,8 +224,8 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     show(&cluster, 1, source, 2).await;
     let (tenant, from, into) = (tenant(), customer(source), customer(target));
     let inner = &cluster.node(1).inner;
-    let seal = ToShard::Seal { tenant: tenant.clone(), customer: from.clone(), into, merge: MergeId(99) };
-    inner.leader_client.call(inner.router.shard(&tenant, &from), &seal, soon()).await.unwrap();
+    let of = Pair { tenant: &tenant, source: &from, target: &into, merge: MergeId(99) };
+    inner.merging().seal(of, soon()).await.unwrap();
     let begun = Instant::now();
     while shown(&cluster, 1, source).await != Ok(2) {
         assert!(begun.elapsed() < Duration::from_secs(10), "it is opened again");

@@ -1,5 +1,7 @@
 //! Derives the inputs to metrics from events and the catalogue. The leader plans them; `apply` counts them.
 
+use bincode::{Decode, Encode};
+
 use crate::calendar::Calendar;
 use crate::catalog::caps::effective_window;
 use crate::catalog::outcomes::IMPRESSION;
@@ -25,7 +27,7 @@ use crate::value::{Members, Value};
 pub const NUMBER_MAX: f64 = 1e12;
 
 /// An event as the channel reports it, names resolved to keys.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct EventRequest {
     /// The tenant.
     pub tenant: TenantId,

@@ -10,7 +10,7 @@ use proffer_engine::profile::command::{Leader, Position};
 
 use super::MetaLeader;
 use crate::catalogue::command::MetaOutcome;
-use crate::inbox::shard_request::{Notice, ShardRequest, TrafficClass};
+use crate::inbox::shard_request::{Notice, ShardRequest};
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 use crate::types::limits::ESCROW_MESSAGES_MAX;
@@ -33,8 +33,7 @@ impl MetaLeader {
                     Some(_) | None => Vec::new(),
                 };
                 let notice = Notice { generation, messages: messages.to_vec(), booked };
-                // The cluster's own is never refused.
-                let _ = inbox.send(TrafficClass::Own, ShardRequest::Notice(notice));
+                inbox.post(ShardRequest::Notice(notice));
             }
         }
     }

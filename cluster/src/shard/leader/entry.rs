@@ -1,193 +1,99 @@
-//! Commands: applied speculatively, collected into entries, proposed one entry at a time, and begun again where the log did not take them.
+//! The way of a command. It is applied to the overlay, packed into an entry and proposed. If the log does not take it, its call begins again.
 
-use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use proffer_engine::codec;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::apply::Outcome;
+use proffer_engine::profile::apply::{Outcome, Refusal, Took};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::overlay::Sequence;
 use proffer_engine::profile::usage::Allowance;
-use tokio::time::{Duration, Instant};
 
-use super::ShardLeader;
+use super::{Effect, ShardLeader, op_of};
 use crate::catalogue::view::TenantView;
-use crate::inbox::shard_request::ShardRequest;
+use crate::inbox::pending::{CallStage, Pending, Served};
+use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::ports::propose::{Proposed, Reason};
-use crate::shard::work::{Answer, Origin, PendingCommand, Work};
+use crate::requests::Responded;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{
-    ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, OWN_RETRY_MS, PROPOSE_TRIES,
+    ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, PROPOSE_TRIES, RETRY_AFTER_BUSY_MS,
     RETRY_AFTER_START_MS,
 };
+use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
 
+/// A command on its way into the log.
+pub(super) struct Proposal {
+    pub(super) command: Command,
+    /// The call, unless it was answered while the command was in flight.
+    pub(super) pending: Option<Box<Pending>>,
+    sequence: Sequence,
+    /// The command's outcome on the overlay.
+    expected: Outcome,
+    bytes: usize,
+    /// The command must be in the same entry as the next one.
+    joined: bool,
+}
+
+impl Proposal {
+    /// Returns the call, ready to begin again.
+    fn into_call(self) -> Option<Box<Pending>> {
+        self.pending.map(|pending| rewind(pending, &self.command))
+    }
+}
+
+/// Makes a call ready to begin again. A write gets its operation back from the command.
+fn rewind(mut pending: Box<Pending>, command: &Command) -> Box<Pending> {
+    if let ShardRequest::Write { ops, .. } = &mut pending.request {
+        ops.push(op_of(command).clone());
+    }
+    pending.stage = CallStage::Ready;
+    pending
+}
+
 impl ShardLeader {
-    /// The next entry to propose, if none is under way.
-    pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
-        let leader = self.leader?;
-        if !self.in_flight.is_empty() || self.queued.is_empty() {
-            return None;
-        }
-        let mut bytes = 0;
-        let mut joined = false;
-        while let Some(pending_command) = self.queued.front() {
-            let partner = self.queued.get(1).filter(|_| pending_command.joined).map_or(0, |partner| partner.bytes);
-            let fits =
-                bytes + pending_command.bytes + partner <= ENTRY_BYTES_MAX && self.in_flight.len() < ENTRY_COMMANDS_MAX;
-            if !fits && !joined && !self.in_flight.is_empty() {
-                break;
-            }
-            (bytes, joined) = (bytes + pending_command.bytes, pending_command.joined);
-            self.in_flight.extend(self.queued.pop_front());
-        }
-        self.queued_bytes -= bytes;
-        if is(InjectedFault::AcknowledgedBeforeCommit) {
-            self.answer_in_flight();
-        }
-        Some((self.in_flight.iter().map(|pending_command| Arc::clone(&pending_command.command)).collect(), leader))
-    }
-
-    /// Answers everybody whose entry is under way with the speculative outcome.
-    pub(super) fn answer_in_flight(&mut self) {
-        let take = |pending_command: &mut PendingCommand| {
-            (std::mem::replace(&mut pending_command.origin, Origin::Doubted), pending_command.expected.clone())
-        };
-        for (origin, expected) in self.in_flight.iter_mut().map(take).collect::<Vec<_>>() {
-            self.answer_applied_command(origin, expected);
-        }
-    }
-
-    /// The log takes nothing: what was formed is refused, rather than kept waiting behind an entry that does not end.
-    pub(crate) fn refuse_queued(&mut self, reason: &str) {
-        let formed = std::mem::take(&mut self.queued);
-        if formed.is_empty() {
-            return;
-        }
-        self.not_applied(formed, reason);
-    }
-
-    /// The log wrote nothing of these commands and never will.
-    pub(super) fn not_applied(&mut self, pending_commands: impl IntoIterator<Item = PendingCommand>, reason: &str) {
-        let error = Error::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_START_MS };
-        for pending_command in pending_commands {
-            self.fail(pending_command.origin, &error);
-        }
-        self.start_over();
-    }
-
-    /// Handles the result of proposing the in-flight entry.
-    pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) {
-        let pending_commands = std::mem::take(&mut self.in_flight);
-        match proposed {
-            Proposed::Applied(committed) => {
-                let as_speculated = pending_commands
-                    .iter()
-                    .zip(&committed.results)
-                    .all(|(pending_command, result)| pending_command.expected == *result);
-                let through = pending_commands.last().map(|pending_command| pending_command.sequence);
-                for (pending_command, outcome) in pending_commands.into_iter().zip(committed.results) {
-                    self.answer_applied_command(pending_command.origin, outcome);
-                }
-                match through {
-                    Some(through) if as_speculated => {
-                        self.overlay.commit(through);
-                        self.release(through);
-                    }
-                    Some(_) | None => self.start_over(),
-                }
-            }
-            // What was queued on top of these commands is begun again after them.
-            Proposed::Refused(Reason::NotLeader(leader)) => {
-                self.back_off();
-                self.follow(leader);
-                self.start_over();
-                self.retry(pending_commands);
-                self.hand_back_unless_led();
-            }
-            Proposed::NotApplied(reason) => {
-                tracing::warn!(shard = self.context.shard.0, %reason, "an entry was not applied");
-                self.not_applied(pending_commands, &reason);
-            }
-            Proposed::Unknown => {
-                let mut again = Vec::new();
-                for mut pending_command in pending_commands {
-                    if pending_command.origin.may_be_repeated() {
-                        pending_command.origin.doubt();
-                        again.push(pending_command);
-                    } else {
-                        self.fail(pending_command.origin, &Error::Unknown);
-                    }
-                }
-                self.start_over();
-                self.retry(again);
-                self.hand_back_unless_led();
-            }
-        }
-    }
-
-    pub(in crate::shard) fn write(&mut self, op: ShardOp, origin: Origin, leader: Leader) {
-        let command = self.command(op, self.context.views.load().revision, leader);
-        match self.apply_speculatively(&command, leader) {
-            Ok((_, Outcome::Refused(refusal))) => self.reconsider(origin, &command, refusal),
-            Ok((sequence, outcome)) => self.enqueue(sequence, command, outcome, origin),
-            Err(error) => self.fail(origin, &error),
-        }
-    }
-
-    /// Drops old data that a call about the profile `id` comes across.
-    pub(in crate::shard) fn trim(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
-        self.trim_history(id, view, leader);
-        self.trim_evidence(view, leader);
-    }
-
-    /// Drops history that the tenant keeps no longer. It waits until an eighth is due, so few calls pay for it.
-    fn trim_history(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
-        let (look, age_ms) = (self.overlay.view(&self.state), view.catalog.quotas().history_ms());
-        let start = look.profile(&id).and_then(|profile| profile.history_start());
-        if start.is_some_and(|start| self.now().since_ms(start) > age_ms + age_ms / 8) {
-            self.write(ShardOp::TrimHistory { tenant: id.tenant, customer: id.customer, age_ms }, Origin::Own, leader);
-        }
-    }
-
-    /// Drops the evidence of deleted offers and categories, once there is much of it.
-    fn trim_evidence(&mut self, view: &TenantView, leader: Leader) {
-        if self.evidence_trimmed.is_none_or(|at| at.elapsed() >= EVIDENCE_TRIM_PAUSE)
-            && let Some(deleted) =
-                self.state.evidence(&view.tenant).and_then(|evidence| evidence.surplus(&view.catalog))
-        {
-            self.evidence_trimmed = Some(Instant::now());
-            let op = ShardOp::ForgetEvidence { tenant: view.tenant.clone(), deleted: Box::new(deleted) };
-            self.write(op, Origin::Own, leader);
-        }
-    }
-
-    pub(in crate::shard) fn command(&self, op: ShardOp, revision: Revision, leader: Leader) -> Command {
-        let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
-        Arc::new(ShardCommand::V1(ShardCommandV1 { now: self.now(), leader, revision, op }))
-    }
-
-    /// Runs the command on what is pending, as `apply` will. One that panics must never enter the log.
-    pub(in crate::shard) fn apply_speculatively(
+    /// Applies a call's operation to the overlay and queues it. With `joins`, it goes into the same entry as the command before it.
+    pub(super) fn propose(
         &mut self,
-        command: &Command,
+        mut pending: Box<Pending>,
+        op: ShardOp,
+        revision: Revision,
+        joins: bool,
         leader: Leader,
-    ) -> Result<(Sequence, Outcome), Error> {
-        let position = Position { leader, index: self.applied.index };
-        let (ShardCommand::V1(ShardCommandV1 { op, .. }), in_force) = (&**command, self.context.views.load());
-        let allowance = op.growth().and_then(|(tenant, priority)| {
+    ) {
+        let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
+        let command = Arc::new(ShardCommand::V1(ShardCommandV1 { now: self.log_time(), leader, revision, op }));
+        match self.apply_speculatively(&command, leader) {
+            Err(error) => self.answer(pending, Err(error)),
+            Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
+            Ok((sequence, expected)) => {
+                if let Some(last) = self.queued.back_mut() {
+                    last.joined = joins;
+                }
+                pending.time(Stage::Commit);
+                let (pending, bytes) = (Some(pending), codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES);
+                self.queued_bytes += bytes;
+                self.queued.push_back(Proposal { command, pending, sequence, expected, bytes, joined: false });
+            }
+        }
+    }
+
+    /// Proposes an operation that no caller waits for.
+    pub(in crate::shard) fn propose_own(&mut self, op: ShardOp, leader: Leader) {
+        self.propose(Pending::of_leader(), op, self.context.views.revision(), false, leader);
+    }
+
+    /// Runs the command on the overlay, as `apply` will. A command that panics must never enter the log.
+    fn apply_speculatively(&mut self, command: &Command, leader: Leader) -> Result<(Sequence, Outcome), Error> {
+        let (position, in_force) = (Position { leader, index: self.applied.index }, self.context.views.load());
+        let allowance = op_of(command).growth().and_then(|(tenant, priority)| {
             let quotas = in_force.tenants.get(tenant)?.catalog.quotas();
-            Some(Allowance {
-                tenant,
-                priority,
-                quotas,
-                shards: self.context.shards,
-                is_memory_low: self.context.memory.is_low(),
-            })
+            let (shards, is_memory_low) = (self.context.shards, self.context.memory.is_low());
+            Some(Allowance { tenant, priority, quotas, shards, is_memory_low })
         });
         let ran =
             catch_unwind(AssertUnwindSafe(|| self.overlay.apply_within(&self.state, position, command, allowance)));
@@ -199,161 +105,223 @@ impl ShardLeader {
         })
     }
 
-    pub(in crate::shard) fn enqueue(
-        &mut self,
-        sequence: Sequence,
-        command: Command,
-        expected: Outcome,
-        origin: Origin,
-    ) {
-        let bytes = codec::encode(&*command).len() + ENTRY_OVERHEAD_BYTES;
-        self.queued_bytes += bytes;
-        self.queued.push_back(PendingCommand { sequence, command, bytes, expected, origin, joined: false });
-    }
-
-    /// Puts the next queued command into the same entry as the last queued one.
-    pub(in crate::shard) fn join_last(&mut self) {
-        if let Some(last) = self.queued.back_mut() {
-            last.joined = true;
+    /// Drops old data that a call about the profile `id` comes across.
+    pub(in crate::shard) fn trim(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
+        // History is dropped once an eighth of it is due, so that few calls pay for it.
+        let (reader, age_ms) = (self.overlay.view(&self.state), view.catalog.quotas().history_ms());
+        let start = reader.profile(&id).and_then(|profile| profile.history_start());
+        if start.is_some_and(|start| self.log_time().since_ms(start) > age_ms + age_ms / 8) {
+            self.propose_own(ShardOp::TrimHistory { tenant: id.tenant, customer: id.customer, age_ms }, leader);
+        }
+        // The evidence of deleted offers and categories is dropped once there is much of it.
+        if self.evidence_trimmed.is_none_or(|at| self.now.instant - at >= EVIDENCE_TRIM_PAUSE)
+            && let Some(deleted) =
+                self.state.evidence(&view.tenant).and_then(|evidence| evidence.surplus(&view.catalog))
+        {
+            self.evidence_trimmed = Some(self.now.instant);
+            let op = ShardOp::ForgetEvidence { tenant: view.tenant.clone(), deleted: Box::new(deleted) };
+            self.propose_own(op, leader);
         }
     }
 
-    /// Drops everything pending. What is in the log's hands stays there; what was only formed, and answers that read it, are
-    /// begun again.
+    /// Returns the next entry to propose, if none is in flight.
+    pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
+        let leader = self.leader?;
+        if !self.in_flight.is_empty() || self.queued.is_empty() {
+            return None;
+        }
+        let (mut bytes, mut joined) = (0, false);
+        while let Some(next) = self.queued.front() {
+            let partner = self.queued.get(1).filter(|_| next.joined).map_or(0, |partner| partner.bytes);
+            let fits = bytes + next.bytes + partner <= ENTRY_BYTES_MAX && self.in_flight.len() < ENTRY_COMMANDS_MAX;
+            if !fits && !joined && !self.in_flight.is_empty() {
+                break;
+            }
+            (bytes, joined) = (bytes + next.bytes, next.joined);
+            self.in_flight.extend(self.queued.pop_front());
+        }
+        self.queued_bytes -= bytes;
+        if is(InjectedFault::AcknowledgedBeforeCommit) {
+            for index in 0..self.in_flight.len() {
+                let Proposal { command, pending, expected, .. } = &mut self.in_flight[index];
+                let (pending, command, expected) = (pending.take(), Arc::clone(command), expected.clone());
+                self.finish(pending, &command, expected);
+            }
+        }
+        Some((self.in_flight.iter().map(|proposal| Arc::clone(&proposal.command)).collect(), leader))
+    }
+
+    /// Handles the log's result for the entry in flight.
+    pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) {
+        let entry = std::mem::take(&mut self.in_flight);
+        match proposed {
+            Proposed::Applied(committed) => {
+                let as_expected = entry.iter().map(|proposal| &proposal.expected).eq(&committed.results);
+                let through = entry.last().map(|proposal| proposal.sequence).filter(|_| as_expected);
+                for (proposal, outcome) in entry.into_iter().zip(committed.results) {
+                    self.finish(proposal.pending, &proposal.command, outcome);
+                }
+                match through {
+                    Some(through) => {
+                        self.overlay.commit(through);
+                        self.release(through);
+                    }
+                    None => self.start_over(),
+                }
+            }
+            Proposed::Refused(Reason::NotLeader(leader)) => {
+                self.back_off();
+                self.follow(leader);
+                self.retry_entry(entry);
+            }
+            Proposed::NotApplied(reason) => {
+                tracing::warn!(shard = self.context.shard.0, %reason, "an entry was not applied");
+                self.fail_all(entry, &reason);
+            }
+            Proposed::Unknown => {
+                let mut entry = entry;
+                for Proposal { pending, .. } in &mut entry {
+                    if let Some(pending) = pending.take_if(|pending| !pending.request.is_idempotent()) {
+                        self.answer(pending, Err(Error::Unknown));
+                    }
+                    pending.iter_mut().for_each(|pending| pending.attempts.in_doubt = true);
+                }
+                self.retry_entry(entry);
+            }
+        }
+        self.refuse_unless_leading();
+    }
+
+    /// Fails the queued calls, so that they do not wait behind an entry that the log cannot write.
+    pub(crate) fn refuse_queued(&mut self, reason: &str) {
+        if !self.queued.is_empty() {
+            let queued = std::mem::take(&mut self.queued);
+            self.fail_all(queued, reason);
+        }
+    }
+
+    /// Fails the calls of commands that the log has not written and never will.
+    fn fail_all(&mut self, proposals: impl IntoIterator<Item = Proposal>, reason: &str) {
+        for pending in proposals.into_iter().filter_map(|proposal| proposal.pending) {
+            self.answer(pending, Err(unavailable(reason)));
+        }
+        self.start_over();
+    }
+
+    /// Ends a call whose command has been applied.
+    fn finish(&mut self, pending: Option<Box<Pending>>, command: &Command, outcome: Outcome) {
+        let Some(mut pending) = pending else { return };
+        let result = match (&pending.request, std::mem::take(&mut pending.stage), outcome) {
+            (ShardRequest::Write { .. }, _, Outcome::Refused(refusal)) => {
+                if !pending.has_caller() {
+                    tracing::warn!(shard = self.context.shard.0, %refusal, "the cluster's own command was refused");
+                }
+                Err(refused(&refusal))
+            }
+            (ShardRequest::Write { .. }, ..) => Ok(Served::Answer(ShardAnswer::Applied(1))),
+            (.., Outcome::Refused(refusal)) => return self.reconsider(rewind(pending, command), refusal),
+            // Another call with the same key came first. From the start, this one is a retry.
+            (.., Outcome::Took(Took { first_answer: Some(_), .. })) => return self.ready.push_back(pending),
+            (_, CallStage::Proposed(Some(mut draft)), outcome) => {
+                if let Outcome::Took(Took { decision, at, .. }) = outcome {
+                    (draft.decided.id, draft.decided.at) = (decision, at);
+                }
+                Ok(Served::Decision(draft))
+            }
+            (.., Outcome::Responded(responded)) => Ok(Served::Answer(ShardAnswer::Recorded(Responded {
+                recorded: true,
+                duplicate: responded.duplicate,
+                late: responded.late,
+                repeat: responded.repeat,
+                over_cap: responded.over_cap,
+            }))),
+            (.., Outcome::Took(_) | Outcome::Released { .. } | Outcome::Done) => Err(Error::Unknown),
+        };
+        self.answer(pending, result);
+    }
+
+    /// Handles a call whose command `apply` has refused, on the overlay or from the log.
+    fn reconsider(&mut self, mut pending: Box<Pending>, refusal: Refusal) {
+        if let (ShardRequest::Decide(_), Refusal::CapRefused { offers, caps }) = (&pending.request, &refusal) {
+            self.effects.push(Effect::Contended { is_for_cap: !caps.is_empty() });
+            pending.attempts.masked.extend(offers);
+            pending.attempts.contended = pending.attempts.contended.saturating_add(1);
+            self.ready.push_front(pending);
+        } else if let Refusal::Fenced { need } = refusal
+            && need > self.context.views.revision()
+        {
+            self.wait(pending, CallStage::AwaitsCatalogue(need));
+        } else if matches!(refusal, Refusal::Fenced { .. } | Refusal::WrongLeader | Refusal::DecisionRepeated) {
+            self.retry(pending);
+        } else if self.overlay.is_empty() {
+            self.answer(pending, Err(refused(&refusal)));
+        } else {
+            self.wait(pending, CallStage::AwaitsCommit(self.overlay.last(), Some(Err(refused(&refusal)))));
+        }
+    }
+
+    /// Begins a call again before all others, unless it has had its attempts.
+    fn retry(&mut self, mut pending: Box<Pending>) {
+        pending.attempts.proposed += 1;
+        if pending.attempts.proposed > PROPOSE_TRIES {
+            self.answer(pending, Err(unavailable("the shard's leader keeps changing")));
+        } else {
+            self.ready.push_front(pending);
+        }
+    }
+
+    /// Retries the calls of an entry that the log did not take. They go before the calls that were queued on top of them.
+    fn retry_entry(&mut self, entry: Vec<Proposal>) {
+        self.start_over();
+        for proposal in entry.into_iter().rev() {
+            let is_tick = matches!(op_of(&proposal.command), ShardOp::Tick | ShardOp::Lapse(_));
+            match proposal.into_call() {
+                // A tick falls due again by itself.
+                Some(pending) if is_tick && !pending.has_caller() => self.tick_pending = false,
+                Some(pending) => self.retry(pending),
+                None => {}
+            }
+        }
+    }
+
+    /// Rebuilds the overlay from the entry in flight. Queued calls begin again, and so do calls that have read the overlay.
     pub(super) fn start_over(&mut self) {
         self.overlay.clear();
-        // The names that only the overlay knew are taken back: their numbers will mean others.
-        self.frames.forget_names();
+        // Names that only the overlay knew lose their numbers.
+        self.caches.forget_names();
         self.queued_bytes = 0;
-        let mut again: VecDeque<Work> = VecDeque::new();
-        for pending_command in std::mem::take(&mut self.queued) {
-            again.extend(pending_command.origin.into_work(&pending_command.command));
-        }
-        for waiter in std::mem::take(&mut self.waiting) {
-            again.push_back(match waiter.answer {
-                Answer::Decide(request, _) => Work::ShardRequest(ShardRequest::Decide(request)),
-                Answer::Read(read) => Work::ShardRequest(ShardRequest::Read(read)),
-                Answer::Refused(work, _) => work,
-            });
-        }
-        again.append(&mut self.redo);
-        self.redo = again;
-        // What is in flight may still be applied: go on from there.
+        let readers = self.waiting.extract_if(.., |pending| matches!(pending.stage, CallStage::AwaitsCommit(..)));
+        let again = self.queued.drain(..).filter_map(Proposal::into_call).chain(readers);
+        self.ready = again.chain(self.ready.drain(..)).collect();
         let Some(leader) = self.leader else { return };
-        for pending_command in &mut self.in_flight {
-            let position = Position { leader, index: self.applied.index };
-            let overlay = &mut self.overlay;
-            let state = &self.state;
-            if let Ok((sequence, outcome)) =
-                catch_unwind(AssertUnwindSafe(|| overlay.apply(state, position, &pending_command.command)))
-            {
-                pending_command.sequence = sequence;
-                pending_command.expected = outcome;
+        let position = Position { leader, index: self.applied.index };
+        for proposal in &mut self.in_flight {
+            let ran = catch_unwind(AssertUnwindSafe(|| self.overlay.apply(&self.state, position, &proposal.command)));
+            if let Ok(ran) = ran {
+                (proposal.sequence, proposal.expected) = ran;
             }
         }
     }
+}
 
-    /// Begins commands again that the log did not take.
-    pub(super) fn retry(&mut self, pending_commands: Vec<PendingCommand>) {
-        let mut again = VecDeque::new();
-        for mut pending_command in pending_commands {
-            let ShardCommand::V1(ShardCommandV1 { op, .. }) = &*pending_command.command;
-            let tries = pending_command.origin.count_try();
-            if matches!(op, ShardOp::Tick | ShardOp::Lapse(_)) {
-                // It falls due again.
-                self.tick_pending = false;
-            } else if tries > PROPOSE_TRIES {
-                let reason = "the shard's leader keeps changing".to_owned();
-                self.fail(pending_command.origin, &Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
-            } else {
-                again.extend(pending_command.origin.into_work(&pending_command.command));
-            }
+fn unavailable(reason: &str) -> Error {
+    Error::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_START_MS }
+}
+
+/// Returns the caller's error for a refusal that deciding again cannot fix.
+pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
+    match refusal {
+        Refusal::IdempotencyConflict => Error::KeyReused,
+        Refusal::KeyTableFull => Error::KeysFull,
+        Refusal::WrongLeader | Refusal::Fenced { .. } | Refusal::CapRefused { .. } | Refusal::DecisionRepeated => {
+            Error::Unavailable { reason: refusal.to_string(), retry_after_ms: RETRY_AFTER_BUSY_MS }
         }
-        again.append(&mut self.redo);
-        self.redo = again;
-    }
-
-    /// Answers the caller that waits for an applied command.
-    pub(super) fn answer_applied_command(&mut self, origin: Origin, outcome: Outcome) {
-        match (origin, outcome) {
-            (Origin::Decide(request, draft), outcome) => self.answer_applied_decision(request, draft, outcome),
-            (Origin::Respond(request), outcome) => self.answer_applied_outcome(request, outcome),
-            (Origin::Write(tally), Outcome::Refused(refusal)) => {
-                tally.refused(crate::shard::deciding::refused(&refusal))
-            }
-            (Origin::Write(tally), _) => tally.applied(),
-            (Origin::Own, Outcome::Refused(refusal)) => {
-                tracing::warn!(shard = self.context.shard.0, %refusal, "the cluster's own command was refused");
-                self.own_failed();
-            }
-            (Origin::Doubted, _) => {}
-            (Origin::Own, _) => {
-                self.tick_pending = false;
-                if self.escrow_client.is_settled() {
-                    self.unpark(|_| true);
-                }
-            }
-        }
-    }
-
-    /// Handles the failure of an internal command. The command is retried after a delay: an immediate retry would hit the same obstacle (a full disk)
-    /// again, forever.
-    pub(super) fn own_failed(&mut self) {
-        self.tick_pending = false;
-        self.back_off();
-    }
-
-    pub(super) fn back_off(&mut self) {
-        self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
-    }
-
-    /// `apply` refused a command, speculatively or from the log.
-    pub(in crate::shard) fn reconsider(
-        &mut self,
-        origin: Origin,
-        command: &Command,
-        refusal: proffer_engine::profile::apply::Refusal,
-    ) {
-        use proffer_engine::profile::apply::Refusal;
-        let origin = match (origin, &refusal) {
-            (Origin::Decide(mut request, _), Refusal::CapRefused { offers, caps }) => {
-                self.context.inbox.meter.note_outrun(!caps.is_empty());
-                request.masked.extend(offers);
-                request.contended = request.contended.saturating_add(1);
-                self.redo.push_front(Work::ShardRequest(ShardRequest::Decide(request)));
-                return;
-            }
-            (origin, _) => origin,
-        };
-        match refusal {
-            Refusal::Fenced { need } if need > self.context.views.revision() => {
-                self.behind.extend(origin.into_work(command).map(|work| (need, work)));
-            }
-            Refusal::Fenced { .. } | Refusal::WrongLeader | Refusal::DecisionRepeated => {
-                let mut origin = origin;
-                if origin.count_try() > PROPOSE_TRIES {
-                    let reason = "the shard's leader keeps changing".to_owned();
-                    self.fail(origin, &Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS });
-                } else if let Some(work) = origin.into_work(command) {
-                    self.redo.push_front(work);
-                }
-            }
-            Refusal::CapRefused { .. }
-            | Refusal::IdempotencyConflict
-            | Refusal::KeyTableFull
-            | Refusal::QuotaExceeded(_)
-            | Refusal::MemoryLow
-            | Refusal::ProfileTooLarge
-            | Refusal::Malformed(_)
-            | Refusal::Moving
-            | Refusal::Moved { .. }
-            | Refusal::Unmergeable(_) => {
-                let error = crate::shard::deciding::refused(&refusal);
-                let until = (!self.overlay.is_empty()).then(|| self.overlay.last());
-                if let Some(work) = origin.into_work(command) {
-                    self.refuse_when(until, work, error);
-                }
-            }
-        }
+        Refusal::QuotaExceeded(table) => Error::QuotaExceeded(*table),
+        Refusal::MemoryLow => unavailable(&refusal.to_string()),
+        Refusal::ProfileTooLarge | Refusal::Malformed(_) => Error::Invalid(refusal.to_string()),
+        // A move is over in a moment. A caller that waits for a leader also waits for this.
+        Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
+        Refusal::Moved { into } => Error::Moved { into: into.clone() },
+        Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),
     }
 }

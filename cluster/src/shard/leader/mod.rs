@@ -1,8 +1,13 @@
-//! The leader's loop: decide on committed state with everything pending over it, propose what is taken,
-//! answer what has committed.
+//! The leader of a shard. It decides on the committed state and the overlay, proposes commands, and answers once they have committed.
 //!
-//! Knows neither actors nor logs: it is handed asks, entries and what became of proposals, and says what to propose next. It
-//! awaits nothing.
+//! The leader awaits nothing and sends nothing. Its actor gives it the time, seeds, calls and the log's results.
+//! The actor then collects [`ShardLeader::effects`], [`ShardLeader::next_entry`] and [`ShardLeader::next_timer`].
+//!
+//! ```text
+//! inbox, ready ──▶ begin ──┬─▶ queued ──▶ in flight ──┬─▶ answer
+//!          ▲               └─▶ waiting ───────────────┤
+//!          └──────────────────── again ───────────────┘
+//! ```
 
 mod entry;
 mod waiting;
@@ -10,9 +15,9 @@ mod waiting;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
-use proffer_engine::level::Level;
-use proffer_engine::profile::access::StateReader;
+use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::apply::{Outcome, apply};
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::overlay::Overlay;
@@ -20,347 +25,353 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::{Duration, Instant};
 
+use self::entry::Proposal;
+pub(super) use self::entry::refused;
 use crate::catalogue::view::Views;
-use crate::inbox::background::Background;
-use crate::inbox::meta::MetaInbox;
-use crate::inbox::shard::ShardInbox;
-use crate::inbox::shard_request::{DecideRequest, ShardRequest, WriteRequest};
-use crate::learning::{Learning, Posting};
-use crate::ports::clock::Clock;
-use crate::ports::entropy::Entropy;
-use crate::shard::deciding::Frames;
+use crate::inbox::dry_run::Draft;
+use crate::inbox::pending::{CallStage, Pending, Served};
+use crate::inbox::shard::not_led;
+use crate::inbox::shard_request::{Notice, ShardAnswer, ShardRequest};
+use crate::learning::Learning;
 use crate::shard::escrow_client::EscrowClient;
-use crate::shard::tally::Tally;
-use crate::shard::work::{Origin, PendingCommand, Waiter, Work};
-use crate::types::config::Reads;
+use crate::shard::plan::{Caches, PlanJob};
+use crate::shard::reading::look_up;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{BATCH_REQUESTS_MAX, BEHIND_MS, QUEUED_BYTES_MAX, TICK_DUE_MAX, WAITERS_SWEEP_MS};
+use crate::types::limits::{QUEUED_BYTES_MAX, TICK_DUE_MAX};
 use crate::types::memory::Memory;
+use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
 use crate::types::timing::Timing;
 
-/// The dependencies that a leader gets from its node.
+/// The parts of its node that a leader reads.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shard: ShardId,
     /// The number of shards in the cluster.
     pub(crate) shards: u16,
     pub(crate) memory: Arc<Memory>,
-    pub(crate) background: Arc<Background>,
-    pub(crate) inbox: Arc<ShardInbox>,
     pub(crate) views: Arc<Views>,
     pub(crate) learning: Arc<Learning>,
-    pub(crate) meta: Arc<MetaInbox>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) entropy: Arc<dyn Entropy>,
-    /// The mechanism that keeps reads linearizable.
-    pub(crate) reads: Reads,
     /// The timeouts for which replicas wait for a leader.
     pub(crate) timing: Timing,
-    /// The highest feature level that this node can.
-    pub(crate) can: Level,
+}
+
+/// One reading of both clocks.
+#[derive(Clone, Copy)]
+pub(crate) struct Now {
+    pub(crate) instant: Instant,
+    /// Cluster time.
+    pub(crate) wall: Timestamp,
+}
+
+/// An action that the leader leaves to its actor.
+pub(crate) enum Effect {
+    /// Answer a call.
+    Answer(Box<Pending>, Result<Served, Error>),
+    /// Send the shard's totals to the ledger.
+    Report { generation: u64, reports: Vec<EscrowReport> },
+    /// Plan a long decision on a background thread, then queue its call again.
+    Offload(Box<Pending>, Box<PlanJob>),
+    /// Count a decision that lost a unit to another: of a cap, or else of a policy.
+    Contended { is_for_cap: bool },
+}
+
+/// The next step of a call that has been begun.
+pub(super) enum Step {
+    Answer(Served),
+    Wait(CallStage),
+    Offload(Box<PlanJob>),
+    /// Propose the operation that records an event under this revision of the catalogue.
+    Record(ShardOp, Revision),
+    /// Propose the operation that takes the units of a decision.
+    Take {
+        op: ShardOp,
+        revision: Revision,
+        id: ProfileId,
+        draft: Box<Draft>,
+        supersedes: bool,
+    },
 }
 
 /// One shard's state machine and its leader.
 pub(crate) struct ShardLeader {
     pub(super) context: Context,
+    pub(super) now: Now,
     pub(super) state: ShardState,
     applied: Position,
-    /// Time when the state next has time-driven work.
+    /// The time when the state next has time-driven work.
     due: Option<Timestamp>,
     pub(super) overlay: Overlay,
+    /// This replica and its term, while it leads.
     leader: Option<Leader>,
-    /// Time when it lost leadership, if it did.
+    /// The time when it lost leadership, if it did.
     lost_at: Option<Instant>,
-    /// Proposed and not answered, in order: at most one entry.
-    in_flight: Vec<PendingCommand>,
-    /// The next entry.
-    queued: VecDeque<PendingCommand>,
+    /// The calls to begin before any from the inbox.
+    ready: VecDeque<Box<Pending>>,
+    /// The calls that wait for units, for a newer catalogue or for the commit of what they have read.
+    #[expect(clippy::vec_box, reason = "a call keeps its box from queue to queue")]
+    waiting: Vec<Box<Pending>>,
+    /// The commands of the next entries.
+    queued: VecDeque<Proposal>,
     queued_bytes: usize,
-    /// Answers that read what is not committed yet, in order.
-    waiting: VecDeque<Waiter>,
-    /// To be done before anything new is.
-    redo: VecDeque<Work>,
-    /// Decisions that wait for units, each until its instant.
-    parked: Vec<(Instant, DecideRequest)>,
-    /// Calls that wait for a newer catalogue.
-    behind: Vec<(Revision, Work)>,
-    pub(super) frames: Frames,
+    /// The commands of the one entry that the log has not answered yet.
+    in_flight: Vec<Proposal>,
+    effects: Vec<Effect>,
+    pub(super) caches: Caches,
     pub(super) escrow_client: EscrowClient,
     tick_pending: bool,
-    /// The log did not take what the cluster itself wanted: it is not asked for a tick again before.
+    /// No tick is proposed before this time, because the log did not take one of the leader's own commands.
     quiet_until: Instant,
-    posting: Posting,
     /// The last time that it proposed to drop evidence.
     evidence_trimmed: Option<Instant>,
 }
 
 impl ShardLeader {
     /// Takes over recovered state whose last entry is `applied`.
-    pub(crate) fn new(context: Context, state: ShardState, applied: Position) -> Self {
-        let escrow_client = EscrowClient::new(context.shard);
-        let mut posting = Posting::default();
-        posting.look(context.shard, &state, &context.learning);
-        context.inbox.note(&state);
+    pub(crate) fn new(context: Context, state: ShardState, applied: Position, now: Now) -> Self {
         ShardLeader {
             context,
+            now,
             due: state.next_due(),
             state,
             applied,
             overlay: Overlay::new(),
             leader: None,
             lost_at: None,
-            in_flight: Vec::new(),
+            ready: VecDeque::new(),
+            waiting: Vec::new(),
             queued: VecDeque::new(),
             queued_bytes: 0,
-            waiting: VecDeque::new(),
-            redo: VecDeque::new(),
-            parked: Vec::new(),
-            behind: Vec::new(),
-            frames: Frames::default(),
-            escrow_client,
+            in_flight: Vec::new(),
+            effects: Vec::new(),
+            caches: Caches::default(),
+            escrow_client: EscrowClient::new(now.instant),
             tick_pending: false,
-            quiet_until: Instant::now(),
-            posting,
+            quiet_until: now.instant,
             evidence_trimmed: None,
         }
     }
 
-    /// The committed state, shared: O(chunks). And the entry it stands at.
-    pub(crate) fn share(&self) -> (ShardState, Position) {
-        (self.state.clone(), self.applied)
+    /// Sets the time for the inputs that follow.
+    pub(crate) fn set_time(&mut self, now: Now) {
+        self.now = now;
     }
 
-    /// Applies a committed entry. Returns the results to the caller that feeds the log.
-    pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<Outcome> {
-        let ours = self.in_flight.len() == commands.len()
-            && self
-                .in_flight
-                .iter()
-                .zip(commands)
-                .all(|(pending_command, command)| Arc::ptr_eq(&pending_command.command, command));
-        let mut outcomes = Vec::with_capacity(commands.len());
-        for command in commands {
-            self.escrow_client.note(&self.state, command);
-            let is_kept = !is(InjectedFault::EscrowPerNode) || self.leader.is_some() || !is_escrow(command);
-            outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
-        }
-        (self.applied, self.due) = (position, self.state.next_due());
-        self.publish_evidence();
-        if !ours {
-            // Somebody else's entry: what was applied speculatively to the state before it need not come true.
-            self.start_over();
-        }
-        if self.leader.is_some() {
-            self.escrow_client.send(&self.state, &self.context.meta);
-            self.redo.extend(self.escrow_client.give_back_again(&self.state).map(Work::Own));
-        }
-        outcomes
+    /// Takes the effects of the inputs so far, in order.
+    pub(crate) fn effects(&mut self) -> impl Iterator<Item = Effect> {
+        self.effects.drain(..)
     }
 
-    /// Takes a state from elsewhere in place of its own, which lacks too much to be fed one entry after the other.
-    pub(crate) fn install(&mut self, state: ShardState, applied: Position) {
-        (self.due, self.state, self.applied) = (state.next_due(), state, applied);
-        self.escrow_client = EscrowClient::new(self.context.shard);
-        self.publish_evidence();
-        self.start_over();
+    /// Returns the committed state.
+    pub(crate) fn state(&self) -> &ShardState {
+        &self.state
     }
 
-    fn publish_evidence(&mut self) {
-        self.posting.look(self.context.shard, &self.state, &self.context.learning);
-        self.context.inbox.note(&self.state);
-    }
-
-    /// Whether this replica leads.
+    /// Returns true if this replica leads.
     pub(crate) fn leads(&self) -> bool {
         self.leader.is_some()
     }
 
-    /// This replica leads, or does not.
+    /// Returns true if no call should be begun until the log answers, or until this replica leads.
+    pub(crate) fn is_held_up(&self) -> bool {
+        self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX
+    }
+
+    /// Returns true if no call is under way.
+    pub(crate) fn is_idle(&self) -> bool {
+        let awaits_commit = self.waiting.iter().any(|pending| matches!(pending.stage, CallStage::AwaitsCommit(..)));
+        self.in_flight.is_empty() && self.queued.is_empty() && self.ready.is_empty() && !awaits_commit
+    }
+
+    /// Returns the calls to begin before any from the inbox.
+    pub(crate) fn ready(&mut self) -> &mut VecDeque<Box<Pending>> {
+        &mut self.ready
+    }
+
+    /// Begins a call, or begins it again. Only a request that [needs a seed](ShardRequest::needs_seed) reads `seed`.
+    pub(crate) fn begin(&mut self, mut pending: Box<Pending>, seed: u64) {
+        let Some(leader) = self.leader else { return self.answer(pending, Err(not_led())) };
+        pending.time(Stage::Decide);
+        if pending.deadline.is_some_and(|deadline| deadline <= self.now.instant) {
+            return self.answer(pending, Err(Error::Expired));
+        }
+        let stage = std::mem::take(&mut pending.stage);
+        let step = match &mut pending.request {
+            ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),
+            ShardRequest::Decide(decide) => self.decide(decide, &pending.attempts, stage, seed, leader),
+            ShardRequest::Record(record) => self.record(record, leader),
+            ShardRequest::Profile { tenant, customer } => self.read_profile(tenant, customer),
+            ShardRequest::Write { ops, .. } => return self.write(std::mem::take(ops), pending, leader),
+            ShardRequest::Notice(notice) => Ok(self.receive(std::mem::take(notice), leader)),
+            ShardRequest::Lookup(tenant, lookup) => look_up(&self.state, tenant, lookup).map(Step::from),
+            ShardRequest::Scan(_) | ShardRequest::State => {
+                Ok(Step::Answer(Served::State(Box::new(self.state.clone()))))
+            }
+        };
+        match step {
+            Err(error) => self.answer(pending, Err(error)),
+            Ok(Step::Answer(served)) => self.answer(pending, Ok(served)),
+            Ok(Step::Wait(stage)) => self.wait(pending, stage),
+            Ok(Step::Offload(job)) => self.effects.push(Effect::Offload(pending, job)),
+            Ok(Step::Record(op, revision)) => self.propose(pending, op, revision, false, leader),
+            Ok(Step::Take { op, revision, id, draft, supersedes }) => {
+                let view = Arc::clone(&draft.decided.view);
+                pending.stage = CallStage::Proposed(Some(draft));
+                // The old units do not go without the new ones being taken.
+                self.propose(pending, op, revision, supersedes, leader);
+                self.trim(id, &view, leader);
+            }
+        }
+    }
+
+    /// Proposes each operation of a write.
+    fn write(&mut self, ops: Vec<ShardOp>, mut pending: Box<Pending>, leader: Leader) {
+        // A write that has begun does not expire.
+        pending.deadline = None;
+        let revision = self.context.views.revision();
+        match <[ShardOp; 1]>::try_from(ops) {
+            Ok([op]) => self.propose(pending, op, revision, false, leader),
+            Err(ops) if ops.is_empty() => self.answer(pending, Ok(Served::Answer(ShardAnswer::Applied(0)))),
+            Err(ops) => {
+                for (part, op) in pending.split(ops.len()).zip(ops) {
+                    self.propose(part, op, revision, false, leader);
+                }
+            }
+        }
+    }
+
+    /// Proposes what is new in a notice from the ledger.
+    fn receive(&mut self, notice: Notice, leader: Leader) -> Step {
+        if notice.generation == self.state.generation() {
+            let news = self.escrow_client.receive(&self.overlay.view(&self.state), notice);
+            if !news.is_empty() {
+                self.propose_own(ShardOp::escrow(self.state.generation(), news), leader);
+            }
+            self.resume_if_settled();
+        }
+        ShardAnswer::Noted.into()
+    }
+
+    /// Applies a committed entry, and returns the outcome of each command.
+    pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<Outcome> {
+        let is_ours =
+            self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
+        let mut outcomes = Vec::with_capacity(commands.len());
+        for command in commands {
+            self.escrow_client.note(&self.state, command);
+            let is_kept = !is(InjectedFault::EscrowPerNode)
+                || self.leads()
+                || !matches!(op_of(command), ShardOp::Escrow(_) | ShardOp::EscrowOf { .. });
+            outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
+        }
+        (self.applied, self.due) = (position, self.state.next_due());
+        if !is_ours {
+            // The overlay was built on the state before this entry.
+            self.start_over();
+        }
+        if self.leads() {
+            self.report_changes();
+            self.give_back();
+        }
+        outcomes
+    }
+
+    /// Replaces the state with a snapshot from another replica.
+    pub(crate) fn install(&mut self, state: ShardState, applied: Position) {
+        (self.due, self.state, self.applied) = (state.next_due(), state, applied);
+        self.escrow_client = EscrowClient::new(self.now.instant);
+        self.start_over();
+    }
+
+    /// Notes that this replica leads in a term, or does not lead.
     pub(crate) fn follow(&mut self, leader: Option<Leader>) {
         if self.leader == leader {
             return;
         }
         self.leader = leader;
-        self.lost_at = leader.is_none().then(Instant::now);
+        self.lost_at = leader.is_none().then_some(self.now.instant);
         self.tick_pending = false;
         self.start_over();
         match leader {
             Some(_) => self.escrow_client.report_all(&self.state),
-            // What it was asked as a leader is another's to answer now: nothing of it was done, or it is in the log.
-            None => self.hand_back_unless_led(),
+            None => self.refuse_unless_leading(),
         }
     }
 
-    /// Does some of what waits. `true`: there is more.
-    pub(crate) fn work(&mut self) -> bool {
-        let Some(leader) = self.leader else { return false };
-        for _ in 0..BATCH_REQUESTS_MAX {
-            if self.queued_bytes >= QUEUED_BYTES_MAX {
-                // The log is slower than the callers: they wait in the inbox, where they are counted.
-                return false;
-            }
-            let Some(work) = self.redo.pop_front().or_else(|| self.context.inbox.next().map(Work::ShardRequest)) else {
-                break;
-            };
-            let begun = Instant::now();
-            let commands = match &work {
-                Work::ShardRequest(request) => request.command_count(),
-                Work::Op(..) | Work::Own(_) => 1,
-            };
-            self.perform_and_charge(work, leader);
-            self.context.inbox.observe(commands, begun.elapsed());
-        }
-        !self.redo.is_empty() || self.context.inbox.waiting() > 0
-    }
-
-    /// The feature level that this replica has applied: it must not go on at one that its release cannot.
-    pub(crate) fn level(&self) -> Level {
-        self.state.level()
-    }
-
-    /// Takes what waits in the inbox in, to be done when it is confirmed that this replica leads: what comes later is not covered by that.
-    /// Whether there is anything.
-    pub(crate) fn stage(&mut self) -> bool {
-        if self.is_held_up() {
-            return false;
-        }
-        while self.redo.len() < BATCH_REQUESTS_MAX
-            && let Some(request) = self.context.inbox.next()
-        {
-            self.redo.push_back(Work::ShardRequest(request));
-        }
-        !self.redo.is_empty()
-    }
-
-    /// Does what was taken in.
-    pub(crate) fn work_staged(&mut self) {
-        for _ in 0..self.redo.len() {
-            let (Some(leader), Some(work)) = (self.leader, self.redo.pop_front()) else { return };
-            self.perform_and_charge(work, leader);
-        }
-    }
-
-    /// Returns the time when time-driven work is next due.
+    /// Returns the time when [`ShardLeader::wake`] next has work.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        if self.leader.is_none() {
-            return self.doubted_at().into_iter().chain(self.posting.due()).min();
+        if !self.leads() {
+            return self.doubted_at();
         }
-        let parked = self.parked.iter().map(|(until, _)| *until).min();
-        let due = self.due.filter(|_| !self.tick_pending).map(|due| {
-            let ms = due.since_ms(self.now()).clamp(0, 60_000);
-            self.quiet_until.max(Instant::now() + Duration::from_millis(ms.unsigned_abs()))
+        let tick = self.due.filter(|_| !self.tick_pending).map(|due| {
+            let ms = due.since_ms(self.log_time()).clamp(0, 60_000);
+            self.quiet_until.max(self.now.instant + Duration::from_millis(ms.unsigned_abs()))
         });
-        let swept = (!self.waiting.is_empty()).then(|| Instant::now() + Duration::from_millis(WAITERS_SWEEP_MS));
-        let asked = self.escrow_client.next_timer().into_iter().chain(self.posting.due());
-        let behind = (!self.behind.is_empty()).then(|| Instant::now() + Duration::from_millis(BEHIND_MS));
-        parked.into_iter().chain(due).chain(asked).chain(behind).chain(swept).min()
+        [tick, self.escrow_client.next_timer(), self.next_review()].into_iter().flatten().min()
     }
 
-    /// Time has passed.
+    /// Does the time-driven work that is due.
     pub(crate) fn wake(&mut self) {
-        if self.posting.due().is_some_and(|due| due <= Instant::now()) {
-            self.publish_evidence();
-        }
-        if self.leader.is_none() {
-            if self.doubted_at().is_some_and(|at| at <= Instant::now()) {
+        let now = self.now.instant;
+        if !self.leads() {
+            if self.doubted_at().is_some_and(|at| at <= now) {
                 self.doubt_in_flight();
             }
             return;
         }
-        let now = Instant::now();
-        self.unpark(|until| until <= now);
-        // Whoever has stopped waiting makes room.
-        self.waiting.retain(|waiter| !waiter.answer.is_abandoned());
-        self.behind.retain(|(_, work)| !work.is_abandoned());
-        if !self.tick_pending && self.quiet_until <= now && self.due.is_some_and(|due| due <= self.now()) {
+        self.review_waiting();
+        if !self.tick_pending && self.quiet_until <= now && self.due.is_some_and(|due| due <= self.log_time()) {
             self.tick_pending = true;
-            // After a downtime much is due at once: the next part when this one is done.
-            let part = self.state.due_in_part(TICK_DUE_MAX, self.now());
-            self.redo.push_back(Work::Own(part.map_or(ShardOp::Tick, ShardOp::Lapse)));
+            // After a downtime much is due at once. It lapses in parts.
+            let part = self.state.due_in_part(TICK_DUE_MAX, self.log_time());
+            self.queue_own(part.map_or(ShardOp::Tick, ShardOp::Lapse));
         }
-        if self.escrow_client.round(&self.state, &self.context.meta, now) {
-            self.redo.extend(self.escrow_client.give_back_again(&self.state).map(Work::Own));
-        }
-        let newest = self.context.views.revision();
-        let ready = |(need, _): &mut (Revision, Work)| *need <= newest;
-        let caught_up: Vec<_> = self.behind.extract_if(.., ready).map(|(_, work)| work).collect();
-        self.redo.extend(caught_up);
-    }
-
-    /// Whether nothing more can be begun until the log answers, or until somebody leads.
-    pub(crate) fn is_held_up(&self) -> bool {
-        self.leader.is_none() || self.queued_bytes >= QUEUED_BYTES_MAX
-    }
-
-    /// Whether nothing is under way.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty()
-            && self.queued.is_empty()
-            && self.redo.is_empty()
-            && self.waiting.is_empty()
-            && self.context.inbox.waiting() == 0
-    }
-
-    /// Returns the number of finished answers that wait for the log.
-    #[cfg(test)]
-    pub(crate) fn waiting(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Cluster time, as log time has it.
-    pub(super) fn now(&self) -> Timestamp {
-        self.context.clock.wall().max(self.overlay.view(&self.state).log_time())
-    }
-
-    /// Does `work`. While tenants share the node, its processor time goes to its tenant's throttle.
-    fn perform_and_charge(&mut self, work: Work, leader: Leader) {
-        if let Work::ShardRequest(request) = &work
-            && self.context.background.activity.is_shared()
-            && let Some(tenant) = request.payer()
-        {
-            let (throttle, begun) = (self.context.background.throttle(tenant), self.context.clock.thread_time());
-            self.perform(work, leader);
-            throttle.charge(self.context.clock.thread_time().saturating_sub(begun));
-        } else {
-            self.perform(work, leader);
+        if let Some(reports) = self.escrow_client.round(&self.state, now) {
+            self.report(reports);
+            self.give_back();
         }
     }
 
-    fn perform(&mut self, work: Work, leader: Leader) {
-        match work {
-            Work::ShardRequest(ShardRequest::Decide(request)) => self.decide(request, leader),
-            Work::ShardRequest(ShardRequest::Respond(request)) => self.respond(request, leader),
-            Work::ShardRequest(ShardRequest::Write(WriteRequest { ops, deadline, reply })) => {
-                if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-                    reply.send(Err(Error::Expired));
-                    return;
-                }
-                let tallies = Tally::of_each(ops.len(), reply);
-                for (op, tally) in ops.into_iter().zip(tallies) {
-                    self.write(op, Origin::Write(tally), leader);
-                }
-            }
-            Work::ShardRequest(ShardRequest::Read(read)) => self.read(read),
-            Work::ShardRequest(ShardRequest::Notice(notice)) if notice.generation != self.state.generation() => {}
-            Work::ShardRequest(ShardRequest::Notice(notice)) => {
-                let told = self.escrow_client.hear(&self.overlay.view(&self.state), notice);
-                if !told.is_empty() {
-                    self.write(ShardOp::escrow(self.state.generation(), told), Origin::Own, leader);
-                }
-                if self.escrow_client.is_settled() {
-                    self.unpark(|_| true);
-                }
-            }
-            Work::Op(op, tally) => self.write(op, Origin::Write(tally), leader),
-            Work::Own(op) => self.write(op, Origin::Own, leader),
+    /// Returns cluster time, but never less than the time of the last command.
+    pub(super) fn log_time(&self) -> Timestamp {
+        self.now.wall.max(self.overlay.view(&self.state).log_time())
+    }
+
+    /// Reports returned and wanted units to the ledger.
+    pub(super) fn report_changes(&mut self) {
+        let reports = self.escrow_client.reports(&self.state);
+        self.report(reports);
+    }
+
+    fn report(&mut self, reports: Vec<EscrowReport>) {
+        if !reports.is_empty() {
+            self.effects.push(Effect::Report { generation: self.state.generation(), reports });
         }
+    }
+
+    /// Gives back the units that became free in recalled accounts.
+    fn give_back(&mut self) {
+        if let Some(op) = self.escrow_client.give_back_again(&self.state) {
+            self.queue_own(op);
+        }
+    }
+
+    /// Queues an operation of the leader's own for the next batch.
+    fn queue_own(&mut self, op: ShardOp) {
+        let mut pending = Pending::of_leader();
+        pending.request = ShardRequest::internal_write(vec![op]);
+        self.ready.push_back(pending);
     }
 }
 
-/// Whether a command is what the ledger said.
-fn is_escrow(command: &Command) -> bool {
+impl From<ShardAnswer> for Step {
+    fn from(answer: ShardAnswer) -> Self {
+        Step::Answer(Served::Answer(answer))
+    }
+}
+
+fn op_of(command: &Command) -> &ShardOp {
     let ShardCommand::V1(ShardCommandV1 { op, .. }) = &**command;
-    matches!(op, ShardOp::Escrow(_) | ShardOp::EscrowOf { .. })
+    op
 }

@@ -1,126 +1,108 @@
-//! Callers that wait for an entry to commit, for units, or for another leader.
+//! The calls that wait: for units, for a newer catalogue, for a commit or for a leader.
 
 use proffer_engine::profile::overlay::Sequence;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
-use super::ShardLeader;
-use crate::inbox::dry_run::Draft;
-use crate::inbox::shard_request::{DecideRequest, ReadRequest, ShardRequest};
-use crate::shard::work::{Answer, Origin, Waiter, Work};
+use super::{Effect, ShardLeader};
+use crate::inbox::pending::{CallStage, Pending, Served};
+use crate::inbox::shard::not_led;
 use crate::types::error::Error;
-use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::limits::{BEHIND_MS, OWN_RETRY_MS, WAITERS_SWEEP_MS};
 use crate::types::metrics::Stage;
 
 impl ShardLeader {
-    /// From when on those whose entry is under way are kept waiting no longer: cut off from the others, this replica may not learn for as
-    /// long as it likes what became of it.
+    /// Ends a call.
+    pub(super) fn answer(&mut self, pending: Box<Pending>, result: Result<Served, Error>) {
+        if pending.has_caller() {
+            return self.effects.push(Effect::Answer(pending, result));
+        }
+        self.tick_pending = false;
+        match result {
+            Ok(_) => self.resume_if_settled(),
+            Err(_) => self.back_off(),
+        }
+    }
+
+    /// Delays the next tick. An immediate retry would hit the same obstacle, such as a full disk, for ever.
+    pub(super) fn back_off(&mut self) {
+        self.quiet_until = self.now.instant + Duration::from_millis(OWN_RETRY_MS);
+    }
+
+    pub(super) fn wait(&mut self, mut pending: Box<Pending>, stage: CallStage) {
+        if matches!(stage, CallStage::AwaitsUnits(_)) {
+            pending.attempts.waited = true;
+            pending.time(Stage::Units);
+        } else {
+            pending.time(Stage::Commit);
+        }
+        pending.stage = stage;
+        self.waiting.push(pending);
+    }
+
+    /// Makes the waiting calls ready whose stage is over.
+    fn resume(&mut self, is_over: impl Fn(&CallStage) -> bool) {
+        self.ready.extend(self.waiting.extract_if(.., |pending| is_over(&pending.stage)));
+    }
+
+    /// Resumes the decisions that wait for units, once the ledger has answered all requests.
+    pub(super) fn resume_if_settled(&mut self) {
+        if self.escrow_client.is_settled() {
+            self.resume(|stage| matches!(stage, CallStage::AwaitsUnits(_)));
+        }
+    }
+
+    /// Returns the time for the next [`ShardLeader::review_waiting`].
+    pub(super) fn next_review(&self) -> Option<Instant> {
+        let [soon, later] = [BEHIND_MS, WAITERS_SWEEP_MS].map(|ms| self.now.instant + Duration::from_millis(ms));
+        let review_at = |stage: &CallStage| match stage {
+            CallStage::AwaitsUnits(until) => *until,
+            CallStage::AwaitsCatalogue(_) => soon,
+            CallStage::Ready | CallStage::Planned(_) | CallStage::AwaitsCommit(..) | CallStage::Proposed(_) => later,
+        };
+        self.waiting.iter().map(|pending| review_at(&pending.stage)).min()
+    }
+
+    /// Resumes the calls whose wait is over, and drops those whose callers have gone.
+    pub(super) fn review_waiting(&mut self) {
+        let (now, revision) = (self.now.instant, self.context.views.revision());
+        self.waiting.retain(|pending| !pending.is_abandoned());
+        self.resume(|stage| matches!(stage, CallStage::AwaitsUnits(until) if *until <= now));
+        self.resume(|stage| matches!(stage, CallStage::AwaitsCatalogue(need) if *need <= revision));
+    }
+
+    /// Answers the calls that have read no command after `through`, which has committed.
+    pub(super) fn release(&mut self, through: Sequence) {
+        let has_committed =
+            |pending: &mut Box<Pending>| matches!(pending.stage, CallStage::AwaitsCommit(read, _) if read <= through);
+        for mut pending in self.waiting.extract_if(.., has_committed).collect::<Vec<_>>() {
+            if let CallStage::AwaitsCommit(_, Some(result)) = std::mem::take(&mut pending.stage) {
+                self.answer(pending, result);
+            } else {
+                self.begin(pending, 0);
+            }
+        }
+    }
+
+    /// Returns the time when the calls in flight stop waiting. A replica that is cut off may never learn the fate of its entry.
     pub(super) fn doubted_at(&self) -> Option<Instant> {
-        let is_awaited = self.in_flight.iter().any(|pending_command| pending_command.origin.is_awaited());
-        let lost_at = self.lost_at.filter(|_| is_awaited);
+        let mut calls = self.in_flight.iter().filter_map(|proposal| proposal.pending.as_ref());
+        let lost_at = self.lost_at.filter(|_| calls.any(|pending| pending.has_caller()));
         lost_at.map(|lost_at| lost_at + self.context.timing.longest_election())
     }
 
-    /// Tells everybody whose entry is under way that it is not known what becomes of it: who may repeat it does so where another leads.
+    /// Fails the calls in flight with an unknown outcome. Their commands may still be applied, and are not begun again here.
     pub(super) fn doubt_in_flight(&mut self) {
-        let awaited = self.in_flight.iter_mut().filter(|pending_command| pending_command.origin.is_awaited());
-        let origins: Vec<Origin> =
-            awaited.map(|pending_command| std::mem::replace(&mut pending_command.origin, Origin::Doubted)).collect();
-        for origin in origins {
-            self.fail(origin, &Error::Unknown);
-        }
+        let calls = self.in_flight.iter_mut().filter_map(|proposal| proposal.pending.take_if(|call| call.has_caller()));
+        self.effects.extend(calls.map(|pending| Effect::Answer(pending, Err(Error::Unknown))));
     }
 
-    /// Tells everybody who waits, but for those whose entry is under way, that this replica does not lead.
-    pub(super) fn hand_back_unless_led(&mut self) {
-        if self.leader.is_some() {
-            return;
-        }
-        for request in self.context.inbox.turn_away() {
-            self.redo.push_back(Work::ShardRequest(request));
-        }
-        let waiting = std::mem::take(&mut self.redo).into_iter();
-        let parked = std::mem::take(&mut self.parked).into_iter();
-        let behind = std::mem::take(&mut self.behind).into_iter();
-        let parked = parked.map(|(_, request)| Work::ShardRequest(ShardRequest::Decide(Box::new(request))));
-        for work in waiting.chain(parked).chain(behind.map(|(_, work)| work)) {
-            self.refuse(work, Error::NotLed { reason: "the customer's shard".to_owned() });
-        }
-    }
-
-    /// Answers now, or when what was read has committed.
-    pub(in crate::shard) fn answer_decision(
-        &mut self,
-        until: Option<Sequence>,
-        mut request: Box<DecideRequest>,
-        draft: Box<Draft>,
-    ) {
-        match until.filter(|_| !is(InjectedFault::AnsweredFromOverlay)) {
-            Some(until) => {
-                request.stage_timer.enter(Stage::Commit, Instant::now());
-                self.waiting.push_back(Waiter { until, answer: Answer::Decide(request, draft) });
+    /// Refuses all calls but those in flight, if this replica does not lead.
+    pub(super) fn refuse_unless_leading(&mut self) {
+        if !self.leads() {
+            self.resume(|_| true);
+            while let Some(pending) = self.ready.pop_front() {
+                self.answer(pending, Err(not_led()));
             }
-            None => request.answer(draft),
-        }
-    }
-
-    /// Refuses now, or when what was read has committed.
-    pub(in crate::shard) fn refuse_when(&mut self, until: Option<Sequence>, work: Work, error: Error) {
-        match until {
-            Some(until) => self.waiting.push_back(Waiter { until, answer: Answer::Refused(work, error) }),
-            None => self.refuse(work, error),
-        }
-    }
-
-    pub(in crate::shard) fn answer_read_later(&mut self, until: Sequence, read: ReadRequest) {
-        self.waiting.push_back(Waiter { until, answer: Answer::Read(read) });
-    }
-
-    pub(in crate::shard) fn begin_again(&mut self, request: ShardRequest) {
-        self.redo.push_back(Work::ShardRequest(request));
-        self.hand_back_unless_led();
-    }
-
-    /// A decision waits for units until `until`.
-    pub(in crate::shard) fn park(&mut self, until: Instant, request: DecideRequest) {
-        self.parked.push((until, request));
-    }
-
-    pub(super) fn unpark(&mut self, which: impl Fn(Instant) -> bool) {
-        let ready: Vec<_> = self.parked.extract_if(.., |(until, _)| which(*until)).collect();
-        for (_, mut request) in ready {
-            request.waited = true;
-            self.redo.push_back(Work::ShardRequest(ShardRequest::Decide(Box::new(request))));
-        }
-    }
-
-    /// Everything up to `through` has committed.
-    pub(super) fn release(&mut self, through: Sequence) {
-        while let Some(waiter) = self.waiting.pop_front_if(|waiter| waiter.until <= through) {
-            match waiter.answer {
-                Answer::Decide(request, draft) => request.answer(draft),
-                Answer::Read(read) => self.read(read),
-                Answer::Refused(work, error) => self.refuse(work, error),
-            }
-        }
-    }
-
-    /// Answers the caller that waits for a command that was not executed.
-    pub(in crate::shard) fn fail(&mut self, origin: Origin, error: &Error) {
-        match origin {
-            Origin::Decide(request, _) => request.reply.send(Err(error.clone())),
-            Origin::Respond(request) => request.reply.send(Err(error.clone())),
-            Origin::Write(tally) => tally.refused(error.clone()),
-            Origin::Own => self.own_failed(),
-            Origin::Doubted => {}
-        }
-    }
-
-    /// Answers the caller that waits for work that will not be done.
-    pub(super) fn refuse(&mut self, work: Work, error: Error) {
-        match work {
-            Work::ShardRequest(request) => request.fail(error),
-            Work::Op(_, tally) => tally.refused(error),
-            Work::Own(_) => self.own_failed(),
         }
     }
 }

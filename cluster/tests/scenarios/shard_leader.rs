@@ -1,207 +1,24 @@
-//! A shard's leader in hand: each batch, each answer of its log and each instant as the test wants it.
+//! The promises of a shard's leader, under every result of its log.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
-use proffer_engine::catalog::{self, EntityKind, Op};
-use proffer_engine::keys::ShardId;
-use proffer_engine::level::Level;
+use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::profile::apply::{Outcome, Refusal};
-use proffer_engine::profile::command::{
-    DecisionId, Leader, Position, PutProfile, ShardCommand, ShardCommandV1, ShardOp,
-};
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::decision::EmptyReason;
-use proffer_engine::profile::shard::ShardState;
-use proffer_engine::time::{Span, Timestamp};
+use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, advance};
 
+use super::shard_bench::*;
 use super::world::*;
-use crate::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
-use crate::catalogue::compile::Compiler;
-use crate::catalogue::state::MetaState;
-use crate::catalogue::view::Views;
-use crate::inbox::background::Background;
-use crate::inbox::dry_run::Draft;
-use crate::inbox::meta::MetaInbox;
-use crate::inbox::shard::ShardInbox;
-use crate::inbox::shard_request::{
-    CustomerEvent, DecideRequest, Notice, RecordRequest, Reply, ShardRequest, TrafficClass, WriteRequest,
-};
-use crate::learning::Learning;
-use crate::ports::entropy::{Entropy, SeededEntropy};
-use crate::ports::offload::InlineOffload;
+use crate::inbox::shard_request::{Notice, ShardAnswer, ShardRequest};
 use crate::ports::propose::{Committed, Proposed, Reason};
-use crate::requests::{Call, CallKey, Degraded, RespondRequest};
-use crate::shard::leader::{Context, ShardLeader};
-use crate::types::config::Reads;
+use crate::requests::{Call, CallKey, Degraded};
+use crate::shard::plan::PANICKING_SEED;
 use crate::types::error::Error;
-use crate::types::founding::Founding;
 use crate::types::limits::{ENTRY_BYTES_MAX, OWN_RETRY_MS, PROPOSE_TRIES, TICK_DUE_MAX, WAITERS_SWEEP_MS};
-use crate::types::shard_command::Command;
 use crate::types::timing::Timing;
-
-const LED: Leader = Leader { term: 1, replica: 1 };
-
-/// Draws until it is told to fail.
-struct FailingEntropy(SeededEntropy, AtomicBool);
-
-impl Entropy for FailingEntropy {
-    fn fill(&self, bytes: &mut [u8]) {
-        assert!(!self.1.load(Ordering::SeqCst), "a fault of the test's making");
-        self.0.fill(bytes);
-    }
-}
-
-struct Bench {
-    leader: ShardLeader,
-    inbox: Arc<ShardInbox>,
-    views: Arc<Views>,
-    entropy: Arc<FailingEntropy>,
-    index: u64,
-}
-
-type Answer<T> = oneshot::Receiver<Result<T, Error>>;
-
-impl Bench {
-    fn new(commands: Vec<catalog::Command>) -> Self {
-        let mut meta = MetaState::new();
-        let founding = MetaOp::Found(Founding::new([1; 16], 1));
-        let changes = [command(Op::CreateTenant)].into_iter().chain(commands).map(MetaOp::Change);
-        for (index, op) in (1..).zip(std::iter::once(founding).chain(changes)) {
-            let command = MetaCommand::V1(MetaCommandV1 { now: Timestamp(NOON), leader: LED, op });
-            let outcome = meta.apply(Position { leader: LED, index }, &command);
-            assert!(!matches!(outcome, MetaOutcome::Refused(_)), "{outcome:?}");
-        }
-        let views = Arc::new(Views::new());
-        let mut compiler = Compiler::default();
-        compiler.note_all(&meta);
-        let compiled = compiler.next(&meta, &views.load()).unwrap().run();
-        compiler.finish(compiled);
-        views.swap(compiler.publish(&meta, &views.load()).unwrap()).unwrap();
-        let inbox = Arc::new(ShardInbox::new());
-        inbox.open(1, Arc::new(|| {}));
-        let entropy = Arc::new(FailingEntropy(SeededEntropy::new(3), AtomicBool::new(false)));
-        let context = Context {
-            shards: 1,
-            memory: Arc::default(),
-            background: Arc::new(Background::new(Arc::new(InlineOffload))),
-            shard: ShardId(0),
-            inbox: Arc::clone(&inbox),
-            views: Arc::clone(&views),
-            learning: Arc::new(Learning::new(1)),
-            meta: Arc::new(MetaInbox::default()),
-            clock: Arc::new(TokioClock::new()),
-            entropy: Arc::clone(&entropy) as _,
-            reads: Reads::Lease,
-            timing: Timing::Fast,
-            can: Level::NEWEST,
-        };
-        let mut leader = ShardLeader::new(context, ShardState::new(), Position::default());
-        leader.follow(Some(LED));
-        Bench { leader, inbox, views, entropy, index: 0 }
-    }
-
-    /// Does what waits; the entry that is then proposed.
-    fn run_batch(&mut self) -> Vec<Command> {
-        while self.leader.work() {}
-        self.leader.next_entry().map_or(Vec::new(), |(commands, _)| commands)
-    }
-
-    fn commit(&mut self, commands: &[Command]) {
-        self.index += 1;
-        let position = Position { leader: LED, index: self.index };
-        let results = self.leader.apply(position, commands);
-        self.leader.proposed(Proposed::Applied(Committed { position, results }));
-    }
-
-    /// Runs batches and commits until nothing is left to do.
-    fn run_until_idle(&mut self) {
-        loop {
-            let commands = self.run_batch();
-            if commands.is_empty() {
-                break;
-            }
-            self.commit(&commands);
-        }
-    }
-
-    fn answer(&mut self, proposed: Proposed<Outcome>) {
-        assert!(!self.batch_is_empty(), "something is under way");
-        self.leader.proposed(proposed);
-    }
-
-    fn batch_is_empty(&mut self) -> bool {
-        while self.leader.work() {}
-        self.leader.next_entry().is_none() && self.leader.is_idle()
-    }
-
-    fn send(&self, request: ShardRequest) {
-        assert!(self.inbox.send(TrafficClass::Request(tenant()), request).is_ok());
-    }
-
-    fn decide(&self, number: usize, call: Call) -> Answer<Draft> {
-        let (reply, answer) = oneshot::channel();
-        self.send(ShardRequest::Decide(Box::new(DecideRequest::new(
-            request(customer(number)),
-            call,
-            Reply::new(reply),
-        ))));
-        answer
-    }
-
-    fn write(&self, ops: Vec<ShardOp>) -> Answer<usize> {
-        let (reply, answer) = oneshot::channel();
-        self.send(ShardRequest::Write(WriteRequest { ops, deadline: Some(soon()), reply: Reply::new(reply) }));
-        answer
-    }
-
-    fn respond(&self, number: usize, offer: &str, key: u128) -> Answer<crate::requests::Responded> {
-        use proffer_engine::keys::{ChannelKey, CreativeKey, PlacementKey};
-        let offer = self.views.tenant(&tenant()).unwrap().catalog.offers().key_of(offer).unwrap();
-        let request = RespondRequest {
-            tenant: tenant(),
-            customer: customer(number),
-            proposition: None,
-            decided_at: None,
-            offer,
-            creative: CreativeKey::NONE,
-            channel: ChannelKey::NONE,
-            placement: PlacementKey::NONE,
-            outcome: proffer_engine::catalog::outcomes::IMPRESSION,
-            value: None,
-            client_time: None,
-            evidence: true,
-            feature_bins: Vec::new(),
-            opt_out: None,
-            withheld: false,
-            order: None,
-        };
-        let (reply, answer) = oneshot::channel();
-        let reply = Reply::new(reply);
-        self.send(ShardRequest::Respond(Box::new(RecordRequest {
-            told: CustomerEvent::Outcome(request),
-            call: keyed(key),
-            reply,
-            proposed: 0,
-        })));
-        answer
-    }
-}
-
-fn put<const N: usize>(number: usize, attributes: [(&str, Value); N]) -> ShardOp {
-    let attributes = attributes.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-    let put = PutProfile { tenant: tenant(), customer: customer(number), attributes: Some(attributes), segments: None };
-    ShardOp::PutProfile(put)
-}
-
-fn op_of(command: &Command) -> &ShardOp {
-    let ShardCommand::V1(ShardCommandV1 { op, .. }) = &**command;
-    op
-}
 
 fn full() -> Proposed<Outcome> {
     Proposed::NotApplied("the disk is full".to_owned())
@@ -209,10 +26,6 @@ fn full() -> Proposed<Outcome> {
 
 fn moved(leader: Option<Leader>) -> Proposed<Outcome> {
     Proposed::Refused(Reason::NotLeader(leader))
-}
-
-fn capped() -> Bench {
-    Bench::new(vec![offer("one", 50, vec![profile_cap(1)])])
 }
 
 #[tokio::test(start_paused = true)]
@@ -235,12 +48,12 @@ async fn what_may_have_been_applied_is_never_said_not_to_be() {
                 tokio::time::advance(Duration::from_secs(3)).await;
                 let commands = bench.run_batch();
                 assert_eq!(commands.len(), 1, "the write has no deadline once it is begun");
-                bench.leader.proposed(full());
+                bench.proposed(full());
             }
         }
-        assert_eq!(decision.await.unwrap().unwrap_err(), Error::Unknown, "ending {ending}");
-        assert_eq!(outcome.await.unwrap().unwrap_err(), Error::Unknown, "ending {ending}");
-        assert_eq!(write.await.unwrap().unwrap_err(), Error::Unknown, "ending {ending}");
+        assert_eq!(decision.error(), Error::Unknown, "ending {ending}");
+        assert_eq!(outcome.error(), Error::Unknown, "ending {ending}");
+        assert_eq!(write.error(), Error::Unknown, "ending {ending}");
     }
 }
 
@@ -250,7 +63,7 @@ async fn what_was_certainly_not_applied_is_said_not_to_be() {
     let decision = bench.decide(1, keyed(5));
     bench.answer(moved(Some(LED)));
     bench.answer(full());
-    assert!(matches!(decision.await.unwrap(), Err(Error::Unavailable { .. })));
+    assert!(matches!(decision.result(), Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,7 +72,7 @@ async fn a_part_in_doubt_puts_the_whole_bulk_write_in_doubt() {
     let write = bench.write((0..3).map(|number| put(number, [("tier", Value::text("gold"))])).collect());
     bench.answer(Proposed::Unknown);
     bench.answer(full());
-    let error = write.await.unwrap().unwrap_err();
+    let error = write.error();
     assert!(matches!(error, Error::Partial { applied: 0, asked: 3, .. }), "{error:?}");
     assert_eq!(error.outcome(), crate::types::error::Outcome::Unknown);
 }
@@ -285,23 +98,23 @@ async fn a_name_that_was_taken_back_leaves_no_trace_in_decisions() {
     let lost = bench.write(vec![put(1, [("tier", Value::text("gold"))])]);
     let early = bench.decide(1, Call::until(soon()));
     bench.answer(full());
-    assert!(lost.await.unwrap().is_err());
+    assert!(lost.result().is_err());
     // Nothing is decided (this comes too late) until its number has gone to another name.
     tokio::time::advance(Duration::from_secs(3)).await;
     bench.run_until_idle();
-    assert_eq!(early.await.unwrap().unwrap_err(), Error::Expired);
+    assert_eq!(early.error(), Error::Expired);
     let kept = bench.write(vec![put(1, [("colour", Value::text("gold"))])]);
     bench.run_until_idle();
-    kept.await.unwrap().unwrap();
+    kept.result().unwrap();
     let decided = bench.decide(1, Call::until(soon()));
     bench.run_until_idle();
-    assert!(decided.await.unwrap().unwrap().decided.decision.propositions.is_empty(), "a colour is no tier");
+    assert!(decided.decided().decision.propositions.is_empty(), "a colour is no tier");
     let kept = bench.write(vec![put(1, [("tier", Value::text("gold"))])]);
     bench.run_until_idle();
-    kept.await.unwrap().unwrap();
+    kept.result().unwrap();
     let decided = bench.decide(1, Call::until(soon()));
     bench.run_until_idle();
-    assert_eq!(decided.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+    assert_eq!(decided.decided().decision.propositions.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,24 +123,24 @@ async fn a_tick_that_the_log_did_not_take_waits_a_second() {
         let mut bench = capped();
         let held = bench.decide(1, Call::until(soon()));
         bench.run_until_idle();
-        assert_eq!(held.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+        assert_eq!(held.decided().decision.propositions.len(), 1);
         tokio::time::advance(Duration::from_secs(901)).await;
         let second = Duration::from_millis(OWN_RETRY_MS);
         for _ in 0..3 {
-            bench.leader.wake();
+            bench.wake();
             let commands = bench.run_batch();
             assert_eq!(commands.iter().map(op_of).collect::<Vec<_>>(), [&ShardOp::Tick]);
-            bench.leader.proposed(refusal.clone());
+            bench.proposed(refusal.clone());
             for _ in 0..10 {
-                bench.leader.wake();
+                bench.wake();
                 assert!(bench.run_batch().is_empty(), "not again at once");
             }
             assert_eq!(bench.leader.next_timer(), Some(Instant::now() + second), "nor is it woken for it before");
             tokio::time::advance(second).await;
         }
-        bench.leader.wake();
+        bench.wake();
         bench.run_until_idle();
-        bench.leader.wake();
+        bench.wake();
         assert!(bench.run_batch().is_empty(), "it lapses when there is space");
     }
 }
@@ -340,10 +153,10 @@ async fn writes_of_one_call_stay_in_order_when_an_entry_is_refused() {
     let ops = (0..40).map(|round| put(1, [("round", Value::Number(f64::from(round))), ("text", Value::text(&text))]));
     let write = bench.write(ops.collect());
     assert!(bench.run_batch().len() < 40);
-    bench.leader.proposed(moved(Some(LED)));
+    bench.proposed(moved(Some(LED)));
     bench.run_until_idle();
-    assert_eq!(write.await.unwrap(), Ok(40));
-    let (state, _) = bench.leader.share();
+    assert_eq!(write.answer(), ShardAnswer::Applied(40));
+    let state = bench.leader.state();
     let (_, profile) = state.profiles_of(&tenant()).next().unwrap();
     assert!(profile.attributes.iter().any(|(_, value)| *value == Value::Number(39.0)), "the last one wins");
 }
@@ -353,21 +166,21 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
     // However the log ends it: applied after all, taken no more, or never told.
     for ending in 0..3 {
         let mut bench = capped();
-        let [mut decision, mut unkeyed] = [bench.decide(1, keyed(5)), bench.decide(2, Call::until(soon()))];
-        let mut write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
+        let [decision, unkeyed] = [bench.decide(1, keyed(5)), bench.decide(2, Call::until(soon()))];
+        let write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
         let commands = bench.run_batch();
         assert_eq!(commands.len(), 3);
-        bench.leader.follow(None);
+        bench.follow(None);
         let timeout = Timing::Fast.longest_election();
         assert_eq!(bench.leader.next_timer(), Some(Instant::now() + timeout));
         tokio::time::advance(timeout - Duration::from_millis(1)).await;
-        bench.leader.wake();
-        assert!(decision.try_recv().is_err(), "it may lead again before another does");
+        bench.wake();
+        assert!(decision.waits(), "it may lead again before another does");
         tokio::time::advance(Duration::from_millis(1)).await;
-        bench.leader.wake();
-        assert_eq!(decision.try_recv().unwrap().unwrap_err(), Error::Unknown, "ending {ending}");
-        assert_eq!(unkeyed.try_recv().unwrap().unwrap_err(), Error::Unknown);
-        assert_eq!(write.try_recv().unwrap().unwrap_err(), Error::Unknown);
+        bench.wake();
+        assert_eq!(decision.error(), Error::Unknown, "ending {ending}");
+        assert_eq!(unkeyed.error(), Error::Unknown);
+        assert_eq!(write.error(), Error::Unknown);
         assert_eq!(bench.leader.next_timer(), None);
         let taken = match ending {
             0 => {
@@ -375,17 +188,17 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
                 true
             }
             1 => {
-                bench.leader.proposed(moved(None));
+                bench.proposed(moved(None));
                 false
             }
             _ => {
-                bench.leader.proposed(Proposed::Unknown);
+                bench.proposed(Proposed::Unknown);
                 false
             }
         };
-        bench.leader.follow(Some(Leader { term: 3, ..LED }));
+        bench.follow(Some(Leader { term: 3, ..LED }));
         assert!(bench.run_batch().is_empty(), "nothing of it is begun again here");
-        let (state, _) = bench.leader.share();
+        let state = bench.leader.state();
         assert_eq!(state.profiles_of(&tenant()).count(), if taken { 3 } else { 0 }, "ending {ending}");
     }
 }
@@ -395,13 +208,13 @@ async fn an_entry_in_flight_is_waited_for_by_a_replica_that_soon_leads_again() {
     let mut bench = capped();
     let write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
     let commands = bench.run_batch();
-    bench.leader.follow(None);
+    bench.follow(None);
     tokio::time::advance(Timing::Fast.longest_election() / 2).await;
-    bench.leader.follow(Some(LED));
+    bench.follow(Some(LED));
     tokio::time::advance(Timing::Fast.longest_election()).await;
-    bench.leader.wake();
+    bench.wake();
     bench.commit(&commands);
-    assert_eq!(write.await.unwrap(), Ok(1));
+    assert_eq!(write.answer(), ShardAnswer::Applied(1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -411,11 +224,11 @@ async fn nobody_leads_when_the_log_says_so() {
     bench.answer(moved(None));
     assert!(bench.run_batch().is_empty() && bench.leader.is_held_up());
     // It is handed back: done when this replica leads again, it could be an hour late.
-    assert!(matches!(decision.await.unwrap(), Err(Error::NotLed { .. })));
-    bench.leader.follow(Some(LED));
+    assert!(matches!(decision.result(), Err(Error::NotLed { .. })));
+    bench.follow(Some(LED));
     let again = bench.decide(1, keyed(5));
     bench.run_until_idle();
-    assert_eq!(again.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+    assert_eq!(again.decided().decision.propositions.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -424,33 +237,32 @@ async fn a_reused_key_is_told_only_once_its_first_use_has_committed() {
     let first = bench.decide(1, keyed(5));
     let commands = bench.run_batch();
     let other = Call { idempotency: Some(CallKey { key: 5, body: 2 }), ..Call::until(soon()) };
-    let mut second = bench.decide(1, other);
+    let second = bench.decide(1, other);
     assert!(bench.run_batch().is_empty());
-    assert!(second.try_recv().is_err(), "what it would be told is not committed");
+    assert!(second.waits(), "what it would be told is not committed");
     // It never is: the key is free.
-    bench.leader.proposed(full());
+    bench.proposed(full());
     drop(commands);
-    assert!(first.await.unwrap().is_err());
+    assert!(first.result().is_err());
     bench.run_until_idle();
-    assert_eq!(second.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+    assert_eq!(second.decided().decision.propositions.len(), 1);
     let third = bench.decide(1, keyed(5));
     bench.run_until_idle();
-    assert_eq!(third.await.unwrap().unwrap_err(), Error::KeyReused);
+    assert_eq!(third.error(), Error::KeyReused);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_panics_costs_its_own_answer_only() {
     let mut bench = capped();
     for _ in 0..5 {
-        bench.entropy.1.store(true, Ordering::SeqCst);
+        bench.seed = PANICKING_SEED;
         let broken = bench.decide(1, Call::until(soon()));
         bench.run_until_idle();
-        assert_eq!(broken.await.unwrap().unwrap_err(), Error::Poisonous);
+        assert_eq!(broken.error(), Error::Poisonous);
     }
-    bench.entropy.1.store(false, Ordering::SeqCst);
     let decided = bench.decide(1, Call::until(soon()));
     bench.run_until_idle();
-    assert_eq!(decided.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+    assert_eq!(decided.decided().decision.propositions.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -460,7 +272,7 @@ async fn old_units_go_in_the_entry_that_takes_the_new_ones() {
         let mut bench = capped();
         let first = bench.decide(1, Call::until(soon()));
         bench.run_until_idle();
-        let earlier: DecisionId = first.await.unwrap().unwrap().decided.id;
+        let earlier: DecisionId = first.decided().id;
         // So much of the entry is full already.
         let text = "x".repeat(15_000);
         let mut ops: Vec<_> = (0..17).map(|number| put(number + 10, [("text", Value::text(&text))])).collect();
@@ -476,7 +288,7 @@ async fn old_units_go_in_the_entry_that_takes_the_new_ones() {
         apart += usize::from(!released);
         bench.commit(&commands);
         bench.run_until_idle();
-        assert_eq!(second.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+        assert_eq!(second.decided().decision.propositions.len(), 1);
     }
     assert!((1..30).contains(&apart), "the entry was too full now and then: {apart}");
 }
@@ -486,20 +298,14 @@ async fn callers_that_are_gone_make_room_though_the_log_says_nothing() {
     let mut bench = Bench::new(vec![offer("one", 50, vec![profile_cap(9)])]);
     let taking = bench.decide(1, Call::until(soon()));
     assert_eq!(bench.run_batch().len(), 1);
-    let read = {
-        let (reply, answer) = oneshot::channel();
-        let reply = Reply::new(reply);
-        let (tenant, customer) = (tenant(), customer(1));
-        bench.send(ShardRequest::Read(crate::inbox::shard_request::ReadRequest::Profile { tenant, customer, reply }));
-        answer
-    };
+    let read = bench.send(ShardRequest::Profile { tenant: tenant(), customer: customer(1) });
     bench.run_batch();
-    assert!(!bench.leader.is_idle());
+    assert!(read.waits());
     drop(read);
     let timer = bench.leader.next_timer().unwrap();
     assert!(timer <= Instant::now() + Duration::from_millis(WAITERS_SWEEP_MS));
-    bench.leader.wake();
-    assert_eq!(bench.leader.waiting(), 0);
+    bench.wake();
+    assert!(bench.leader.next_timer().is_none(), "no call waits any more");
     drop(taking);
 }
 
@@ -518,7 +324,7 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
     let mut lapses = 0;
     let mut through = Timestamp(0);
     loop {
-        bench.leader.wake();
+        bench.wake();
         let commands = bench.run_batch();
         if commands.is_empty() {
             break;
@@ -535,67 +341,51 @@ async fn what_fell_due_in_a_downtime_lapses_in_parts() {
         bench.commit(&commands);
         let taken = bench.run_batch();
         bench.commit(&taken);
-        assert_eq!(decided.await.unwrap().unwrap().decided.decision.propositions.len(), 1);
+        assert_eq!(decided.decided().decision.propositions.len(), 1);
     }
     assert_eq!(lapses, 3);
     for number in [0, TICK_DUE_MAX, customers - 1] {
         let again = bench.decide(number, Call::until(soon()));
         bench.run_until_idle();
-        assert_eq!(again.await.unwrap().unwrap().decided.decision.propositions.len(), 1, "customer {number}");
+        assert_eq!(again.decided().decision.propositions.len(), 1, "customer {number}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_are_none() {
     let mut bench = Bench::new(vec![offer("scarce", 90, vec![global_cap(10)]), offer("plain", 50, vec![])]);
-    let view = bench.views.tenant(&tenant()).unwrap();
-    let scarce = view.catalog.offers().key_of("scarce").unwrap();
-    let message = EscrowMessage {
-        account: AccountId { tenant: view.number, cap: view.catalog.caps(scarce)[0].cap, ordinal: 0 },
-        granted: 1,
-        span: Span::ALWAYS,
-        unit: 1,
-        cooling_ms: 0,
-        recall: Recall::Nothing,
-        closed: false,
-        version: 0,
-        soft: None,
+    let scarce = bench.offer("scarce");
+    let message = bench.grant_one(scarce);
+    let proposes = |caller: Caller| {
+        let decision = caller.decided().decision;
+        (decision.propositions.iter().any(|proposition| proposition.offer == scarce), decision.remarks.budget_limited)
     };
-    let _told = bench.write(vec![ShardOp::escrow(0, vec![message])]);
+    let first = bench.decide(1, Call::until(soon()));
     bench.run_until_idle();
-    let proposes = |answer: &mut Answer<Draft>| {
-        let decision = answer.try_recv().ok()?.unwrap().decided.decision;
-        Some((
-            decision.propositions.iter().any(|proposition| proposition.offer == scarce),
-            decision.remarks.budget_limited,
-        ))
-    };
-    let mut first = bench.decide(1, Call::until(soon()));
-    bench.run_until_idle();
-    assert_eq!(proposes(&mut first), Some((true, false)));
+    assert_eq!(proposes(first), (true, false));
 
     // The ledger says nothing.
-    let mut second = bench.decide(2, Call::until(soon()));
+    let second = bench.decide(2, Call::until(soon()));
     for _ in 0..20 {
         bench.run_until_idle();
-        assert_eq!(proposes(&mut second), None);
+        assert!(second.waits());
         advance(Duration::from_millis(1)).await;
-        bench.leader.wake();
+        bench.wake();
     }
     bench.run_until_idle();
-    assert_eq!(proposes(&mut second), Some((false, true)), "it is told what is left");
+    assert_eq!(proposes(second), (false, true), "it is told what is left");
 
     // It says that it has nothing.
     bench.send(ShardRequest::Notice(Notice { messages: vec![message], ..Notice::default() }));
-    let mut third = bench.decide(3, Call::until(soon()));
+    let third = bench.decide(3, Call::until(soon()));
     bench.run_until_idle();
-    assert_eq!(proposes(&mut third), Some((false, true)), "there is nothing to wait for");
+    assert_eq!(proposes(third), (false, true), "there is nothing to wait for");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_decision_that_others_outrun_three_times_takes_nothing_and_says_so() {
     let mut bench = Bench::new(["a", "b", "c", "d"].map(|id| offer(id, 50, vec![profile_cap(1)])).into());
-    let mut answer = bench.decide(1, Call::until(soon()));
+    let answer = bench.decide(1, Call::until(soon()));
     let mut masked = Vec::new();
     for _ in 0..3 {
         let commands = bench.run_batch();
@@ -606,11 +396,11 @@ async fn a_decision_that_others_outrun_three_times_takes_nothing_and_says_so() {
         bench.index += 1;
         let refused = Outcome::Refused(Refusal::CapRefused { offers, caps: Vec::new() });
         let position = Position { leader: LED, index: bench.index };
-        bench.leader.proposed(Proposed::Applied(Committed { position, results: vec![refused] }));
-        assert!(answer.try_recv().is_err(), "another is tried");
+        bench.proposed(Proposed::Applied(Committed { position, results: vec![refused] }));
+        assert!(answer.waits(), "another is tried");
     }
     assert!(bench.run_batch().is_empty(), "nothing is taken");
-    let decided = answer.try_recv().unwrap().unwrap().decided;
+    let decided = answer.decided();
     assert_eq!((decided.decision.propositions.len(), decided.degraded), (0, Some(Degraded::Contention)));
     assert_eq!(decided.decision.empty, Some(EmptyReason::NoCandidate));
 }

@@ -1,0 +1,146 @@
+//! Reads of the committed state.
+
+use std::sync::Arc;
+
+use proffer_engine::decide::request::Request;
+use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
+use proffer_engine::profile::access::{ProfileId, StateReader};
+use proffer_engine::profile::command::Counted;
+use proffer_engine::profile::merging::Merges;
+use proffer_engine::profile::overlay::Overlay;
+use proffer_engine::profile::shard::ShardState;
+use proffer_engine::profile::state::Profile;
+use proffer_engine::profile::view::Instant as Moment;
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+
+use crate::inbox::dry_run::Inputs;
+use crate::inbox::pending::{CallStage, Served};
+use crate::inbox::shard_request::{Held, Lookup, Scan, ShardAnswer};
+use crate::requests::ProfileView;
+use crate::shard::leader::{ShardLeader, Step, refused};
+use crate::types::error::Error;
+use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
+
+impl ShardLeader {
+    /// Reads a profile, once its uncommitted changes have committed.
+    pub(super) fn read_profile(&self, tenant: &TenantId, customer: &CustomerId) -> Result<Step, Error> {
+        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+        if let Some(last) = self.overlay.touched_profile(&id) {
+            return Ok(Step::Wait(CallStage::AwaitsCommit(last, None)));
+        }
+        self.check_home(&id, self.log_time())?;
+        Ok(ShardAnswer::Profile(view_profile(&self.state, &id).map(Box::new)).into())
+    }
+
+    /// Copies everything that a dry run reads.
+    pub(super) fn copy_inputs(&mut self, request: &Request, seed: u64) -> Result<Step, Error> {
+        let view = self.context.views.tenant(&request.tenant);
+        let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
+        let now = self.now.wall.max(self.state.log_time());
+        let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
+        self.check_home(&id, now)?;
+        let (_, _, frame) = self.caches.of(&view, now);
+        Ok(Step::Answer(Served::DryRun(Box::new(Inputs {
+            state: self.state.excerpt(&id),
+            overlay: Overlay::new(),
+            learned: self.context.learning.of(&view.tenant),
+            view,
+            request: request.clone(),
+            at: Moment { now, frame },
+            seed,
+            masked: Vec::new(),
+            barren: false,
+            present: None,
+        }))))
+    }
+
+    /// Fails if the profile is being merged into another, or has been.
+    fn check_home(&self, id: &ProfileId, now: Timestamp) -> Result<(), Error> {
+        self.state.profile(id).map_or(Ok(()), |profile| profile.is_home(now)).map_err(|refusal| refused(&refusal))
+    }
+}
+
+fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
+    let (profile, symbols) = state.profile(id).zip(state.symbols(&id.tenant))?;
+    let named = |named: &[(Symbol, Value)]| {
+        named.iter().map(|(symbol, value)| (Arc::clone(symbols.name(*symbol)), value.clone())).collect::<Vec<_>>()
+    };
+    let mut segments: Vec<_> = profile.segments.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect();
+    segments.sort_unstable();
+    Some(ProfileView {
+        attributes: named(&profile.attributes),
+        segments,
+        rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
+        exposures: profile.exposures.to_vec(),
+        interactions: profile.interactions.clone(),
+    })
+}
+
+/// Answers a short read.
+pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) -> Result<ShardAnswer, Error> {
+    let id = |customer: &CustomerId| ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+    Ok(match lookup {
+        Lookup::Held(accounts) => {
+            let held = accounts.iter().filter_map(|&account| {
+                let held = state.account(account)?;
+                Some(Held {
+                    account,
+                    granted_seen: held.granted_seen(),
+                    returned: held.returned(),
+                    minted: held.minted(),
+                    free: held.free(),
+                    reserved: held.reserved(),
+                    spent: held.spent(),
+                    as_of: state.log_time(),
+                })
+            });
+            ShardAnswer::Held(held.collect())
+        }
+        Lookup::Transfer { customer, merge } => {
+            // The profile may have been opened again, or have left, since it was sealed.
+            ShardAnswer::Transfer(Box::new(state.transfer(&id(customer), *merge).ok_or(Error::Unknown)?))
+        }
+        Lookup::Arrival { customer, merge } => {
+            let arrivals = state.profile(&id(customer)).and_then(Profile::merges).map_or(&[][..], Merges::arrivals);
+            let found = arrivals.iter().find(|arrival| arrival.merge == *merge);
+            ShardAnswer::Arriving(found.map(|arrival| arrival.arriving))
+        }
+        Lookup::KnownNames(names) => {
+            let is_known = |name: &&String| state.symbols(tenant).is_some_and(|symbols| symbols.find(name).is_some());
+            ShardAnswer::Names(names.iter().filter(is_known).cloned().collect())
+        }
+        Lookup::Usage => ShardAnswer::Usage(state.usage(tenant)),
+    })
+}
+
+/// Answers a long read. It must not run on the shard's actor.
+pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
+    match scan {
+        Scan::History { tenant, offer } => {
+            ShardAnswer::Seen(state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer)))
+        }
+        Scan::Customers { tenant, segment, part } => {
+            let (customers, next) = state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
+            ShardAnswer::Customers(customers, next)
+        }
+        Scan::Experiment { tenant, experiment, slice, versus } => {
+            ShardAnswer::Experiment(state.experiment(&tenant, experiment, slice, versus.as_ref()))
+        }
+        Scan::Attributes { tenant, after } => {
+            ShardAnswer::Attributes(state.count_attributes(&tenant, &after, ATTRIBUTES_PAGE))
+        }
+        Scan::Erasures { part } => {
+            let (erasures, next) = state.erasures(part, ERASURES_PAGE);
+            ShardAnswer::Erasures(erasures, next)
+        }
+    }
+}
+
+/// Returns true if a profile has an impression or outcome of the offer, even one of which only the count is left.
+fn has_seen(profile: &Profile, offer: OfferKey) -> bool {
+    let older = profile.interactions.iter().flat_map(|interactions| &interactions.older);
+    profile.exposures.iter().any(|seen| seen.offer == offer)
+        || profile.outcomes().iter().any(|outcome| outcome.offer == offer)
+        || older.into_iter().any(|(counted, _)| *counted == Counted::Offer(offer))
+}
