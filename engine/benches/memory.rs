@@ -1,4 +1,4 @@
-//! What profiles cost in memory: heap bytes of a shard of 100,000, by count of every allocation. The
+//! The memory cost of profiles: heap bytes of a shard of 100,000, by count of every allocation. The
 //! numbers do not depend on optimisation: `cargo test -p proffer-engine --bench memory` prints the same.
 
 use proffer_engine::keys::{
@@ -100,7 +100,7 @@ fn shard(exposures: u32, restored: bool) -> ShardState {
     if restored { ShardState::decode_chunks(state.encode_chunks()).expect("just written") } else { state }
 }
 
-/// What a channel sends of a customer, as any store would hold it: id, attributes, segments, rows.
+/// The data that a channel sends of a customer, as any store would hold it: id, attributes, segments, rows.
 type Sent = (Box<str>, Box<[(Symbol, Value)]>, Box<[Symbol]>, Vec<(SchemaKey, Box<[(Symbol, Value)]>)>);
 
 fn sent() -> Vec<Sent> {

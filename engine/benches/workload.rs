@@ -74,7 +74,7 @@ impl Condition {
     }
 }
 
-/// What else an offer's rules may read.
+/// Further inputs of an offer's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extra {
     Nothing,

@@ -52,12 +52,12 @@ impl Span {
     /// All of time.
     pub const ALWAYS: Span = Span { from: Timestamp(i64::MIN), until: Timestamp::FOREVER };
 
-    /// Whether `at` lies inside.
+    /// Returns true if `at` lies inside.
     pub fn contains(&self, at: Timestamp) -> bool {
         self.from <= at && at < self.until
     }
 
-    /// Whether the two share an instant.
+    /// Returns true if the two share an instant.
     pub fn overlaps(&self, other: &Span) -> bool {
         self.from < other.until && other.from < self.until
     }

@@ -64,7 +64,7 @@ pub struct EscrowReport {
 }
 
 impl EscrowReport {
-    /// Whether a ledger that has booked `booked` learns nothing from this one, which was made at the same log time: when it was made and what is
+    /// Returns true if a ledger that has booked `booked` learns nothing from this one, which was made at the same log time: when it was made and what is
     /// wished for aside, and what others took.
     pub fn has_nothing_beyond(&self, booked: &EscrowReport) -> bool {
         let of = |report: &EscrowReport| {
@@ -172,7 +172,7 @@ impl EscrowAccount {
         self.unit
     }
 
-    /// Whether the message's terms, or what it says of other shards, are news.
+    /// Returns true if the message's terms, or what it says of other shards, are news.
     pub fn learns_from(&self, message: &EscrowMessage) -> bool {
         let ahead = |known: SoftTerms, told: SoftTerms| {
             told.taken_elsewhere > known.taken_elsewhere || told.returned_elsewhere > known.returned_elsewhere
@@ -202,7 +202,7 @@ impl EscrowAccount {
         self.granted_seen
     }
 
-    /// Whether nothing is left that could still move.
+    /// Returns true if nothing is left that could still move.
     pub fn is_settled(&self) -> bool {
         self.free() == 0 && self.reserved == 0 && self.cooling.is_empty() && self.soft.is_none()
     }
@@ -300,7 +300,7 @@ impl EscrowAccount {
         self.last_grant.saturating_sub(self.free()).max(self.unit)
     }
 
-    /// Whether the parts fit into the whole: of bytes from outside, nothing is taken for granted.
+    /// Returns true if the parts fit into the whole: of bytes from outside, nothing is taken for granted.
     pub(crate) fn is_sound(&self) -> bool {
         let parts = [self.returned, self.reserved, self.spent].into_iter();
         let used = parts.chain(self.cooling.iter().map(|(_, units)| *units)).map(u128::from);

@@ -54,7 +54,7 @@ pub struct Terms {
     pub unit: u64,
     /// Rolling window after which a spent unit is free again; 0 = never.
     pub cooling_ms: i64,
-    /// Whether it only counts: shards need no units, and the limit may be overshot.
+    /// True if it only counts: shards need no units, and the limit may be overshot.
     pub soft: bool,
 }
 
@@ -165,7 +165,7 @@ impl Account {
         self.state
     }
 
-    /// Whether shards count without units in hand.
+    /// Returns true if shards count without units in hand.
     pub fn is_soft(&self) -> bool {
         self.soft
     }
@@ -175,7 +175,7 @@ impl Account {
         self.version
     }
 
-    /// Whether not one action is left with the ledger.
+    /// Returns true if not one action is left with the ledger.
     pub fn is_used_up(&self) -> bool {
         self.pool() < i128::from(self.unit.get())
     }
@@ -255,12 +255,12 @@ impl Given {
         i128::from(self.granted) + i128::from(self.minted_seen) - i128::from(self.returned_seen)
     }
 
-    /// Whether the shard has reported that it has all it was granted.
+    /// Returns true if the shard has reported that it has all it was granted.
     fn is_received(&self) -> bool {
         self.last.map_or(0, |last| last.granted_seen) == self.granted
     }
 
-    /// Whether nothing of the account is left with the shard that could still move.
+    /// Returns true if nothing of the account is left with the shard that could still move.
     fn is_over(&self) -> bool {
         !self.loose && (self.granted == 0 && self.minted_seen == 0 || self.is_settled())
     }

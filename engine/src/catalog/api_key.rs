@@ -49,7 +49,7 @@ impl ApiKey {
         std::iter::once(&self.secret).chain(&self.earlier)
     }
 
-    /// Whether an administrator is let in with its newest secret.
+    /// Returns true if an administrator is let in with its newest secret.
     pub fn lets_an_admin_in(&self, at: Timestamp) -> bool {
         self.roles.contains(&Role::Admin) && self.secret.until > at
     }

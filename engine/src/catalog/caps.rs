@@ -66,7 +66,7 @@ impl CapDefinition {
             }
     }
 
-    /// Whether a count of `other` is a count of `self`: then an edit keeps the key.
+    /// Returns true if a count of `other` is a count of `self`: then an edit keeps the key.
     fn counts_like(&self, other: &CapDefinition) -> bool {
         self.key == other.key
             && self.scope == other.scope

@@ -33,7 +33,7 @@ pub struct CommandV1 {
 pub struct Actor {
     /// Name of the API key or system component, or `jwt:` followed by the subject of a token.
     pub name: String,
-    /// Whether the actor holds the admin role (mandatory offers need it).
+    /// True if the actor holds the admin role (mandatory offers need it).
     pub admin: bool,
     /// Tenant and id of the API key that it showed: nothing is changed with one that was revoked before the change has its place.
     pub key: Option<(TenantId, String)>,
@@ -86,7 +86,7 @@ pub enum Op {
         id: String,
         /// Also remove what hangs on it.
         force: bool,
-        /// Whether a shard holds an impression or outcome of it (offers); found by the caller before the command.
+        /// True if a shard holds an impression or outcome of it (offers); found by the caller before the command.
         has_history: bool,
     },
     /// Makes a flow's draft its next version.
@@ -160,7 +160,7 @@ pub struct NewApiKey {
     pub mac: [u8; 32],
     /// The first instant at which it lets nobody in; [`Timestamp::FOREVER`] if there is none.
     pub expires_at: Timestamp,
-    /// Whether the key is loaded from a file at startup. A later start may load it again, but a revoked key is not recreated.
+    /// True if the key is loaded from a file at startup. A later start may load it again, but a revoked key is not recreated.
     pub is_from_file: bool,
 }
 

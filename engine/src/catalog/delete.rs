@@ -239,7 +239,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: Thing, done: &mut Done
     done.also.push((T::KIND, row.id.clone()));
 }
 
-/// Whether nothing is left of a rule, policy or collection once `targets` are gone.
+/// Returns true if nothing is left of a rule, policy or collection once `targets` are gone.
 fn is_only_about(tenant: &TenantCatalog, user: Thing, targets: &BTreeSet<Thing>) -> bool {
     let all_gone = |scopes: &[Scope]| {
         scopes.iter().all(|one| scope::target(tenant, one).is_some_and(|thing| targets.contains(&thing)))

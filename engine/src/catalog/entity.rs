@@ -20,7 +20,7 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     const KIND: EntityKind;
     /// Most rows of this kind in a tenant.
     const ROWS_MAX: usize;
-    /// Whether two rows may not have the same name.
+    /// True if two rows may not have the same name.
     const UNIQUE_NAME: bool;
     /// Members that reads add and writes ignore, beside those of every entity.
     const READ_ONLY: &'static [&'static str] = &[];

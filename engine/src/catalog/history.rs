@@ -180,7 +180,7 @@ impl TenantCatalog {
         self.history.replace(Record::Settings(Box::new(past)));
     }
 
-    /// Whether [`TenantCatalog::at`] can go back to this revision. O(log revisions).
+    /// Returns true if [`TenantCatalog::at`] can go back to this revision. O(log revisions).
     pub fn knows(&self, revision: Revision) -> bool {
         revision == self.revision() || self.place_of(revision).is_some()
     }

@@ -198,7 +198,7 @@ impl Index {
         add(&mut self.reads, after);
     }
 
-    /// Whether rules or formulas read a name that is wanted. O(names).
+    /// Returns true if rules or formulas read a name that is wanted. O(names).
     pub(crate) fn is_any_read(&self, wanted: impl Fn(&str) -> bool) -> bool {
         self.reads.keys().any(|name| wanted(name))
     }

@@ -87,7 +87,7 @@ impl Outcomes {
         self.custom.len()
     }
 
-    /// Whether `word` would need a new key.
+    /// Returns true if `word` would need a new key.
     pub(crate) fn is_new(&self, word: &str) -> bool {
         !self.custom.contains_key(word)
     }

@@ -126,7 +126,7 @@ impl From<Arc<Entity<OfferKey, Offer>>> for Record {
 }
 
 impl Record {
-    /// Whether a command can have replaced it.
+    /// Returns true if a command can have replaced it.
     pub(crate) fn is_of_history(&self) -> bool {
         match self {
             Record::Tenant(..)
@@ -282,7 +282,7 @@ struct Pending {
     guardrails: Vec<Entity<GuardrailKey, Guardrail>>,
     metrics: Vec<Entity<MetricKey, BehavioralMetric>>,
     models: Vec<Entity<ModelKey, AlgorithmModel>>,
-    /// Whether the following records are replaced values from the history.
+    /// True if the following records are replaced values from the history.
     is_past: bool,
     reference: BTreeMap<SchemaKey, Vec<ReferenceRow>>,
 }

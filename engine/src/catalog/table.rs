@@ -100,7 +100,7 @@ impl<K: TableKey, T> Table<K, T> {
         self.rows.len()
     }
 
-    /// Whether there is no row.
+    /// Returns true if there is no row.
     pub fn is_empty(&self) -> bool {
         self.rows.len() == 0
     }
@@ -155,12 +155,12 @@ impl<K: TableKey, T> Table<K, T> {
         }
     }
 
-    /// Whether another row than `except` has this name.
+    /// Returns true if another row than `except` has this name.
     pub(crate) fn is_name_taken(&self, name: &str, except: Option<K>) -> bool {
         self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST)).any(|(_, key)| Some(*key) != except)
     }
 
-    /// Whether a row has or ever had this id.
+    /// Returns true if a row has or ever had this id.
     pub(crate) fn is_id_used(&self, id: &str) -> bool {
         self.ids.contains_key(id) || self.retired.contains(id)
     }

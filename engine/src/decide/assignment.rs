@@ -14,7 +14,7 @@ use crate::keys::OfferKey;
 const SCORE_STEPS: f64 = (1u64 << 46) as f64;
 /// More than the places of all chosen offers in their rankings add up to.
 const PLACES: i128 = 1 << 23;
-/// What one more proposition is worth beside its score: above, all places together are less.
+/// The value of one more proposition beside its score. It exceeds the values of all places together.
 const FILLED: i128 = 1 << 15;
 /// More than the tie breakers of all chosen offers add up to.
 const TIES: i128 = 1 << 48;

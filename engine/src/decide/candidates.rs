@@ -85,13 +85,13 @@ impl<'a, 'b> Spotting<'a, 'b> {
         Spotting { case, evaluation, spot, candidate_set, types }
     }
 
-    /// Whether the placement takes this content: what was made for it was checked when it was written.
+    /// Returns true if the placement takes this content: what was made for it was checked when it was written.
     fn takes(&self, content: &Content) -> bool {
         content.placement == self.spot.placement
             || self.types.is_none_or(|types| types.iter().any(|fits| **fits == *content.entity.body.content_type))
     }
 
-    /// Whether propositions here must have content.
+    /// Returns true if propositions here must have content.
     pub(crate) fn needs_content(&self) -> bool {
         self.spot.placement != PlacementKey::NONE || self.evaluation.flow.require_creative
     }
@@ -106,7 +106,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
         }
     }
 
-    /// Whether the slot is for the offer at `global`.
+    /// Returns true if the slot is for the offer at `global`.
     pub(crate) fn admits(&self, global: u32) -> bool {
         let (part, position) = self.case.locate(global);
         match self.candidate_set {
@@ -153,12 +153,12 @@ impl<'a, 'b> Spotting<'a, 'b> {
         }
     }
 
-    /// Whether the offer at `global` has content here as compiled.
+    /// Returns true if the offer at `global` has content here as compiled.
     pub(crate) fn has_content(&self, global: u32) -> bool {
         !self.is_emptied_by(global, &[])
     }
 
-    /// Whether no content that fits here is left when the creatives that these rules name are gone; never, if the offer has
+    /// Returns true if no content that fits here is left when the creatives that these rules name are gone; never, if the offer has
     /// none on the channel and needs none.
     pub(crate) fn is_emptied_by(&self, global: u32, rules: &[&Rule]) -> bool {
         let SlotScope { channel, placement } = self.spot;
@@ -256,7 +256,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
         }
     }
 
-    /// Whether a creative fails a hard rule of its own.
+    /// Returns true if a creative fails a hard rule of its own.
     fn is_lost(&self, part: usize, place: u32, global: u32) -> bool {
         let Some(rules) = self.evaluation.flow.rules else { return false };
         self.evaluation.lost[part].has(place) || {

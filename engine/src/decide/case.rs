@@ -121,12 +121,12 @@ impl LazyBitset {
         LazyBitset { words: Vec::new(), len }
     }
 
-    /// Whether nothing was written.
+    /// Returns true if nothing was written.
     pub(crate) fn is_blank(&self) -> bool {
         self.words.is_empty()
     }
 
-    /// Whether bit `bit` is set.
+    /// Returns true if bit `bit` is set.
     pub(crate) fn has(&self, bit: u32) -> bool {
         !self.is_blank() && bitset::has(&self.words, bit)
     }
@@ -198,17 +198,17 @@ pub(crate) struct History {
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
     /// Number of impressions kept.
     past: u64,
-    /// Whether they are all that counts: no impression has left the history, and no policy holds any.
+    /// True if they are all that counts: no impression has left the history, and no policy holds any.
     complete: bool,
 }
 
 impl History {
-    /// Whether it may hold `least` impressions of anything together with `choices` of the same answer.
+    /// Returns true if it may hold `least` impressions of anything together with `choices` of the same answer.
     pub(crate) fn may_hold(&self, least: u64, choices: u64) -> bool {
         !self.complete || self.past + choices >= least
     }
 
-    /// Whether it may hold `least` impressions of an offer in it.
+    /// Returns true if it may hold `least` impressions of an offer in it.
     pub(crate) fn may_hold_of(&self, seen: &Seen, least: u64) -> bool {
         !self.complete || u64::from(seen.times) >= least
     }
@@ -249,7 +249,7 @@ pub(crate) fn measured(
 }
 
 impl Case<'_> {
-    /// Whether a limit may be reached once `choices` of the same answer count too: no window holds more than the whole
+    /// Returns true if a limit may be reached once `choices` of the same answer count too: no window holds more than the whole
     /// history, so most limits are out of reach before anything is counted.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
         let History { seen, past, complete } = &self.history;

@@ -1,4 +1,4 @@
-//! Whether a model that could not score made a difference to the answer: to what is proposed, or to nothing being proposed.
+//! Finds out whether a model that could not score made a difference to the answer: to what is proposed, or to nothing being proposed.
 
 use crate::decide::candidates::Spotting;
 use crate::decide::case::{Case, SlotScope};
@@ -12,7 +12,7 @@ use crate::snapshot::bitset;
 use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::rules::{Effect, Question};
 
-/// Whether any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
+/// Returns true if any slot's answer rests on a model that could not score. `available` are the positions that status, schedule and emergency exclusion
 /// leave, `mandatory` those that do not compete.
 pub(crate) fn is_degraded<'a>(
     case: &Case<'a>,
@@ -29,13 +29,13 @@ pub(crate) fn is_degraded<'a>(
         })
 }
 
-/// Whether no offer was left for a slot that had room.
+/// Returns true if no offer was left for a slot that had room.
 fn found_nothing(filled: &Filled) -> bool {
     let fell_back = filled.picks.iter().any(|pick| pick.kind == PropositionKind::Fallback);
     fell_back || matches!(filled.empty, Some(EmptyReason::NoCandidate | EmptyReason::FallbackUnavailable))
 }
 
-/// Whether a P that the offer was scored or admitted by is one that a model should have given, and could not.
+/// Returns true if a P that the offer was scored or admitted by is one that a model should have given, and could not.
 fn rests_on_silence(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
@@ -47,7 +47,7 @@ fn rests_on_silence(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: Slot
             && (at.is_gated_blindly() || at.is_expected_blindly() && is_compared(case, evaluation, spot, global))
 }
 
-/// Whether a rule compares P of the offer with a threshold, creatives aside.
+/// Returns true if a rule compares P of the offer with a threshold, creatives aside.
 fn is_compared(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
@@ -60,7 +60,8 @@ fn is_compared(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope
     })
 }
 
-/// Whether a threshold removed an offer from a slot by a P that a model should have given, and could not. Looks only at offers that have one; O(offers).
+/// Returns true if a threshold removed an offer from a slot by a P that a model should have given, and could not. Looks only at offers that have one;
+/// O(offers).
 fn is_emptied_by_silence<'a>(
     case: &Case<'a>,
     evaluation: &FlowEvaluation<'a>,
@@ -111,7 +112,7 @@ fn is_emptied_by_silence<'a>(
     })
 }
 
-/// Whether a rule compares P with a threshold.
+/// Returns true if a rule compares P with a threshold.
 fn is_threshold(case: &Case<'_>, rule: RuleKey) -> bool {
     let of_offers = case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter());
     let mut all = of_offers.chain(case.shared.wide_rules.iter().map(|(rule, _)| rule));

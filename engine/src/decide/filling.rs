@@ -235,7 +235,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         }
     }
 
-    /// Whether an offer that was chosen may not be chosen for this slot as well.
+    /// Returns true if an offer that was chosen may not be chosen for this slot as well.
     fn bars(&self, chosen: &Chosen, lane: &OpenSlot) -> bool {
         self.case.request.duplicates.bar(chosen.spot.placement, lane.spot.placement)
     }

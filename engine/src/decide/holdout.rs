@@ -3,7 +3,7 @@
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;
 
-/// Whether `customer` is in the control group of `experiment`: the same for ever, and growing the percentage only adds
+/// Returns true if `customer` is in the control group of `experiment`: the same for ever, and growing the percentage only adds
 /// customers.
 pub fn is_held_out(tenant: &TenantId, experiment: &str, customer: &CustomerId, percent: f64) -> bool {
     percent >= 100.0 || draw(tenant, "holdout", experiment, customer) * 100.0 < percent

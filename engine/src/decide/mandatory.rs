@@ -26,7 +26,7 @@ pub(crate) fn now_mandatory(case: &Case<'_>) -> Vec<u32> {
     found
 }
 
-/// Whether the offer at `global` may be prepended here after these choices, and with which creative. `available` are the
+/// Checks that the offer at `global` may be prepended here after these choices, and picks its creative. `available` are the
 /// positions that status, schedule and emergency exclusion leave.
 pub(crate) fn admit(
     spotting: &Spotting<'_, '_>,
@@ -78,7 +78,7 @@ pub(crate) fn unavailable(case: &Case<'_>, global: u32) -> RemovalReason {
     }
 }
 
-/// Whether the offer would be one distinct mandatory offer too many today.
+/// Returns true if the offer would be one distinct mandatory offer too many today.
 fn is_past_limit(case: &Case<'_>, offer: OfferKey, chosen: &[Chosen]) -> bool {
     let mut today = case.profile.map_or(&[][..], |profile| profile.mandatory_today(case.at.now)).to_vec();
     today.extend(chosen.iter().filter(|other| other.mandatory).map(|other| other.offer));

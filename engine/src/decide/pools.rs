@@ -29,7 +29,7 @@ pub(crate) struct Pools<'a, 'b> {
     /// The offers that pass the status, schedule and emergency exclusion checks.
     pub(crate) available: Vec<u64>,
     pub(crate) counters: Counters,
-    /// Whether a global cap has run out.
+    /// True if a global cap has run out.
     pub(crate) budget_limited: bool,
     suppression: Suppression,
     /// Offers evaluated by late rules, and those that failed; empty until one is.

@@ -46,7 +46,7 @@ pub(crate) struct FlowEvaluation<'a> {
     pub(crate) late_tests: SmallVec<[&'a Screen; 4]>,
     /// Wide soft rules.
     pub(crate) soft: Vec<usize>,
-    /// Whether nothing but priority ranks.
+    /// True if nothing but priority ranks.
     pub(crate) by_priority: bool,
     pub(crate) contact: Contact<'a>,
 }
@@ -81,17 +81,17 @@ impl<'a> FlowEvaluation<'a> {
         self.flow.rules.map(|rules| &case.shared.parts.rules.values()[rules])
     }
 
-    /// Whether the flow uses this rule.
+    /// Returns true if the flow uses this rule.
     pub(crate) fn selects(&self, case: &Case<'_>, rule: RuleKey) -> bool {
         self.selector(case).is_some_and(|selector| selector.selects(&rule))
     }
 
-    /// Whether a scope that no offer decides binds this customer.
+    /// Returns true if a scope that no offer decides binds this customer.
     pub(crate) fn binds_everything(&self, scopes: &Scopes) -> bool {
         scopes.global || scopes.segments.iter().any(|segment| self.world.is_in(*segment))
     }
 
-    /// Whether `scopes` bind the offer at `global` in `spot` (creatives aside).
+    /// Returns true if `scopes` bind the offer at `global` in `spot` (creatives aside).
     pub(crate) fn binds(&self, case: &Case<'_>, scopes: &Scopes, global: u32, spot: SlotScope) -> bool {
         self.binds_everything(scopes)
             || scopes.channels.contains(&spot.channel)
@@ -119,13 +119,13 @@ impl<'a> FlowEvaluation<'a> {
         self.world.meter.charge(spender, || question.holds(&at, case.profile))
     }
 
-    /// Whether P of the offer at `global` is what its own `eligibility` wants.
+    /// Returns true if P of the offer at `global` is what its own `eligibility` wants.
     pub(crate) fn is_likely_enough(&self, case: &Case<'_>, global: u32) -> bool {
         let (part, position) = case.locate(global);
         OfferFacts::new(&self.world, case.shared, &part.segment, position).is_likely_enough()
     }
 
-    /// Whether the offer at `global` fails a rule that is evaluated offer by offer, wherever it would go.
+    /// Returns true if the offer at `global` fails a rule that is evaluated offer by offer, wherever it would go.
     pub(crate) fn fails_late(&self, case: &Case<'_>, global: u32) -> bool {
         let Some(rules) = self.flow.rules else { return false };
         // Passing over a rule takes a fraction of a step.
@@ -157,7 +157,7 @@ impl<'a> FlowEvaluation<'a> {
             })
     }
 
-    /// Whether the offer at `global` fails a rule of `spot` that is evaluated offer by offer.
+    /// Returns true if the offer at `global` fails a rule of `spot` that is evaluated offer by offer.
     pub(crate) fn fails_in_spot(&self, case: &Case<'_>, global: u32, spot: SlotScope) -> bool {
         !self.world.meter.spend(self.late_by_spot.len() as u64)
             || self.late_by_spot.iter().any(|number| {
@@ -166,12 +166,12 @@ impl<'a> FlowEvaluation<'a> {
             })
     }
 
-    /// Whether any rule of `spot` is evaluated offer by offer.
+    /// Returns true if any rule of `spot` is evaluated offer by offer.
     pub(crate) fn is_late_in(&self, case: &Case<'_>, spot: SlotScope) -> bool {
         self.late_by_spot.iter().any(|number| is_of_spot(&case.shared.wide_rules[*number].1, spot))
     }
 
-    /// Whether a failing rule bars everything from `spot`.
+    /// Returns true if a failing rule bars everything from `spot`.
     pub(crate) fn is_barred(&self, spot: SlotScope) -> bool {
         self.barred_channels.contains(&spot.channel) || self.barred_placements.contains(&spot.placement)
     }

@@ -143,7 +143,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Whether scores are other than with τ = 0.
+    /// Returns true if scores are other than with τ = 0.
     fn is_uplifted(&self, columns: &PlanColumns) -> bool {
         columns.uplifted && !self.spotting.evaluation.world.uplift().is_empty()
     }
@@ -158,7 +158,7 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Whether scores are other than with P = 0.5.
+    /// Returns true if scores are other than with P = 0.5.
     fn is_adapted(&self, columns: &PlanColumns) -> bool {
         columns.adaptive && (columns.modelled || !self.spotting.case.learned.is_neutral())
     }
@@ -200,7 +200,7 @@ impl Scorer<'_, '_, '_> {
         self.modifiers(segment, global, position, None).apply(terms)
     }
 
-    /// Whether nothing modifies the score.
+    /// Returns true if nothing modifies the score.
     fn is_plain(&self, segment: &Segment, global: u32, position: u32) -> bool {
         let soft = match self.spotting.evaluation.flow.rules {
             Some(rules) => segment.rule_columns[rules].soft.has(position) || !self.spotting.evaluation.soft.is_empty(),

@@ -33,13 +33,13 @@ pub struct Request {
     pub exclude_offers: Vec<OfferKey>,
     /// Creatives not to show.
     pub exclude_creatives: Vec<CreativeKey>,
-    /// Whether one offer may fill several slots.
+    /// The rule for one offer in several slots.
     pub duplicates: Duplicates,
     /// The way slots share offers; `None`: the flow's setting.
     pub arbitration: Option<Arbitration>,
     /// The level of detail of the explanation.
     pub explain: Explain,
-    /// Whether the funnel's counters must be exact (they may be left at zero otherwise).
+    /// True if the funnel's counters must be exact (they may be left at zero otherwise).
     pub counters: bool,
 }
 
@@ -56,7 +56,7 @@ pub enum Duplicates {
 }
 
 impl Duplicates {
-    /// Whether an offer that stands in one placement may not stand in another (or the same) once more.
+    /// Returns true if an offer that stands in one placement may not stand in another (or the same) once more.
     pub(crate) fn bar(self, chosen: PlacementKey, here: PlacementKey) -> bool {
         match self {
             Duplicates::Never => true,

@@ -41,7 +41,7 @@ impl Suppression {
         }
     }
 
-    /// Whether nothing is suppressed here.
+    /// Returns true if nothing is suppressed here.
     pub(crate) fn is_idle(&self, case: &Case<'_>, spot: SlotScope, left: &[u64]) -> bool {
         let bars = |(placement, global): &(Option<PlacementKey>, u32)| {
             placement.is_none_or(|only| only == spot.placement) && bitset::has(left, *global)
@@ -152,7 +152,7 @@ pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &
     found.map(|cap| cap.cap)
 }
 
-/// Whether the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
+/// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
 /// is known to be used up. With a `spot`, a reservation there may need a unit of the next period too.
 pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, spot: Option<SlotScope>, taken: u64) -> bool {
     let wanted = cap.cost.saturating_mul(taken + 1);
@@ -183,7 +183,7 @@ pub(crate) fn capped(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Ch
     found.map(|cap| cap.cap)
 }
 
-/// Whether the customer opted out of the offer at `global` here.
+/// Returns true if the customer opted out of the offer at `global` here.
 pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, spot: SlotScope) -> bool {
     case.profile.is_some_and(|profile| {
         profile.opt_outs().iter().any(|opt_out| match opt_out {

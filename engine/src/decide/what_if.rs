@@ -54,7 +54,7 @@ impl Totals {
     }
 }
 
-/// Whether a proposition in this placement takes of the cap. What a soft cap counts outcomes for may never come.
+/// Returns true if a proposition in this placement takes of the cap. What a soft cap counts outcomes for may never come.
 fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
     let comes = match (&cap.count_on, cap.enforcement) {
         (CountOn::Outcome(_), Enforcement::Soft) => false,

@@ -26,7 +26,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// Whether a value of this type can be one of `other`.
+    /// Returns true if a value of this type can be one of `other`.
     pub fn fits(self, other: Type) -> bool {
         self == other || matches!(self, Type::Any | Type::Null) || matches!(other, Type::Any | Type::Null)
     }

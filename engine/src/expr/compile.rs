@@ -66,12 +66,12 @@ pub struct Program {
 }
 
 impl Program {
-    /// Whether its value can differ from offer to offer: it reads a field of the offer.
+    /// Returns true if its value can differ from offer to offer: it reads a field of the offer.
     pub fn reads_offer(&self) -> bool {
         !self.offer_fields.is_empty()
     }
 
-    /// Whether its value depends on the time of the decision.
+    /// Returns true if its value depends on the time of the decision.
     pub fn reads_time(&self) -> bool {
         self.reads_time
     }
@@ -108,7 +108,7 @@ pub fn compile(ast: &Ast, resolver: &mut dyn Resolver) -> Program {
     compile_with(ast, resolver, Folding::On)
 }
 
-/// Whether parts without names are computed while compiling. Off exists so that a test can compare.
+/// The switch for computing parts without names at compile time. Off exists so that a test can compare.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Folding {
     On,

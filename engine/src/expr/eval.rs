@@ -260,7 +260,7 @@ impl Program {
     }
 }
 
-/// Whether a value is within what expressions yield. O([`LIST_VALUES_MAX`]).
+/// Returns true if a value is within what expressions yield. O([`LIST_VALUES_MAX`]).
 pub(super) fn may_be_yielded(value: &Value) -> bool {
     if let Value::Text(text) = value {
         return text.len() <= TEXT_BYTES_MAX;
@@ -268,7 +268,7 @@ pub(super) fn may_be_yielded(value: &Value) -> bool {
     takes_at_most(value, LIST_DEPTH_MAX, &mut { LIST_VALUES_MAX })
 }
 
-/// Whether a list or object holds no more than so many values, no deeper than this; what it holds is counted off.
+/// Returns true if a list or object holds no more than so many values, no deeper than this; what it holds is counted off.
 fn takes_at_most(value: &Value, depth: usize, left: &mut usize) -> bool {
     let mut fits = |inner: &Value| {
         *left = left.checked_sub(1)?;

@@ -247,7 +247,7 @@ impl Function {
         })
     }
 
-    /// Whether it reads the time of the decision, so that equal arguments may give different results.
+    /// Returns true if it reads the time of the decision, so that equal arguments may give different results.
     pub(super) fn reads_time(self) -> bool {
         matches!(self, Function::DaysSince | Function::Today)
     }

@@ -77,7 +77,7 @@ impl Faults {
         self.found.len()
     }
 
-    /// Whether none was found.
+    /// Returns true if none was found.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()
     }

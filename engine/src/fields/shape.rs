@@ -15,7 +15,7 @@ pub enum Shape {
         least: f64,
         /// Largest.
         most: f64,
-        /// Whether it has no fraction.
+        /// True if it has no fraction.
         is_whole: bool,
     },
     /// Text.

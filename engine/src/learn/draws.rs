@@ -8,7 +8,7 @@ use crate::keys::OfferKey;
 pub enum Purpose {
     /// P of an offer from what outcomes leave open.
     Posterior,
-    /// Whether a decision explores.
+    /// The choice between exploring and exploiting.
     Explores,
     /// P of an offer in a decision that does.
     Explored,

@@ -119,7 +119,7 @@ impl Learned {
         &self.tallies
     }
 
-    /// Whether P is 0.5 whatever is asked about.
+    /// Returns true if P is 0.5 whatever is asked about.
     pub fn is_neutral(&self) -> bool {
         self.offers.is_empty() && self.categories.is_empty() && self.all.source == PropensitySource::Default
     }

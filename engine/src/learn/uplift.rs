@@ -183,7 +183,7 @@ impl Surfaces {
         Effect::new(self.treated.rate - self.control.rate, of(&self.treated) + of(&self.control))
     }
 
-    /// Whether a stratum has an effect of its own: each arm of it has [`LEAST`] customers.
+    /// Returns true if a stratum has an effect of its own: each arm of it has [`LEAST`] customers.
     pub fn is_known_apart(cohorts: &Cohorts) -> bool {
         cohorts.treated.customers.min(cohorts.control.customers) >= LEAST
     }
@@ -271,7 +271,7 @@ impl Uplifts {
         Uplifts(columns.into_iter().map(|(of, taus)| (of, Column::new(&taus))).collect())
     }
 
-    /// Whether τ is 0 whatever is asked about.
+    /// Returns true if τ is 0 whatever is asked about.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -292,7 +292,7 @@ impl Uplifts {
 pub struct Uplift<'a>([Option<&'a Column>; 2]);
 
 impl Uplift<'_> {
-    /// Whether τ is 0 of every offer.
+    /// Returns true if τ is 0 of every offer.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0[1].is_none()

@@ -32,7 +32,7 @@ record! {
         pub label: String => "label" = String::new(),
         /// The type of the field's values.
         pub field_type: CustomFieldType => "type",
-        /// Whether an offer that is not a draft must fill it.
+        /// True if an offer that is not a draft must fill it.
         pub required: bool => "required" = false,
         /// Choices, for `select`.
         pub options: Vec<String> => "options" = Vec::new(),

@@ -14,9 +14,9 @@ record! {
         pub status: Status => "status" = Status::Active,
         /// Nature of the channel; no effect on deciding.
         pub channel_type: String => "channelType" = "email".to_owned(),
-        /// Whether a decision already counts as shown.
+        /// Decides if a decision already counts as shown.
         pub impression_mode: ImpressionMode => "impressionMode" = ImpressionMode::Explicit,
-        /// Whether one empty placement empties all of the channel's.
+        /// Decides if one empty placement empties all of the channel's.
         pub coupling_mode: CouplingMode => "couplingMode" = CouplingMode::Partial,
         /// Seconds for which a proposition on this channel reserves its units, 1–86,400; overrides the tenant's setting.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,

@@ -428,7 +428,7 @@ record! {
 }
 
 choice! {
-    /// Whether a node uses all rules or named ones.
+    /// The rules that a node uses: all, or named ones.
     pub enum SelectionMode {
         /// All active ones.
         All => "all",

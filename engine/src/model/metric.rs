@@ -100,7 +100,7 @@ impl Field for Dimension {
 }
 
 impl BehavioralMetric {
-    /// Whether its value depends on the offer at hand.
+    /// Returns true if its value depends on the offer at hand.
     pub fn is_by_candidate(&self) -> bool {
         self.group_by.iter().any(|by| matches!(by, Dimension::Offer | Dimension::Category))
     }
@@ -113,7 +113,7 @@ impl BehavioralMetric {
         })
     }
 
-    /// Whether `other` counts the same things in the same way.
+    /// Returns true if `other` counts the same things in the same way.
     pub fn means_the_same(&self, other: &BehavioralMetric) -> bool {
         let meaning =
             |of: &BehavioralMetric| BehavioralMetric { description: String::new(), generation: 0, ..of.clone() };

@@ -48,7 +48,7 @@ impl Objectives {
         ]
     }
 
-    /// Whether an aim is a share of the largest margin or revenue value.
+    /// Returns true if an aim is a share of the largest margin or revenue value.
     pub fn is_relative(&self) -> bool {
         self.margin != 0.0 || self.revenue_value != 0.0
     }

@@ -75,7 +75,7 @@ record! {
 }
 
 choice! {
-    /// Whether an offer competes.
+    /// The kind of an offer, which decides if it competes.
     pub enum OfferKind {
         /// Competes under constraints.
         General => "general",
@@ -181,7 +181,7 @@ choice! {
 }
 
 choice! {
-    /// Whether a limit is promised or only steers.
+    /// The strength of a limit: it is guaranteed, or it only steers.
     pub enum Enforcement {
         /// Never exceeded: units are reserved at the decision.
         Strict => "strict",

@@ -30,7 +30,7 @@ record! {
         pub config: Value => "config" = Value::map::<&str>([]),
         /// Highest first; the first that blocks is the one named.
         pub priority: Percent => "priority" = Percent(50),
-        /// Whether mandatory offers pass it by; default false for frequency_cap and cross_channel_cap, else true.
+        /// True if mandatory offers pass it by; default false for frequency_cap and cross_channel_cap, else true.
         pub bypassable: Option<bool> => "bypassable" = None,
     }
 }
@@ -307,7 +307,7 @@ impl ContactPolicy {
         single_or_several(self.scope, self.scope_id.as_ref(), &self.scopes)
     }
 
-    /// Whether mandatory offers pass this policy by.
+    /// Returns true if mandatory offers pass this policy by.
     pub fn is_bypassable(&self) -> bool {
         self.bypassable.unwrap_or(!matches!(self.rule_type, PolicyType::FrequencyCap | PolicyType::CrossChannelCap))
     }

@@ -52,7 +52,7 @@ impl Rest {
         self.suspect.insert(member.to_owned());
     }
 
-    /// Whether a member was taken out.
+    /// Returns true if a member was taken out.
     pub fn lacks(&self, member: &str) -> bool {
         self.suspect.contains(member)
     }

@@ -30,7 +30,7 @@ record! {
         pub data_type: DataType => "dataType",
         /// The key of the row.
         pub is_unique: bool => "isUnique" = false,
-        /// Whether null is allowed.
+        /// True if null is allowed.
         pub is_nullable: bool => "isNullable" = true,
     }
 }

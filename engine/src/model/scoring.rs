@@ -31,12 +31,12 @@ choice! {
 }
 
 impl ExpressionScore {
-    /// Whether the formula names P.
+    /// Returns true if the formula names P.
     pub fn names_propensity(&self) -> bool {
         self.names(FACTOR_NAMES[0])
     }
 
-    /// Whether it names τ.
+    /// Returns true if it names τ.
     pub fn names_uplift(&self) -> bool {
         self.names(FACTOR_NAMES[4])
     }

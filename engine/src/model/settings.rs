@@ -131,7 +131,7 @@ record! {
     pub struct CustomOutcome {
         /// The key that `respond` uses for this outcome.
         pub key: String => "key",
-        /// Whether the outcome counts as positive, neutral or negative.
+        /// The meaning of the outcome: positive, neutral or negative.
         pub sentiment: Sentiment => "sentiment" = Sentiment::Neutral,
     }
 }

@@ -15,13 +15,13 @@ pub struct Versus {
 }
 
 impl Versus {
-    /// Whether the challenger scores this customer.
+    /// Returns true if the challenger scores this customer.
     pub fn is_challenged(&self, tenant: &TenantId, customer: &CustomerId) -> bool {
         is_challenged(tenant, &self.model, customer, self.percent)
     }
 }
 
-/// Whether `customer` is among those that the challenger of `model` scores: the same for ever, and a larger share only adds customers.
+/// Returns true if `customer` is among those that the challenger of `model` scores: the same for ever, and a larger share only adds customers.
 pub fn is_challenged(tenant: &TenantId, model: &str, customer: &CustomerId, percent: f64) -> bool {
     percent >= 100.0 || draw(tenant, "challenger", model, customer) * 100.0 < percent
 }

@@ -33,7 +33,7 @@ impl LocalHours {
         Self::new(&window.allowed_days, window.start.map(|minute| minute.0), window.end.map(|minute| minute.0))
     }
 
-    /// Whether the clock of `frame` shows a time inside. After midnight a window that wraps still belongs to the day it
+    /// Returns true if the clock of `frame` shows a time inside. After midnight a window that wraps still belongs to the day it
     /// started on: Friday 22:00–02:00 is open at 01:00 on Saturday and not at 01:00 on Friday.
     pub fn are_open(&self, frame: &CalendarFrame) -> bool {
         let (minute, today) = (frame.minute_of_day, frame.weekday);
@@ -66,7 +66,7 @@ impl OpenHours {
     pub const ALWAYS: OpenHours =
         OpenHours { from: Timestamp(i64::MIN), until: Timestamp::FOREVER, local: LocalHours::ALWAYS };
 
-    /// Whether `now`, whose calendar frame is `frame`, lies inside.
+    /// Returns true if `now`, whose calendar frame is `frame`, lies inside.
     pub fn are_open(&self, now: Timestamp, frame: &CalendarFrame) -> bool {
         self.from <= now && now < self.until && self.local.are_open(frame)
     }

@@ -78,7 +78,7 @@ impl Prieu {
         self.factors().iter().zip(weights).fold(0.0, |sum, (factor, weight)| sum + term(weight, *factor))
     }
 
-    /// Whether a factor is 0 whose weight is positive: such an offer is removed, not ranked last.
+    /// Returns true if a factor is 0 whose weight is positive: such an offer is removed, not ranked last.
     pub fn is_removed(&self, weights: [f64; 5]) -> bool {
         self.factors().iter().zip(weights).any(|(factor, weight)| *factor <= 0.0 && weight > 0.0)
     }

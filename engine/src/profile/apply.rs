@@ -223,7 +223,7 @@ fn run<L: StateReader>(
     }
 }
 
-/// Whether a catalogue was looked at to say so.
+/// Returns true if a catalogue was looked at to say so.
 fn was_decided(op: &ShardOp) -> bool {
     match op {
         ShardOp::Tick
@@ -290,12 +290,12 @@ fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     }
 }
 
-/// Whether a profile can hold these attributes, or a row these columns. For callers that must know before they write.
+/// Returns true if a profile can hold these attributes, or a row these columns. For callers that must know before they write.
 pub fn are_values_storable(values: &[(String, Value)]) -> bool {
     values.len() <= ATTRIBUTES_PER_PROFILE && encode(&values).len() <= ATTRIBUTE_BYTES
 }
 
-/// Whether a profile can hold these segments.
+/// Returns true if a profile can hold these segments.
 pub fn are_segments_storable(segments: &[String]) -> bool {
     segments.len() <= SEGMENTS_PER_PROFILE && encode(&segments).len() <= ATTRIBUTE_BYTES
 }

@@ -7,7 +7,7 @@ use crate::profile::state::{CapUse, InteractionHistory, Profile, Used};
 use crate::time::Timestamp;
 
 impl Profile {
-    /// Whether the cap has a unit left in `window`, and its use could be counted.
+    /// Returns true if the cap has a unit left in `window`, and its use could be counted.
     pub(crate) fn has_unit(&self, cap: CapKey, limit: u64, window: Window, now: Timestamp) -> bool {
         let limit = match window {
             Window::Rolling { .. } => limit.min(ROLLING_TIMES),

@@ -111,7 +111,7 @@ impl InteractionHistory {
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
-    /// Whether there is room for everything that cannot be dropped.
+    /// Returns true if there is room for everything that cannot be dropped.
     fn is_within_limits(&self) -> bool {
         let times = self.cap_uses.iter().map(|used| match &used.used {
             Used::Rolling(times) => times.len(),

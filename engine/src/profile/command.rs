@@ -262,7 +262,7 @@ pub struct Take {
 pub struct FirstAnswer {
     /// The complete decision, without its explanation (and without its computed fields, if it is larger than [`KEPT_ANSWER_BYTES`] with them).
     pub decision: Decision,
-    /// Whether offers that take units of global caps were left out, because other decisions kept taking the units first.
+    /// True if offers that take units of global caps were left out, because other decisions kept taking the units first.
     pub contended: bool,
     /// Metrics of impressions before the decision: its own impressions must not bar its retry.
     pub metrics: Vec<Series>,
@@ -303,7 +303,7 @@ pub struct TakenProposition {
     pub mandatory: bool,
     /// Fallback offers take nothing and are no evidence.
     pub fallback: bool,
-    /// Whether it is evidence for learning: not fallback, mandatory or for a held-out customer.
+    /// True if it is evidence for learning: not fallback, mandatory or for a held-out customer.
     pub evidence: bool,
     /// The channel counts a decision as shown.
     pub implied_impression: bool,
@@ -423,7 +423,7 @@ pub struct Respond {
     pub order: Option<Order>,
     /// Time of the outcome by the client's clock. It is only stored: all counting uses log time.
     pub client_time: Option<Timestamp>,
-    /// Whether it is evidence for learning (not for fallback, mandatory, held-out propositions).
+    /// True if it is evidence for learning (not for fallback, mandatory, held-out propositions).
     pub evidence: bool,
     /// The customer, as online learners saw them when it was decided.
     pub feature_bins: Vec<FeatureBins>,

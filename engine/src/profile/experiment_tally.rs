@@ -76,7 +76,7 @@ impl ExperimentTally {
         self.control.add(&more.control);
     }
 
-    /// Whether nobody is enrolled.
+    /// Returns true if nobody is enrolled.
     pub fn is_empty(&self) -> bool {
         self.treatment.customers == 0 && self.control.customers == 0
     }

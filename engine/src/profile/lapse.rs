@@ -72,7 +72,7 @@ impl Profile {
         }
     }
 
-    /// Whether nothing is known of this customer.
+    /// Returns true if nothing is known of this customer.
     pub(crate) fn is_empty(&self) -> bool {
         self.attributes.is_empty()
             && self.segments.is_empty()

@@ -210,7 +210,7 @@ impl Merges {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
     }
 
-    /// Whether something is left to do.
+    /// Returns true if something is left to do.
     fn is_open(&self) -> bool {
         self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
@@ -264,7 +264,7 @@ impl Profile {
         self.interactions.as_ref().map(|interactions| &interactions.merges)
     }
 
-    /// Whether calls about it are answered by this profile.
+    /// Checks that this profile answers the calls about its customer.
     ///
     /// # Errors
     /// [`Refusal::Moving`] while it is being merged into another, [`Refusal::Moved`] once it was.
@@ -278,7 +278,7 @@ impl Profile {
         }
     }
 
-    /// Whether a merge that it takes part in is not over.
+    /// Returns true if a merge that it takes part in is not over.
     pub(crate) fn is_merging(&self) -> bool {
         self.merges().is_some_and(Merges::is_open)
     }

@@ -114,7 +114,7 @@ impl Overlay {
         self.last
     }
 
-    /// Whether something is pending.
+    /// Returns true if something is pending.
     pub fn is_empty(&self) -> bool {
         self.committed >= self.last
     }

@@ -64,7 +64,7 @@ pub struct Proposed {
     pub decided_at: Timestamp,
     /// Until when it may be answered.
     pub answerable_until: Timestamp,
-    /// Whether it is evidence: not fallback, mandatory or held out.
+    /// True if it is evidence: not fallback, mandatory or held out.
     pub evidence: bool,
 }
 

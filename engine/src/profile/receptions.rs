@@ -67,7 +67,7 @@ impl Receptions {
         }
     }
 
-    /// Whether there is room for another place, once those are gone that nothing was shown in for long.
+    /// Returns true if there is room for another place, once those are gone that nothing was shown in for long.
     fn has_room(&mut self, day: i64) -> bool {
         if self.0.len() >= RECEPTIONS_PER_TENANT {
             self.0.retain(|_, (_, last_shown)| day - *last_shown < RECEPTION_DAYS);

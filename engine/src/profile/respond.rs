@@ -222,7 +222,7 @@ fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = 
     answers.filter(move |answer| Some((answer.decision, answer.rank)) == proposition)
 }
 
-/// Whether the proposition had this very outcome, or may have had it and that was forgotten. Without a proposition nothing
+/// Returns true if the proposition had this very outcome, or may have had it and that was forgotten. Without a proposition nothing
 /// repeats.
 fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
     answers(profile, respond).any(|answer| answer.outcome == respond.outcome) || is_forgotten(profile, respond)
@@ -241,7 +241,7 @@ fn had_good_news(profile: &Profile, respond: &Respond) -> bool {
     answers(profile, respond).any(|answer| answer.positive)
 }
 
-/// Whether an outcome implies no impression: the proposition has one, or, where none is named, the offer does.
+/// Returns true if an outcome implies no impression: the proposition has one, or, where none is named, the offer does.
 fn was_shown(profile: &Profile, respond: &Respond) -> bool {
     match respond.proposition {
         Some(_) => answers(profile, respond).any(|answer| answer.outcome == IMPRESSION),

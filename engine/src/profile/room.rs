@@ -100,7 +100,7 @@ impl Profile {
     }
 }
 
-/// Whether two impressions of one thing may count as one and another at the later time: they lie in one stretch of a
+/// Returns true if two impressions of one thing may count as one and another at the later time: they lie in one stretch of a
 /// fixed division of time, so that what is put together again and again never moves by more than the last stretch.
 fn are_together(earlier: Timestamp, later: Timestamp, grain: Option<i64>, now: Timestamp) -> bool {
     let Some(grain) = grain else { return true };
@@ -171,7 +171,7 @@ impl InteractionHistory {
         self.forget_decisions(|record| gone.contains(&record.decision));
     }
 
-    /// Whether one more use of `cap` could be counted, those held included: each takes the place of its hold.
+    /// Returns true if one more use of `cap` could be counted, those held included: each takes the place of its hold.
     pub(crate) fn can_count(&self, cap: CapKey, window: Window) -> bool {
         let held = self.reservations.len();
         let known = !self.cap_uses.of(cap).is_empty();
@@ -188,12 +188,12 @@ impl InteractionHistory {
             }
     }
 
-    /// Whether one more unit can be held.
+    /// Returns true if one more unit can be held.
     pub(crate) fn can_hold(&self) -> bool {
         self.reservations.len() < INTERACTIONS_PER_PROFILE
     }
 
-    /// Whether one more hold of a policy can be kept.
+    /// Returns true if one more hold of a policy can be kept.
     pub(crate) fn can_hold_for_policy(&self) -> bool {
         self.policy_holds.len() < INTERACTIONS_PER_PROFILE
     }

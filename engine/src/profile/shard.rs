@@ -155,7 +155,7 @@ impl ShardState {
         })
     }
 
-    /// Whether there are any.
+    /// Returns true if there are any.
     pub fn is_merging(&self) -> bool {
         !self.merging.is_empty()
     }

@@ -308,7 +308,7 @@ pub struct Answer {
     pub rank: u16,
     /// The outcome type.
     pub outcome: OutcomeKey,
-    /// Whether it is good news: only the first of those is evidence.
+    /// True if it is good news: only the first of those is evidence.
     pub positive: bool,
 }
 
@@ -345,7 +345,7 @@ impl Profile {
         shown + crowded + older + held as u64
     }
 
-    /// Whether `counted` counts this impression.
+    /// Returns true if `counted` counts this impression.
     pub fn counts(&self, counted: Counted, seen: &Exposure) -> bool {
         match counted {
             Counted::All => true,
@@ -379,7 +379,7 @@ impl Profile {
             .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
     }
 
-    /// Whether [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
+    /// Returns true if [`Profile::exposures`] are all that count as impressions: none is counted otherwise, and no policy holds any.
     pub fn is_history_whole(&self) -> bool {
         self.interactions.as_ref().is_none_or(|interactions| {
             interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()

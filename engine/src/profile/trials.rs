@@ -109,12 +109,12 @@ pub struct Slice {
 pub struct Trials(Vec<Participation>);
 
 impl Opened {
-    /// Whether an outcome at `now` counts.
+    /// Returns true if an outcome at `now` counts.
     fn is_open(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < i64::from(self.days) * DAY_MS
     }
 
-    /// Whether it is still known that the offer was proposed.
+    /// Returns true if it is still known that the offer was proposed.
     fn is_kept(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < RETENTION_MS
     }
@@ -134,7 +134,7 @@ impl Participation {
         Some(&self.windows[place]).filter(|window| window.is_kept(now))
     }
 
-    /// Whether it is still known that an offer was proposed or withheld when the customer was enrolled.
+    /// Returns true if it is still known that an offer was proposed or withheld when the customer was enrolled.
     pub(crate) fn began_with(&self, offer: OfferKey, now: Timestamp) -> bool {
         self.window(offer, now).is_some_and(|window| window.first)
     }

@@ -36,7 +36,7 @@ impl Free {
         Free { account: AccountId::nowhere(cap), amount: u64::MAX, left: None, until: Timestamp::FOREVER, next: None }
     }
 
-    /// Whether `amount` more may be taken, of a cap that is strict or not. A soft cap bars only what it knows to be used up.
+    /// Returns true if `amount` more may be taken, of a cap that is strict or not. A soft cap bars only what it knows to be used up.
     pub fn allows(&self, amount: u64, strict: bool) -> bool {
         if strict { amount <= self.amount } else { self.left.is_none_or(|left| amount <= left) }
     }

@@ -23,7 +23,7 @@ pub fn clear(words: &mut [u64], bit: u32) {
     words[(bit / 64) as usize] &= !(1 << (bit % 64));
 }
 
-/// Whether bit `bit` is set.
+/// Returns true if bit `bit` is set.
 #[inline]
 pub fn has(words: &[u64], bit: u32) -> bool {
     words[(bit / 64) as usize] >> (bit % 64) & 1 == 1
@@ -130,7 +130,7 @@ pub fn count(words: &[u64]) -> u32 {
     words.iter().fold(0, |count, word| count.wrapping_add(word.count_ones()))
 }
 
-/// Whether no bit is set.
+/// Returns true if no bit is set.
 #[inline]
 pub fn is_empty(words: &[u64]) -> bool {
     words.iter().all(|word| *word == 0)
@@ -199,7 +199,7 @@ impl Bits {
         bits
     }
 
-    /// Whether bit `bit` is set.
+    /// Returns true if bit `bit` is set.
     pub fn has(&self, bit: u32) -> bool {
         has(&self.0, bit)
     }
@@ -254,7 +254,7 @@ impl Members {
         }
     }
 
-    /// Whether `position` is one of them.
+    /// Returns true if `position` is one of them.
     pub fn has(&self, position: u32) -> bool {
         match self {
             Members::Few(positions) => positions.binary_search(&position).is_ok(),

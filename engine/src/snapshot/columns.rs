@@ -37,13 +37,13 @@ impl Plan {
         matching.map_or(&self.base, |(_, _, set)| set)
     }
 
-    /// Whether scores depend on the largest margin or revenue value.
+    /// Returns true if scores depend on the largest margin or revenue value.
     pub fn is_relative(&self) -> bool {
         self.impact.as_ref().is_some_and(|blend| blend.margin != 0.0 || blend.revenue_value != 0.0)
             || self.objectives.as_ref().is_some_and(Objectives::is_relative)
     }
 
-    /// Whether R differs from customer to customer.
+    /// Returns true if R differs from customer to customer.
     pub fn is_relevance_on(&self) -> bool {
         let Relevance { channel_match, freshness, segment_match, half_life_days: _ } = &self.relevance;
         channel_match.is_some() || freshness.is_some() || segment_match.is_some()
@@ -88,7 +88,7 @@ impl Plan {
         weights.map(|weights| BOUND_SLACK - weights.uplift_scale).reduce(f64::max)
     }
 
-    /// Whether P is among what an offer is scored by.
+    /// Returns true if P is among what an offer is scored by.
     pub(crate) fn reads_propensity(&self, set: &WeightSet) -> bool {
         let aims = self.objectives.as_ref();
         let method_counts = aims.is_none_or(|objectives| objectives.score != 0.0);
@@ -98,7 +98,7 @@ impl Plan {
             && (method_counts && method_reads || aims.is_some_and(|objectives| objectives.propensity != 0.0))
     }
 
-    /// Whether τ is among what offers are scored by.
+    /// Returns true if τ is among what offers are scored by.
     pub(crate) fn reads_uplift(&self) -> bool {
         if self.formula.is_some() { self.formula_reads_uplift } else { self.sets().any(|set| set.uplift().is_some()) }
     }

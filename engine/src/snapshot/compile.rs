@@ -206,7 +206,7 @@ fn sub_category(catalog: &TenantCatalog, offer: &Offer) -> Option<SubCategoryKey
     catalog.sub_categories().key_of(&offer.sub_category_id.as_ref()?.0)
 }
 
-/// Whether an offer and what it lies in are active.
+/// Returns true if an offer and what it lies in are active.
 pub(crate) fn is_live(catalog: &TenantCatalog, offer: &Offer) -> bool {
     let category = category(catalog, offer).and_then(|key| catalog.categories().get(key));
     let sub_category = sub_category(catalog, offer).and_then(|key| catalog.sub_categories().get(key));

@@ -81,7 +81,7 @@ impl<'a> RequestFacts<'a> {
         &self.segments
     }
 
-    /// Whether the customer is in `segment`.
+    /// Returns true if the customer is in `segment`.
     #[inline]
     pub fn is_in(&self, segment: u32) -> bool {
         self.segments.binary_search(&segment).is_ok()
@@ -211,7 +211,7 @@ impl Environment for OfferFacts<'_, '_> {
     }
 }
 
-/// Whether `value` is true and nothing else.
+/// Returns true if `value` is true and nothing else.
 pub(crate) fn is_true(value: &Value) -> bool {
     matches!(value, Value::Bool(true))
 }

@@ -170,13 +170,13 @@ pub struct Plan {
     pub uplift: Option<ModelKey>,
     /// Scores instead of any method.
     pub formula: Option<Arc<Program>>,
-    /// Whether that one reads P.
+    /// True if that one reads P.
     pub formula_reads_propensity: bool,
-    /// Whether it reads τ.
+    /// True if it reads τ.
     pub formula_reads_uplift: bool,
     /// The objectives that replace the method's score.
     pub objectives: Option<Objectives>,
-    /// Whether to score by priority alone, as a holdout with action `priority_only` does.
+    /// True if priority alone gives the score, as a holdout with action `priority_only` does.
     pub priority_only: bool,
 }
 

@@ -201,7 +201,7 @@ impl Snapshot {
         self.parts[place.part].segment.categories[place.position as usize]
     }
 
-    /// Whether an offer is emergency-excluded.
+    /// Returns true if an offer is emergency-excluded.
     pub fn is_excluded(&self, key: OfferKey) -> bool {
         self.place(key).is_some_and(|place| self.parts[place.part].excluded.has(place.position))
     }

@@ -69,7 +69,7 @@ pub struct Counting {
     pub limits: Vec<Limit>,
     /// The impressions that the limits count.
     pub tally: Tally,
-    /// Whether earlier choices of the same answer count like impressions.
+    /// True if earlier choices of the same answer count like impressions.
     pub choices: bool,
 }
 
@@ -117,7 +117,7 @@ pub enum Restraint {
 }
 
 impl Restraint {
-    /// Whether later choices of one answer look at earlier ones.
+    /// Returns true if later choices of one answer look at earlier ones.
     pub(crate) fn counts_choices(&self) -> bool {
         match self {
             Restraint::Impressions(counting) => counting.choices,
@@ -145,9 +145,9 @@ pub struct Policy {
     pub key: PolicyKey,
     /// Highest first, then by key.
     pub priority: u8,
-    /// Whether mandatory offers pass it by.
+    /// True if mandatory offers pass it by.
     pub bypassable: bool,
-    /// Whether it reserves.
+    /// True if it reserves.
     pub strict: bool,
     /// The condition that the policy checks.
     pub restraint: Restraint,

@@ -230,7 +230,7 @@ pub struct PredicateIndex {
 }
 
 impl PredicateIndex {
-    /// Whether nothing is required of any position.
+    /// Returns true if nothing is required of any position.
     pub fn is_empty(&self) -> bool {
         self.thresholds.is_empty()
             && self.memberships.is_empty()

@@ -51,7 +51,7 @@ impl References {
         References(sources.values().iter().map(bind).collect())
     }
 
-    /// Whether no flow loads any.
+    /// Returns true if no flow loads any.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

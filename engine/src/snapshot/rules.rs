@@ -76,7 +76,7 @@ impl Question {
         }
     }
 
-    /// Whether the answer depends on which offer it is, its history aside.
+    /// Returns true if the answer depends on which offer it is, its history aside.
     pub(crate) fn looks_at_offers(&self) -> bool {
         match self {
             Question::Program(_) | Question::Field { .. } | Question::Propensity { .. } => true,
@@ -84,7 +84,7 @@ impl Question {
         }
     }
 
-    /// Whether any of these fields of the offer is read, except by computed ones.
+    /// Returns true if any of these fields of the offer is read, except by computed ones.
     pub(crate) fn reads_any(&self, fields: &[u16]) -> bool {
         match self {
             Question::Program(program) => program.offer_fields().iter().any(|field| fields.contains(field)),
@@ -163,7 +163,7 @@ fn ask(names: &mut Names, config: &RuleConfig) -> Question {
     }
 }
 
-/// Whether an expression is true.
+/// Compiles the question whether an expression is true.
 pub(crate) fn ask_expression(names: &mut Names, expression: &str) -> Question {
     match program(names, expression) {
         None => Question::Request(Check::Constant(false)),
@@ -255,7 +255,7 @@ impl Scopes {
         found
     }
 
-    /// Whether nothing but categories is named.
+    /// Returns true if nothing but categories is named.
     pub(crate) fn is_only_categories(&self) -> bool {
         let Scopes { global, segments, channels, categories: _, sub_categories, offers, creatives, placements } = self;
         !global
@@ -267,7 +267,7 @@ impl Scopes {
             && placements.is_empty()
     }
 
-    /// Whether more than listed offers and creatives is bound.
+    /// Returns true if more than listed offers and creatives is bound.
     pub(crate) fn is_wide(&self) -> bool {
         self.global
             || !self.segments.is_empty()
@@ -288,7 +288,7 @@ pub enum Selector<K> {
 }
 
 impl<K: Ord> Selector<K> {
-    /// Whether `key` is selected.
+    /// Returns true if `key` is selected.
     pub fn selects(&self, key: &K) -> bool {
         match self {
             Selector::All => true,

@@ -107,7 +107,7 @@ impl Test {
         }
     }
 
-    /// Whether the answer can differ from offer to offer.
+    /// Returns true if the answer can differ from offer to offer.
     pub(crate) fn looks_at_offers(&self) -> bool {
         match self {
             Test::Ask(question) => question.looks_at_offers(),
@@ -133,7 +133,7 @@ impl Test {
         }
     }
 
-    /// Whether any of these fields of the offer is read, except by computed ones.
+    /// Returns true if any of these fields of the offer is read, except by computed ones.
     fn reads_any(&self, fields: &[u16]) -> bool {
         match self {
             Test::Ask(question) => question.reads_any(fields),

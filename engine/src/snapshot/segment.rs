@@ -159,7 +159,7 @@ pub struct Column {
 }
 
 impl Column {
-    /// Whether the field of `position` needs no computing.
+    /// Returns true if the field of `position` needs no computing.
     pub fn is_stored(&self, position: u32) -> bool {
         matches!(self.cells[position as usize], Cell::Stored(_))
     }
@@ -215,7 +215,7 @@ pub struct CapPlan {
 }
 
 impl CapPlan {
-    /// Whether it counts propositions in `placement`.
+    /// Returns true if it counts propositions in `placement`.
     pub fn counts_in(&self, placement: PlacementKey) -> bool {
         self.placement.is_none_or(|only| only == placement)
     }
@@ -276,7 +276,7 @@ pub struct Segment {
     pub(crate) content_positions: Arc<[u32]>,
     /// Position and place in `contents` by creative key, sorted.
     pub(crate) content_of: Arc<[(CreativeKey, u32, u32)]>,
-    /// Whether any creative's weight is not full.
+    /// True if any creative's weight is not full.
     pub(crate) has_weights: bool,
     pub(crate) on_channel: Arc<BTreeMap<ChannelKey, ChannelContent>>,
     pub(crate) at_placement: Arc<BTreeMap<PlacementKey, Bits>>,
@@ -340,7 +340,7 @@ impl Segment {
         Some((position, &self.contents.items()[place as usize]))
     }
 
-    /// Whether the offer at `position` has an active creative on `channel`.
+    /// Returns true if the offer at `position` has an active creative on `channel`.
     pub(crate) fn is_on_channel(&self, position: u32, channel: ChannelKey) -> bool {
         self.on_channel.get(&channel).is_some_and(|content| content.any.has(position))
     }

@@ -104,7 +104,7 @@ pub struct ComputedField {
     pub program: Program,
     /// The type of the value.
     pub output: Option<OutputType>,
-    /// Whether another computed field of its category reads it.
+    /// True if another computed field of its category reads it.
     pub is_built_on: bool,
 }
 
@@ -138,7 +138,7 @@ pub struct Shared {
     pub(crate) activities: BTreeMap<ActivityKey, Activity>,
     pub(crate) collections: Vec<Arc<Entity<CollectionKey, Collection>>>,
     pub(crate) categories: BTreeMap<CategoryKey, Arc<Entity<CategoryKey, Category>>>,
-    /// Whether each sub-category is active.
+    /// The sub-categories, with true for the active ones.
     pub(crate) sub_categories: BTreeMap<SubCategoryKey, bool>,
     pub(crate) flows: Vec<Flow>,
     pub(crate) flow_numbers: BTreeMap<FlowKey, usize>,

@@ -27,7 +27,7 @@ pub const UNREAD: u32 = u32::MAX;
 /// A field of the offer that an expression or rule reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Field {
-    /// Whether built-in fields go before custom ones (`offer.x`), or only custom ones are meant (a bare `x`).
+    /// True if built-in fields go before custom ones (`offer.x`), false if only custom ones are meant (a bare `x`).
     pub built_in: bool,
     /// Wire name.
     pub name: String,
@@ -98,7 +98,7 @@ impl Names {
         }
     }
 
-    /// Whether names of metrics stand for the same here and there.
+    /// Returns true if names of metrics stand for the same here and there.
     pub(crate) fn agree_on_metrics(&self, other: &Names) -> bool {
         self.0.metrics == other.0.metrics
     }
@@ -217,7 +217,7 @@ impl Names {
         self.0.fact_count + self.0.segments.len() + self.0.fields.len() + self.0.namespaces.len()
     }
 
-    /// Whether anything compiled reads one of these built-in fields of offers. O(fields read).
+    /// Returns true if anything compiled reads one of these built-in fields of offers. O(fields read).
     pub(crate) fn reads_built_in(&self, names: &[&str]) -> bool {
         self.0.fields.iter().any(|field| field.built_in && names.contains(&field.name.as_str()))
     }

@@ -1,4 +1,4 @@
-//! What customers who are alike teach of each other, agreed on by both evaluations. So many propositions are counted that what holds weights back moves
+//! Online learning from similar customers, agreed on by both evaluations. So many propositions are counted that what holds weights back moves
 //! no number that is looked at.
 
 use proffer_engine::catalog::{EntityKind, Op};

@@ -101,7 +101,7 @@ fn naive(catalog: &TenantCatalog, world: &World, request: &Request) -> Decision 
     )
 }
 
-/// What a world's decisions draw from: another number in most of them.
+/// Returns the seed of the decisions under these inputs. It differs between most inputs.
 fn seed(world: &World) -> u64 {
     world.at.now.0 as u64
 }
@@ -131,12 +131,12 @@ impl Kernel {
 }
 
 impl Kernel {
-    /// What `decision` takes, if anything.
+    /// Builds the take of `decision`, if it has one.
     fn take(&mut self, snapshot: &Snapshot, world: &World, request: &Request, decision: &Decision) -> Option<Take> {
         self.take_as(snapshot, world, request, decision, (None, false))
     }
 
-    /// What it takes under a key, and if it is written for a place in an experiment anyway.
+    /// Builds the take under a key, also if it is written for a place in an experiment anyway.
     fn take_as(
         &mut self,
         snapshot: &Snapshot,
@@ -175,7 +175,7 @@ fn check_enrolling(
     Ok(())
 }
 
-/// What was decided can be taken from the state that it was decided on, and both evaluations agree on what comes next.
+/// Checks that a decision can be taken from the state that it was decided on, and both evaluations agree on what comes next.
 fn check_taken(
     kernel: &mut Kernel,
     snapshot: &Snapshot,
@@ -211,7 +211,7 @@ fn check_taken(
     check_equal(kernel, snapshot, catalog, &next, request)
 }
 
-/// Where a slot is.
+/// Returns the placement of a slot.
 fn placement_of(catalog: &TenantCatalog, slot: SlotTarget) -> Option<PlacementKey> {
     match slot {
         SlotTarget::Placement(placement) => Some(placement),
@@ -222,7 +222,7 @@ fn placement_of(catalog: &TenantCatalog, slot: SlotTarget) -> Option<PlacementKe
     }
 }
 
-/// What must hold of any decision, whoever made it.
+/// Checks the properties of every decision, from either evaluation.
 fn check_shape(catalog: &TenantCatalog, request: &Request, decision: &Decision) -> Result<(), TestCaseError> {
     let mut per_slot = BTreeMap::new();
     let mut seen = BTreeMap::new();
@@ -464,7 +464,7 @@ struct Shadowed;
 #[derive(Debug)]
 struct Degraded;
 
-/// What random decisions showed, by name: a generator that never shows something tests nothing of it.
+/// Counts of the cases that random decisions showed, by name: a generator that never shows something tests nothing of it.
 #[derive(Default)]
 struct Seen(BTreeMap<String, usize>);
 

@@ -1,4 +1,4 @@
-//! What models say and draw, worked out by hand, and agreed on by both evaluations.
+//! The estimates and draws of models, worked out by hand, and agreed on by both evaluations.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ impl Scene {
         self.flow(map(&[]), &[("qualify", 1.0, map(&[])), ("score", 2.0, score)])
     }
 
-    /// What is explained of the offers that are proposed, by id.
+    /// Returns the explained factors of the proposed offers, by id.
     fn told(&self) -> Vec<(String, Factors)> {
         let decision = self.decide(&self.request());
         let factors = decision.explanation.expect("it was asked for").factors;

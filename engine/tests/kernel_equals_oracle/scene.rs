@@ -181,7 +181,7 @@ impl Scene {
         proposed
     }
 
-    /// What both evaluations decide.
+    /// Returns the decision on which both evaluations agree.
     pub fn decide(&self, request: &Request) -> Decision {
         let (catalog, world) = (self.catalog(), self.world());
         let snapshot = Snapshot::compile(&self.made.tenant, catalog, self.made.revision());

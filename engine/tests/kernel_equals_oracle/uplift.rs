@@ -1,4 +1,4 @@
-//! What offers change, worked out by hand, and agreed on by both evaluations. So many customers are counted that smoothing moves no
+//! The uplift of offers, worked out by hand, and agreed on by both evaluations. So many customers are counted that smoothing moves no
 //! number that is looked at.
 
 use proffer_engine::catalog::{EntityKind, Op};

@@ -42,7 +42,7 @@ use proffer_engine::value::Value;
 use super::catalogue::{SEGMENTS, START};
 use super::dice::Dice;
 
-/// What a shard may spend, by cap.
+/// The units that a shard may spend, by cap.
 #[derive(Default)]
 pub struct Escrow(BTreeMap<CapKey, Free>);
 
@@ -78,7 +78,7 @@ impl Escrow {
         }
     }
 
-    /// What such a shard has left.
+    /// Returns the units that such a shard has left.
     fn left(state: &ShardState) -> Self {
         let free = |cap| Some((cap, state.escrow(0).free(cap, state.log_time())?));
         Escrow(state.accounts().filter_map(|(account, _)| free(account.cap)).collect())
@@ -154,7 +154,7 @@ fn tallies(catalog: &TenantCatalog, dice: &mut Dice) -> Tallies {
     Tallies { all, offers, categories, strata: strata(catalog, dice), receptions: receptions(catalog, dice) }
 }
 
-/// What experiments told, or nothing: of everybody and of strata, of few customers and of many, of offers that help and that do harm.
+/// Draws results of experiments, or none: of everybody and of strata, of few customers and of many, of offers that help and that do harm.
 fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(StratumKey, Cohorts)> {
     if dice.chance(40) {
         return Vec::new();
@@ -182,7 +182,7 @@ fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(StratumKey, Cohorts)
     counted
 }
 
-/// What came of some offers among customers who are alike to online learners, or nothing.
+/// Draws outcomes of some offers in the groups of online learners, or none.
 fn receptions(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(Reception, Tally)> {
     let mut counted = BTreeMap::new();
     for row in catalog.models().iter() {
@@ -303,7 +303,7 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
     profile
 }
 
-/// What the catalogue's metrics make of what a customer did.
+/// Draws a customer's events, and returns the catalogue's metrics of them.
 fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
     let mut times: Vec<Timestamp> = (0..dice.below(12)).map(|_| ago(at, dice)).collect();
     times.sort_unstable();

@@ -137,7 +137,7 @@ fn model_type(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &
     Some(found?.body.model_type)
 }
 
-/// Whether a stored model can be read, and those exist that it names. O(models).
+/// Returns true if a stored model can be read, and those exist that it names. O(models).
 pub(crate) fn can_be_asked(tenant: &TenantCatalog, model: &AlgorithmModel) -> bool {
     let exists = |key: &str| tenant.models.iter().any(|row| row.body.key.as_deref() == Some(key));
     model.typed().is_some_and(|config| config.members().is_none_or(|members| members.into_iter().all(exists)))
@@ -363,7 +363,7 @@ impl<'a> Bin<'a> {
         value.as_number().is_some_and(|number| self.from <= number && number < self.to)
     }
 
-    /// Whether a value may be in both.
+    /// Returns true if a value may be in both.
     fn meets(&self, other: &Bin<'_>) -> bool {
         let ranges = self.from < other.to && other.from < self.to && self.from < self.to && other.from < other.to;
         let listed = |value: &Value| other.holds(value) || compare::has_member(other.values, value, &UTC) == Some(true);

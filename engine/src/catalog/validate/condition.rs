@@ -59,7 +59,7 @@ impl Kind {
         }
     }
 
-    /// Whether a value may be a string.
+    /// Returns true if a value may be a string.
     pub(crate) fn may_be_text(self) -> bool {
         match self {
             Kind::Text | Kind::Texts | Kind::Moment | Kind::Any => true,

@@ -9,7 +9,7 @@ use crate::model::activity::Activity;
 use crate::model::creative::Creative;
 use crate::model::placement::Placement;
 
-/// Whether a creative's content can be shown in a placement: made for it, or for any of its channel.
+/// Returns true if a creative's content can be shown in a placement: made for it, or for any of its channel.
 pub(crate) fn serves(tenant: &TenantCatalog, creative: &Creative, placement: PlacementKey) -> bool {
     tenant.placements.get(placement).is_some_and(|slot| fits(tenant, creative, placement, &slot.body))
 }
@@ -23,7 +23,7 @@ pub(crate) fn fits(tenant: &TenantCatalog, creative: &Creative, placement: Place
     is_for && creative.status == Status::Active && slot.admits(&creative.content_type)
 }
 
-/// Whether the offer has an active creative for the placement, with `except` counted as `instead` (`None`: gone).
+/// Returns true if the offer has an active creative for the placement, with `except` counted as `instead` (`None`: gone).
 pub(crate) fn is_served(
     tenant: &TenantCatalog,
     offer: OfferKey,

@@ -166,7 +166,7 @@ pub(crate) fn check_feature(tenant: &TenantCatalog, member: &str, source: &str, 
     });
 }
 
-/// Whether what an expression yields may differ from offer to offer: it reads a field of the offer, or a metric that counts
+/// Returns true if what an expression yields may differ from offer to offer: it reads a field of the offer, or a metric that counts
 /// apart by offer or category. One that does not parse reads nothing.
 pub(crate) fn is_of_offer(tenant: &TenantCatalog, source: &str) -> bool {
     let Ok(ast) = expr::parse(source) else { return false };
@@ -193,7 +193,7 @@ pub(crate) fn check_branch(tenant: &TenantCatalog, member: &str, source: &str, f
     }
 }
 
-/// Whether an expression is nothing but one of these values.
+/// Returns true if an expression is nothing but one of these values.
 pub(crate) fn is_literal(source: &str, values: &[Value]) -> bool {
     let Ok(ast) = expr::parse(source) else { return false };
     matches!(&ast.node(ast.root()).kind, NodeKind::Literal(value) if values.contains(value))
@@ -233,7 +233,7 @@ fn fields_read(ast: &Ast) -> impl Iterator<Item = &Name> {
     ast.names().filter(|name| matches!(name.namespace, Namespace::Bare | Namespace::Offer))
 }
 
-/// Whether `offer.x` is a field that every offer has, before any custom one.
+/// Returns true if `offer.x` is a field that every offer has, before any custom one.
 fn is_built_in(name: &str) -> bool {
     name == "id" || Offer::MEMBERS.contains(&name)
 }

@@ -208,13 +208,13 @@ pub(crate) fn path_of(metric: &str, group: Option<&str>) -> String {
     group.map_or_else(|| metric.to_owned(), |group| format!("{metric}.{group}"))
 }
 
-/// Whether a value of the metric depends on the offer at hand; `false` for one that does not exist.
+/// Returns true if a value of the metric depends on the offer at hand; `false` for one that does not exist.
 pub(crate) fn is_by_candidate(tenant: &TenantCatalog, path: &str) -> bool {
     let row = named(tenant, path).and_then(|(key, _)| tenant.metrics.get(key));
     row.is_some_and(|row| row.body.is_by_candidate())
 }
 
-/// Whether anything that is stored, or a flow in force, reads the metric. O(policies + flows).
+/// Returns true if anything that is stored, or a flow in force, reads the metric. O(policies + flows).
 pub(crate) fn is_read(tenant: &TenantCatalog, metric: &BehavioralMetric) -> bool {
     let exact = format!("metric.{}", metric.name);
     let group = format!("{exact}.");

@@ -68,7 +68,7 @@ impl Authored for Placement {
 }
 
 impl Placement {
-    /// Whether content of this type fits.
+    /// Returns true if content of this type fits.
     pub(crate) fn admits(&self, content_type: &str) -> bool {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }

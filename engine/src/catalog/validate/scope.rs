@@ -86,7 +86,7 @@ pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<Thing> {
     }
 }
 
-/// Whether a scope of this kind binds more than an offer or a creative.
+/// Returns true if a scope of this kind binds more than an offer or a creative.
 pub(crate) fn is_wide(kind: ScopeKind) -> bool {
     match kind {
         ScopeKind::Offer | ScopeKind::Creative => false,

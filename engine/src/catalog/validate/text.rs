@@ -107,7 +107,7 @@ pub(crate) fn check_key(member: &str, key: &str, faults: &mut Faults) {
     }
 }
 
-/// Whether a text is `[A-Za-z_][A-Za-z0-9_]*` of at most 255 bytes.
+/// Returns true if a text is `[A-Za-z_][A-Za-z0-9_]*` of at most 255 bytes.
 pub(crate) fn is_identifier(text: &str) -> bool {
     text.len() <= limits::WORD_CHARS_MAX
         && text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')

@@ -6,7 +6,7 @@ use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::Counted;
 use crate::snapshot::policies::{Policy, Restraint, Tally};
 
-/// Whether earlier choices of the same answer bar a candidate that history does not.
+/// Returns true if earlier choices of the same answer bar a candidate that history does not.
 pub(crate) fn is_barred_by_choices(
     case: &Case<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -18,7 +18,7 @@ pub(crate) fn is_barred_by_choices(
         && !is_lifted(case, evaluation, candidate)
 }
 
-/// Whether earlier choices bar everything from now on, whatever it is and wherever it would go.
+/// Returns true if earlier choices bar everything from now on, whatever it is and wherever it would go.
 pub(crate) fn is_exhausted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, chosen: &[Chosen]) -> bool {
     let contact = &evaluation.contact;
     !contact.overrides
@@ -32,7 +32,7 @@ pub(crate) fn is_exhausted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, cho
         })
 }
 
-/// Whether a policy that bars a candidate by history and choices together does so because of the choices: only then is
+/// Returns true if a policy that bars a candidate by history and choices together does so because of the choices: only then is
 /// there anything to count.
 fn newly_blocks(
     case: &Case<'_>,

@@ -15,7 +15,7 @@ use crate::snapshot::policies::{Counting, Limit, Policy, Restraint, Tally};
 use crate::snapshot::rules::{Question, Scopes};
 use crate::snapshot::segment::Segment;
 
-/// Whether no policy bars anything in a slot.
+/// Returns true if no policy bars anything in a slot.
 pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, spot: SlotScope) -> bool {
     let concerns = |policy: &&Policy| is_of_spot(&policy.scopes, spot) || !policy.scopes.creatives.is_empty();
     evaluation.contact.blocked.is_blank() && !evaluation.contact.by_spot.iter().any(concerns)

@@ -31,7 +31,7 @@ pub(crate) struct Contact<'a> {
     by_spot: SmallVec<[&'a Policy; 8]>,
     /// The policies that consider earlier choices of the same response.
     counting: SmallVec<[&'a Policy; 8]>,
-    /// Whether anything lifts.
+    /// True if anything lifts.
     overrides: bool,
 }
 
@@ -50,7 +50,7 @@ impl Contact<'_> {
         scratch.give(self.lifted.into_buffer());
     }
 
-    /// Whether later choices of an answer depend on earlier ones.
+    /// Returns true if later choices of an answer depend on earlier ones.
     pub(crate) fn counts_choices(&self) -> bool {
         !self.counting.is_empty()
     }
@@ -113,13 +113,13 @@ fn is_lifted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, candidate: &Candi
         && evaluation.contact.policies.iter().filter(bound).any(|policy| lifts(evaluation, policy))
 }
 
-/// Whether a policy lets through what others block, for this customer.
+/// Returns true if a policy lets through what others block, for this customer.
 pub(crate) fn lifts(evaluation: &FlowEvaluation<'_>, policy: &Policy) -> bool {
     let Restraint::Override(segments) = &policy.restraint else { return false };
     segments.iter().all(|segment| evaluation.world.is_in(*segment))
 }
 
-/// Whether the scopes bind a candidate, its creative included.
+/// Returns true if the scopes bind a candidate, its creative included.
 pub(crate) fn is_bound(
     case: &Case<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -129,7 +129,7 @@ pub(crate) fn is_bound(
     evaluation.binds(case, scopes, candidate.global, candidate.spot) || scopes.creatives.contains(&candidate.creative)
 }
 
-/// Whether one policy bars one candidate.
+/// Returns true if one policy bars one candidate.
 fn blocks(
     case: &Case<'_>,
     evaluation: &FlowEvaluation<'_>,
@@ -228,7 +228,7 @@ fn is_reached(case: &Case<'_>, limit: &Limit, counted: Counted) -> bool {
     is_reached_after(case, limit, counted, 0)
 }
 
-/// Whether a limit is reached once `choices` of the same answer count too.
+/// Returns true if a limit is reached once `choices` of the same answer count too.
 fn is_reached_after(case: &Case<'_>, limit: &Limit, counted: Counted, choices: u64) -> bool {
     case.could_reach(limit, counted, choices)
         && case.impressions(counted, limit.stretch.at(case.at)) + choices >= limit.most

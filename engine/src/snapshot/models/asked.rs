@@ -22,7 +22,7 @@ pub struct Models<'a> {
     seed: u64,
     /// By place, made when the first model is asked.
     pub(super) found: OnceCell<Box<[Found<'a>]>>,
-    /// Whether this decision explores, by model.
+    /// The draw that decides, for each model, if this decision explores.
     explores: OnceCell<f64>,
 }
 
@@ -31,7 +31,7 @@ pub struct Models<'a> {
 pub(super) struct Found<'a> {
     /// The part of an estimator's sum that comes from the request.
     head: OnceCell<Option<f64>>,
-    /// Whether the challenger scores this customer.
+    /// True if the challenger scores this customer.
     is_challenged: OnceCell<bool>,
     /// An online learner's state for the customer. Few models are online learners.
     pub(super) known: OnceCell<Box<Known<'a>>>,
@@ -54,7 +54,7 @@ impl<'a> Models<'a> {
         Some(if self.is_challenged(place, percent)? { (challenger, champion) } else { (champion, challenger) })
     }
 
-    /// Whether the challenger scores this customer; `None` if the model is not in force. Few models have one, so it stays out of line.
+    /// Returns true if the challenger scores this customer; `None` if the model is not in force. Few models have one, so it stays out of line.
     #[inline(never)]
     fn is_challenged(&self, place: usize, percent: f64) -> Option<bool> {
         let model = &self.all[place];
@@ -158,7 +158,7 @@ impl OfferFacts<'_, '_> {
         }
     }
 
-    /// Whether the offer's own `eligibility` finds it likely enough for the customer: by what the model that it names says, else by what is
+    /// Returns true if the offer's own `eligibility` finds it likely enough for the customer: by what the model that it names says, else by what is
     /// expected of the offer.
     pub(crate) fn is_likely_enough(&self) -> bool {
         let eligibility = &self.segment.offers[self.position as usize].body.eligibility;
@@ -180,8 +180,8 @@ impl OfferFacts<'_, '_> {
         likely >= least
     }
 
-    /// Whether the model could say nothing of what is expected of the offer. Bandits have nothing to say of that, and what an online learner does not know yet
-    /// is as without it.
+    /// Returns true if the model could say nothing of what is expected of the offer. Bandits have nothing to say of that, and what an online learner
+    /// does not know yet is as without it.
     fn is_silent(&self, model: &Model) -> bool {
         match model.kind {
             ModelKind::Estimator(_) => self.estimate(model.key).is_none(),
@@ -191,14 +191,14 @@ impl OfferFacts<'_, '_> {
         }
     }
 
-    /// Whether `model` is one that could not score the offer.
+    /// Returns true if `model` is one that could not score the offer.
     pub(crate) fn is_unscored(&self, model: Option<ModelKey>) -> bool {
         let models = &self.world.models;
         let found = model.and_then(|model| models.place(model)).map(|place| &models.all[place]);
         found.is_some_and(|model| !model.active || self.is_silent(model))
     }
 
-    /// Whether rules look at a P that a model should have given, and could not.
+    /// Returns true if rules look at a P that a model should have given, and could not.
     pub(crate) fn is_expected_blindly(&self) -> bool {
         let models = &self.world.models;
         let found = self.rules_model().and_then(|model| models.place(model)).map(|place| &models.all[place]);

@@ -227,12 +227,12 @@ impl Estimator {
         z.is_finite().then(|| (1.0 / (1.0 + libm::exp(-z))).clamp(LEAST, 1.0 - LEAST))
     }
 
-    /// Whether offers add anything.
+    /// Returns true if offers add anything.
     pub(super) fn looks_at_offers(&self) -> bool {
         !self.of_offer.is_empty()
     }
 
-    /// Whether what an offer adds follows from its fields alone.
+    /// Returns true if what an offer adds follows from its fields alone.
     pub(super) fn is_timeless(&self) -> bool {
         self.of_offer.iter().all(|term| term.program.facts().is_empty() && !term.program.reads_time())
     }
@@ -242,7 +242,7 @@ impl Estimator {
         self.of_offer.iter().flat_map(|term| term.program.offer_fields()).copied()
     }
 
-    /// Whether a term reads one of these fields of the offer, except by computed ones.
+    /// Returns true if a term reads one of these fields of the offer, except by computed ones.
     pub(super) fn reads_any(&self, fields: &[u16]) -> bool {
         self.offer_fields().any(|field| fields.contains(&field))
     }

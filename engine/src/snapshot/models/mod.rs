@@ -101,7 +101,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
     compiled.collect()
 }
 
-/// Whether P may be drawn, or learned of customers who are alike, where this model is named: then nothing bounds it.
+/// Returns true if P may be drawn, or learned of customers who are alike, where this model is named: then nothing bounds it.
 pub(crate) fn is_unbounded(shared: &Shared, model: ModelKey) -> bool {
     members(shared, model).into_iter().any(|model| !matches!(model.kind, ModelKind::Estimator(_)))
 }

@@ -288,7 +288,7 @@ fn number(dice: &mut Dice, numbers: &[f64]) -> Value {
     Value::Number(dice.pick(numbers))
 }
 
-/// What there is to refer to.
+/// The entities that can be referred to.
 struct Known {
     offers: Vec<String>,
     creatives: Vec<String>,

@@ -22,7 +22,7 @@ pub(super) fn any_model(dice: &mut Dice) -> Value {
     text(if dice.chance(25) { dice.pick(&LEARNERS) } else { dice.pick(&MODELS) })
 }
 
-/// What parts customers: never the offer.
+/// Expressions that divide customers into groups. None reads the offer.
 const PARTING: [&str; 8] = [
     "customer.age",
     "customer.tier",
@@ -34,7 +34,7 @@ const PARTING: [&str; 8] = [
     "customer.nothing",
 ];
 
-/// What features yield: mostly numbers, of the customer, the request, the offer, or several of them; often nothing.
+/// Expressions for features: mostly numbers, of the customer, the request, the offer, or several of them; often nothing.
 const FEATURES: [&str; 19] = [
     "customer.age",
     "attributes.age",
@@ -57,7 +57,7 @@ const FEATURES: [&str; 19] = [
     "null * offer.priority",
 ];
 
-/// What bins hold beside numbers.
+/// Expressions for bins that hold texts.
 const WORDS: [&str; 5] = ["customer.tier", "offer.category", "colour", "attributes.channel", "label"];
 
 fn feature(dice: &mut Dice, bins: bool) -> Value {
@@ -206,7 +206,7 @@ pub(super) fn create_uplift(dice: &mut Dice, key: &str) -> Op {
     Op::Create { kind: EntityKind::Model, id: key.to_owned(), body: Value::map(members) }
 }
 
-/// What learns of customers who are alike, in and out of force.
+/// Returns an edit that puts an online learner in or out of force.
 pub(super) fn edit_learning(dice: &mut Dice) -> Op {
     let patch = Value::map([("status", text(dice.pick(&["active", "active", "paused"])))]);
     let id = dice.pick(&[UPLIFTS, LEARNERS].concat()).to_owned();
