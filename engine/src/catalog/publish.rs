@@ -19,11 +19,11 @@ use crate::fields::record::{Field, refuse_unknown};
 use crate::keys::FlowKey;
 use crate::limits;
 use crate::model::flow::{
-    DecisionFlow, EnrichSource, Experiment, FlowConfig, FlowNode, FlowSettings, FlowVersion, Node, RawNode, Score,
+    DecisionFlow, EnrichSource, Experiment, FlowConfig, FlowNode, FlowSettings, FlowVersion, Node, RawNode,
 };
 use crate::model::objective::Objectives;
 use crate::model::schema::SchemaEntity;
-use crate::model::scoring::ExpressionScore;
+use crate::model::scoring::{ExpressionScore, Score};
 use crate::model::{Entity, Status};
 use crate::value::Value;
 

@@ -8,9 +8,9 @@ use super::slots::FACTORS_FROM;
 use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter, Program};
 use crate::keys::{CategoryKey, ModelKey, Slot};
-use crate::model::flow::{Relevance, ScoreMethod};
 use crate::model::objective::Objectives;
 use crate::model::offer::Offer;
+use crate::model::scoring::{Relevance, ScoreMethod};
 use crate::primitives::score::{
     Aims, LargestValues, NEUTRAL_PROPENSITY, Personal, Prieu, exponents, impact, log_priority, log_priority_weighted,
     log_propensity, term, uplift_base, weigh,

@@ -20,12 +20,14 @@ use crate::limits::LEARNERS_PER_FLOW;
 use crate::model::algorithm::{ModelConfig, ModelType};
 use crate::model::branch::Conditional;
 use crate::model::flow::{
-    Arbitration, ControlGroupAction, DecisionFlow, EnrichSource, FormulaWeights, ImpactBlend, Inventory,
-    InventoryScope, Node, PlacementMatchMode, Relevance, ResponseFormat, Score, ScoreMethod, Selection, SelectionMode,
+    Arbitration, ControlGroupAction, DecisionFlow, EnrichSource, Inventory, InventoryScope, Node, PlacementMatchMode,
+    ResponseFormat, Selection, SelectionMode,
 };
 use crate::model::objective::Objectives;
 use crate::model::schema::SchemaEntity;
-use crate::model::scoring::{ExpressionScore, FACTOR_NAMES};
+use crate::model::scoring::{
+    ExpressionScore, FACTOR_NAMES, FormulaWeights, ImpactBlend, Relevance, Score, ScoreMethod,
+};
 use crate::model::{Entity, Ref, Status};
 use crate::profile::decision::RemovalReason;
 

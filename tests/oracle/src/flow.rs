@@ -10,11 +10,11 @@ use proffer_engine::model::Status;
 use proffer_engine::model::filter::FilterGroup;
 use proffer_engine::model::flow::{
     Arbitration, EnrichSource, Experiment, FlowNode, Inventory, MatchCreatives, Node, PlacementMatchMode,
-    ResponseFormat, Score, Selection, SelectionMode,
+    ResponseFormat, Selection, SelectionMode,
 };
 use proffer_engine::model::objective::Objectives;
 use proffer_engine::model::schema::SchemaEntity;
-use proffer_engine::model::scoring::ExpressionScore;
+use proffer_engine::model::scoring::{ExpressionScore, Score};
 use proffer_engine::profile::decision::{FlowChoice, RemovalReason};
 use proffer_engine::value::Value;
 

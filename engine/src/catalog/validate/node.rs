@@ -11,15 +11,14 @@ use crate::model::branch::Conditional;
 use crate::model::category::{Category, CustomFieldType, SubCategory};
 use crate::model::channel::Channel;
 use crate::model::flow::{
-    Enrich, EnrichSource, FlowNode, FormulaWeights, ImpactBlend, Inventory, InventoryScope, Node, Rank, Relevance,
-    Score, ScoreMethod, Selection, SelectionMode,
+    Enrich, EnrichSource, FlowNode, Inventory, InventoryScope, Node, Rank, Selection, SelectionMode,
 };
 use crate::model::offer::Offer;
 use crate::model::policy::ContactPolicy;
 use crate::model::property::SetProperties;
 use crate::model::rule::QualificationRule;
 use crate::model::schema::{Schema, SchemaEntity};
-use crate::model::scoring::ExpressionScore;
+use crate::model::scoring::{ExpressionScore, FormulaWeights, ImpactBlend, Relevance, Score, ScoreMethod};
 use crate::value::Value;
 
 /// Checks a node that could be read, and those in its branches.
