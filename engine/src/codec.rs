@@ -10,7 +10,7 @@ use bincode::enc::{Encode, EncoderImpl};
 use crate::limits::DECODED_LEVELS_MAX;
 
 /// Largest single encoded thing: one peer frame. [`decode`] counts what the value takes in memory
-/// ([`claims`], and room for the items of lists before they are read), so a smaller encoding can be too large to read.
+/// ([`decoded_size`], and room for the items of lists before they are read), so a smaller encoding can be too large to read.
 pub const MAX_ENCODED_BYTES: usize = 16 * 1024 * 1024;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MAX_ENCODED_BYTES>> =
@@ -49,9 +49,9 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
 /// better than one that ends the node at its next start, for as long as there is none the log is kept.
 pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> Vec<u8> {
     let bytes = encode(value);
-    let claims = claims(value);
-    assert!(claims <= MAX_ENCODED_BYTES, "{what} of {claims} bytes could not be read again");
-    if claims > MAX_ENCODED_BYTES / ITEM_GROWTH_MAX
+    let size = decoded_size(value);
+    assert!(size <= MAX_ENCODED_BYTES, "{what} of {size} bytes could not be read again");
+    if size > MAX_ENCODED_BYTES / ITEM_GROWTH_MAX
         && let Err(error) = decode::<T>(what, &bytes)
     {
         panic!("{error} again");
@@ -60,7 +60,7 @@ pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> V
 }
 
 /// Returns the size that [`decode`] counts for a value once it is read. O(size), without allocating.
-pub fn claims<T: Encode>(value: &T) -> usize {
+pub fn decoded_size<T: Encode>(value: &T) -> usize {
     let mut encoder = EncoderImpl::new(SizeWriter::default(), FULL_WIDTH);
     value.encode(&mut encoder).expect("all stored types are encodable");
     encoder.into_writer().bytes_written
@@ -118,16 +118,16 @@ mod tests {
     use crate::value::Value;
 
     #[test]
-    fn claims_are_what_reading_counts() {
+    fn decoded_size_is_what_reading_counts() {
         // A list of one-byte numbers is counted item by item, so the largest readable one tells what is counted.
         let length = size_of::<u64>();
         let largest = vec![7_u8; MAX_ENCODED_BYTES - length];
-        assert_eq!(claims(&largest), MAX_ENCODED_BYTES);
+        assert_eq!(decoded_size(&largest), MAX_ENCODED_BYTES);
         assert!(decode::<Vec<u8>>("bytes", &encode(&largest)).is_ok());
         let larger = vec![7_u8; largest.len() + 1];
         assert!(decode::<Vec<u8>>("bytes", &encode(&larger)).is_err());
         let numbers = vec![(1_u64, 2_u32, Some(3_u16)); 5];
-        assert_eq!(claims(&numbers), length + 5 * (8 + 4 + 1 + 2));
+        assert_eq!(decoded_size(&numbers), length + 5 * (8 + 4 + 1 + 2));
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub const EVIDENCE_FORGOTTEN_MAX: usize = 8_192;
 pub const RECEPTION_DAYS: i64 = 30;
 /// Most that one customer's revenue counts for in an experiment, either side of 0, in micro-units: sums of squares over 10^8
 /// customers stay exact.
-pub const TRIAL_REVENUE_MAX: i64 = 1_000_000_000_000_000;
+pub const EXPERIMENT_REVENUE_MAX: i64 = 1_000_000_000_000_000;
 /// Time for which the id of a merged profile resolves to the profile it was merged into.
 pub const MERGED_MS: i64 = 30 * DAY_MS;
 /// Profiles merged into one within that time.

@@ -131,12 +131,11 @@ fn faults_are_found_where_the_table_says() {
                 }
             },
         };
-        let as_told = found.len() == group.len()
-            && found
-                .iter()
-                .zip(group)
-                .all(|(found, told)| found.starts_with(&format!("{} ", told[2])) && found.contains(&told[3]));
-        if !as_told {
+        let as_expected = found.len() == group.len()
+            && found.iter().zip(group).all(|(found, expected)| {
+                found.starts_with(&format!("{} ", expected[2])) && found.contains(&expected[3])
+            });
+        if !as_expected {
             wrong.push(format!("{source}: {found:?}"));
         }
     }

@@ -1,6 +1,6 @@
 //! Compared values in explanations.
 
-use proffer_engine::codec::claims;
+use proffer_engine::codec::decoded_size;
 use proffer_engine::decide::comparisons::{Comparison, Test};
 use proffer_engine::expr::Name;
 use proffer_engine::profile::attributes::AttributeType;
@@ -86,7 +86,7 @@ fn sentence(comparison: &Comparison, condition: &str, inputs: &[ComparedInput<'_
 }
 
 fn is_small(value: &Value) -> bool {
-    claims(value) <= COMPARED_BYTES_MAX
+    decoded_size(value) <= COMPARED_BYTES_MAX
 }
 
 fn to_json(value: &Value) -> String {

@@ -242,9 +242,9 @@ async fn measure(caller: &Caller, clients: u64, window: Duration) -> (f64, f64) 
 }
 
 /// Rate and p99 of the other tenant alone, and the factors by which the abuse changed them.
-type Figures = [f64; 4];
+type Measurements = [f64; 4];
 
-async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::Result<(Figures, Vec<u16>)> {
+async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::Result<(Measurements, Vec<u16>)> {
     let (mut cluster, victim) = start(settings, &[]).await?;
     victim.add_offers(1_000).await?;
     let hostile = abuse.prepare(&victim).await?;
@@ -290,8 +290,8 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
     for abuse in abuses {
         let (mut rounds, mut answers) = (Vec::new(), BTreeMap::<u16, u32>::new());
         for _ in 0..ROUNDS {
-            let (figures, statuses) = round(settings, *abuse, window).await?;
-            rounds.push(figures);
+            let (measurements, statuses) = round(settings, *abuse, window).await?;
+            rounds.push(measurements);
             for status in statuses {
                 *answers.entry(status).or_default() += 1;
             }

@@ -96,7 +96,7 @@ fn pieces_of(ledger: &Ledger) -> impl Iterator<Item = Vec<u8>> + '_ {
         while bytes < PIECE_BYTES
             && let Some((id, account)) = accounts.next()
         {
-            bytes += codec::claims(account);
+            bytes += codec::decoded_size(account);
             piece.push((id, account.clone()));
         }
         (!piece.is_empty()).then(|| codec::encode_stored("ledger", &StoredAccounts::V1(piece)))
@@ -155,7 +155,7 @@ mod tests {
     fn a_ledger_larger_than_anything_that_is_read_at_once_is_stored_in_pieces() {
         let state = spread_out(256, 240_000);
         let whole: Vec<_> = state.ledger().accounts().map(|(id, account)| (id, account.clone())).collect();
-        assert!(codec::claims(&whole) > codec::MAX_ENCODED_BYTES);
+        assert!(codec::decoded_size(&whole) > codec::MAX_ENCODED_BYTES);
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         assert!(pieces.len() > 10 && pieces.iter().all(|piece| piece.len() <= PIECE_BYTES));
         let restored = MetaState::decode_chunks(pieces.into_iter()).unwrap();

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::primitives::challenge::Versus;
-use proffer_engine::profile::trials::{ExperimentId, Slice};
+use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;

@@ -6,8 +6,8 @@ use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::{CapKey, OfferKey, Revision};
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::Take;
+use proffer_engine::profile::experiments::Enrolment;
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::trials::Enrolment;
 use proffer_engine::profile::view::{EscrowView, Free};
 use proffer_engine::time::{SECOND_MS, Timestamp};
 

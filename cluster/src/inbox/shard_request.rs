@@ -12,9 +12,9 @@ use proffer_engine::profile::attributes::AttributeCounts;
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::experiment_tally::ExperimentTally;
+use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
-use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::profile::usage::Usage;
 use proffer_engine::time::Timestamp;
 

@@ -22,11 +22,11 @@ use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
+use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
-use proffer_engine::profile::trials::{ExperimentId, Slice};
 use proffer_engine::time::{Span, Timestamp};
 use tokio::time::Instant;
 

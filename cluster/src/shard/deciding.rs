@@ -38,7 +38,8 @@ impl ShardLeader {
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
-        if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.is_home(now)) {
+        if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.check_active(now))
+        {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
         }
         if let Some(earlier) = call.supersedes

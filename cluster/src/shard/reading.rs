@@ -57,7 +57,7 @@ impl ShardLeader {
 
     /// Fails if the profile is being merged into another, or has been.
     fn check_home(&self, id: &ProfileId, now: Timestamp) -> Result<(), Error> {
-        self.state.profile(id).map_or(Ok(()), |profile| profile.is_home(now)).map_err(|refusal| refused(&refusal))
+        self.state.profile(id).map_or(Ok(()), |profile| profile.check_active(now)).map_err(|refusal| refused(&refusal))
     }
 }
 

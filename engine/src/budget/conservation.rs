@@ -20,7 +20,7 @@ enum Mail {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Ask(usize),
+    RequestUnits(usize),
     Tell(usize),
     Report(usize),
     Deliver(usize),
@@ -39,7 +39,7 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let shard = 0..SHARDS;
     prop_oneof![
-        4 => shard.clone().prop_map(Step::Ask),
+        4 => shard.clone().prop_map(Step::RequestUnits),
         2 => shard.clone().prop_map(Step::Tell),
         4 => shard.clone().prop_map(Step::Report),
         8 => (0..64_usize).prop_map(Step::Deliver),
@@ -54,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-struct World {
+struct Fixture {
     ledger: Ledger,
     shards: Vec<Option<EscrowAccount>>,
     mail: Vec<Mail>,
@@ -67,11 +67,11 @@ struct World {
     soft: bool,
 }
 
-impl World {
+impl Fixture {
     fn new(limit: u64, unit: u64, cooling_ms: i64, span: Span) -> Self {
         let mut ledger = Ledger::default();
         ledger.open(ACCOUNT, Terms { limit, span, unit, cooling_ms, soft: false }, SHARDS as u16).unwrap();
-        World {
+        Fixture {
             ledger,
             shards: vec![None; SHARDS],
             mail: Vec::new(),
@@ -90,7 +90,7 @@ impl World {
         self.soft = soft;
     }
 
-    fn ask(&mut self, shard: usize) {
+    fn request_units(&mut self, shard: usize) {
         let seen = self.shards[shard].as_ref().map_or(0, EscrowAccount::granted_seen);
         let message = self.ledger.grant(ACCOUNT, ShardId(shard as u16), seen, SHARDS as u64, self.now).unwrap();
         self.mail.push(Mail::ToShard(shard, message));
@@ -121,7 +121,7 @@ impl World {
         let (now, unit) = (self.now, self.unit);
         let pick = |mail: &Vec<Mail>, index: usize| (!mail.is_empty()).then(|| index % mail.len());
         match step {
-            Step::Ask(shard) => self.ask(shard),
+            Step::RequestUnits(shard) => self.request_units(shard),
             Step::Tell(shard) => self.tell(shard),
             Step::Report(shard) => self.report(shard),
             Step::Deliver(index) => {
@@ -186,8 +186,8 @@ impl World {
         let account = self.ledger.account(ACCOUNT).unwrap();
         assert_eq!(found.total(), i128::from(account.limit()), "{found:?}");
         let minted: u64 = self.shards.iter().flatten().map(EscrowAccount::minted).sum();
-        let told: u64 = account.totals().map(|(_, totals)| totals.minted).sum();
-        let untold = i128::from(minted - told);
+        let reported: u64 = account.totals().map(|(_, totals)| totals.minted).sum();
+        let untold = i128::from(minted - reported);
         assert!(found.in_flight + untold >= 0 && found.free >= 0, "{found:?}");
     }
 
@@ -223,30 +223,30 @@ proptest! {
         steps in proptest::collection::vec(step(), 0..200),
         buyer in 0..SHARDS,
     ) {
-        let mut world = World::new(limit * unit, unit, 0, Span::ALWAYS);
+        let mut fixture = Fixture::new(limit * unit, unit, 0, Span::ALWAYS);
         for step in steps {
-            world.run(step);
-            world.check();
-            let account = world.ledger.account(ACCOUNT).unwrap();
-            let taken = (world.sold + world.held.iter().sum::<u64>()) * unit;
-            prop_assert!(taken <= world.largest_limit);
+            fixture.run(step);
+            fixture.check();
+            let account = fixture.ledger.account(ACCOUNT).unwrap();
+            let taken = (fixture.sold + fixture.held.iter().sum::<u64>()) * unit;
+            prop_assert!(taken <= fixture.largest_limit);
             prop_assert!(taken <= account.limit() + account.over_by());
         }
-        world.heal();
-        world.check();
-        let limit = world.ledger.account(ACCOUNT).unwrap().limit();
+        fixture.heal();
+        fixture.check();
+        let limit = fixture.ledger.account(ACCOUNT).unwrap().limit();
         for _ in 0..400 {
-            let before = world.sold;
-            world.run(Step::Spend(buyer));
-            if world.sold == before {
-                world.ask(buyer);
-                world.heal();
-                world.ask(buyer);
-                world.heal();
+            let before = fixture.sold;
+            fixture.run(Step::Spend(buyer));
+            if fixture.sold == before {
+                fixture.request_units(buyer);
+                fixture.heal();
+                fixture.request_units(buyer);
+                fixture.heal();
             }
         }
-        let taken = (world.sold + world.held.iter().sum::<u64>()) * unit;
-        let over_by = world.ledger.account(ACCOUNT).unwrap().over_by();
+        let taken = (fixture.sold + fixture.held.iter().sum::<u64>()) * unit;
+        let over_by = fixture.ledger.account(ACCOUNT).unwrap().over_by();
         prop_assert!(taken == limit || (over_by > 0 && taken == limit + over_by), "{taken} of {limit}, over by {over_by}");
     }
 
@@ -259,43 +259,43 @@ proptest! {
         ),
         buyer in 0..SHARDS,
     ) {
-        let mut world = World::new(limit * unit, unit, 0, Span::ALWAYS);
-        world.run(Step::Soften(true));
+        let mut fixture = Fixture::new(limit * unit, unit, 0, Span::ALWAYS);
+        fixture.run(Step::Soften(true));
         for step in steps {
-            world.run(step);
-            world.check();
+            fixture.run(step);
+            fixture.check();
         }
-        world.heal();
-        world.check();
-        let account = world.ledger.account(ACCOUNT).unwrap();
-        let found = world.ledger.whereabouts(ACCOUNT, std::iter::empty()).unwrap();
+        fixture.heal();
+        fixture.check();
+        let account = fixture.ledger.account(ACCOUNT).unwrap();
+        let found = fixture.ledger.whereabouts(ACCOUNT, std::iter::empty()).unwrap();
         prop_assert_eq!(found.pool, i128::from(account.limit()) - found.in_flight);
-        if world.soft {
-            let taken = (world.sold + world.held.iter().sum::<u64>()) * unit;
+        if fixture.soft {
+            let taken = (fixture.sold + fixture.held.iter().sum::<u64>()) * unit;
             prop_assert_eq!(account.pool(), i128::from(account.limit()) - i128::from(taken), "all that is out is used");
-            for held in world.shards.iter().flatten() {
+            for held in fixture.shards.iter().flatten() {
                 prop_assert_eq!(held.left(), Some(account.limit().saturating_sub(taken)), "every shard knows what is left");
             }
         }
         // A limit that there is no way past: what was overshot before stays, nothing is added.
-        world.run(Step::Soften(false));
-        world.heal();
-        let before = world.sold + world.held.iter().sum::<u64>();
-        let limit = world.ledger.account(ACCOUNT).unwrap().limit() / unit;
+        fixture.run(Step::Soften(false));
+        fixture.heal();
+        let before = fixture.sold + fixture.held.iter().sum::<u64>();
+        let limit = fixture.ledger.account(ACCOUNT).unwrap().limit() / unit;
         let mut idle = 0;
         while idle < 2 {
-            let sold = world.sold;
-            world.run(Step::Spend(buyer));
-            if world.sold == sold {
-                world.ask(buyer);
-                world.heal();
+            let sold = fixture.sold;
+            fixture.run(Step::Spend(buyer));
+            if fixture.sold == sold {
+                fixture.request_units(buyer);
+                fixture.heal();
                 idle += 1;
             } else {
                 idle = 0;
             }
-            world.check();
+            fixture.check();
         }
-        let taken = world.sold + world.held.iter().sum::<u64>();
+        let taken = fixture.sold + fixture.held.iter().sum::<u64>();
         prop_assert_eq!(taken, before.max(limit), "sold out, and not one more");
     }
 
@@ -305,17 +305,17 @@ proptest! {
         steps in proptest::collection::vec(step(), 0..200),
     ) {
         let window = 2_000;
-        let mut world = World::new(limit, 1, window, Span::ALWAYS);
+        let mut fixture = Fixture::new(limit, 1, window, Span::ALWAYS);
         let mut uses: Vec<Timestamp> = Vec::new();
         for step in steps.into_iter().filter(|step| !matches!(step, Step::SetLimit(_))) {
-            let before = world.sold;
-            world.run(step);
-            world.check();
-            if world.sold > before {
-                uses.push(world.now);
+            let before = fixture.sold;
+            fixture.run(step);
+            fixture.check();
+            if fixture.sold > before {
+                uses.push(fixture.now);
             }
-            let inside = uses.iter().filter(|at| world.now.since_ms(**at) < window).count() as u64;
-            prop_assert!(inside + world.held.iter().sum::<u64>() <= limit);
+            let inside = uses.iter().filter(|at| fixture.now.since_ms(**at) < window).count() as u64;
+            prop_assert!(inside + fixture.held.iter().sum::<u64>() <= limit);
         }
     }
 
@@ -327,36 +327,36 @@ proptest! {
         soft in any::<bool>(),
     ) {
         let end = Timestamp(1_000_000 + HOUR_MS);
-        let mut world = World::new(limit, 1, 0, Span { from: Timestamp(0), until: end });
+        let mut fixture = Fixture::new(limit, 1, 0, Span { from: Timestamp(0), until: end });
         if soft {
-            world.run(Step::Soften(true));
+            fixture.run(Step::Soften(true));
         }
         for step in steps.into_iter().filter(|step| !matches!(step, Step::SetLimit(_))) {
-            world.run(step);
+            fixture.run(step);
         }
         if archived {
-            world.run(Step::Close);
+            fixture.run(Step::Close);
         } else {
-            world.run(Step::Wait(HOUR_MS + 1));
+            fixture.run(Step::Wait(HOUR_MS + 1));
         }
-        world.heal();
-        let held: u64 = world.held.iter().sum();
-        let state = world.ledger.account(ACCOUNT).unwrap().state();
+        fixture.heal();
+        let held: u64 = fixture.held.iter().sum();
+        let state = fixture.ledger.account(ACCOUNT).unwrap().state();
         prop_assert!(held == 0 || state != AccountState::Closed, "closed while units were held");
         for shard in 0..SHARDS {
-            while world.held[shard] > 0 {
-                world.run(Step::Confirm(shard));
-                let before = world.sold;
-                world.run(Step::Spend(shard));
-                prop_assert_eq!(world.sold, before, "sold after the end");
+            while fixture.held[shard] > 0 {
+                fixture.run(Step::Confirm(shard));
+                let before = fixture.sold;
+                fixture.run(Step::Spend(shard));
+                prop_assert_eq!(fixture.sold, before, "sold after the end");
             }
         }
-        world.ledger.end_periods(world.now);
-        world.heal();
-        world.check();
-        prop_assert_eq!(world.ledger.account(ACCOUNT).unwrap().state(), AccountState::Closed);
-        let rest = i128::from(limit) - i128::from(world.sold);
-        prop_assert_eq!(world.ledger.account(ACCOUNT).unwrap().pool(), rest);
+        fixture.ledger.end_periods(fixture.now);
+        fixture.heal();
+        fixture.check();
+        prop_assert_eq!(fixture.ledger.account(ACCOUNT).unwrap().state(), AccountState::Closed);
+        let rest = i128::from(limit) - i128::from(fixture.sold);
+        prop_assert_eq!(fixture.ledger.account(ACCOUNT).unwrap().pool(), rest);
     }
 }
 

@@ -130,10 +130,10 @@ impl EscrowAccount {
             self.unit = message.unit.max(1);
             self.soft = message.soft;
         } else if message.version == self.version
-            && let (Some(known), Some(told)) = (&mut self.soft, message.soft)
+            && let (Some(known), Some(received)) = (&mut self.soft, message.soft)
         {
-            known.taken_elsewhere = known.taken_elsewhere.max(told.taken_elsewhere);
-            known.returned_elsewhere = known.returned_elsewhere.max(told.returned_elsewhere);
+            known.taken_elsewhere = known.taken_elsewhere.max(received.taken_elsewhere);
+            known.returned_elsewhere = known.returned_elsewhere.max(received.returned_elsewhere);
         }
         self.advance_time(now);
         match message.recall {
@@ -174,12 +174,12 @@ impl EscrowAccount {
 
     /// Returns true if the message's terms, or what it says of other shards, are news.
     pub fn learns_from(&self, message: &EscrowMessage) -> bool {
-        let ahead = |known: SoftTerms, told: SoftTerms| {
-            told.taken_elsewhere > known.taken_elsewhere || told.returned_elsewhere > known.returned_elsewhere
+        let ahead = |known: SoftTerms, received: SoftTerms| {
+            received.taken_elsewhere > known.taken_elsewhere || received.returned_elsewhere > known.returned_elsewhere
         };
         message.version > self.version
             || message.version == self.version
-                && self.soft.zip(message.soft).is_some_and(|(known, told)| ahead(known, told))
+                && self.soft.zip(message.soft).is_some_and(|(known, received)| ahead(known, received))
     }
 
     /// Units held by reservations.
@@ -203,7 +203,7 @@ impl EscrowAccount {
     }
 
     /// Returns true if nothing is left that could still move.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_drained(&self) -> bool {
         self.free() == 0 && self.reserved == 0 && self.cooling.is_empty() && self.soft.is_none()
     }
 

@@ -262,11 +262,11 @@ impl Given {
 
     /// Returns true if nothing of the account is left with the shard that could still move.
     fn is_over(&self) -> bool {
-        !self.loose && (self.granted == 0 && self.minted_seen == 0 || self.is_settled())
+        !self.loose && (self.granted == 0 && self.minted_seen == 0 || self.is_drained())
     }
 
     /// Nothing in flight, free, held or cooling.
-    fn is_settled(&self) -> bool {
+    fn is_drained(&self) -> bool {
         self.last.is_some_and(|last| {
             last.granted_seen == self.granted
                 && last.returned == self.returned_seen
@@ -384,7 +384,7 @@ impl Ledger {
         if account.ends_by(now) && account.state == AccountState::Open {
             account.state = AccountState::Closing;
         }
-        Self::close_if_settled(account);
+        Self::close_if_drained(account);
         Ok(())
     }
 
@@ -413,7 +413,7 @@ impl Ledger {
         if account.state == AccountState::Open {
             account.state = AccountState::Closing;
         }
-        Self::close_if_settled(account);
+        Self::close_if_drained(account);
         Ok(())
     }
 
@@ -422,7 +422,7 @@ impl Ledger {
         for account in self.accounts.values_mut().filter(|account| account.state != AccountState::Closed) {
             if account.ends_by(now) {
                 account.state = AccountState::Closing;
-                Self::close_if_settled(account);
+                Self::close_if_drained(account);
             }
         }
     }
@@ -462,7 +462,7 @@ impl Ledger {
             .iter()
             .filter(|(shard, given)| {
                 given.out() > 0
-                    && !given.is_settled()
+                    && !given.is_drained()
                     && self.message(id, **shard, now).is_some_and(|message| message.recall != Recall::Nothing)
             })
             .map(|(shard, given)| {
@@ -508,7 +508,7 @@ impl Ledger {
                 soft: None,
                 as_of: now,
             });
-            Self::close_if_settled(account);
+            Self::close_if_drained(account);
         }
     }
 
@@ -540,7 +540,7 @@ impl Ledger {
         Some(seen)
     }
 
-    fn close_if_settled(account: &mut Account) {
+    fn close_if_drained(account: &mut Account) {
         if account.state == AccountState::Closing && account.shards.values().all(Given::is_over) {
             account.state = AccountState::Closed;
             account.starving.clear();

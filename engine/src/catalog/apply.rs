@@ -6,13 +6,13 @@ use crate::catalog::caps::CapDefinition;
 use crate::catalog::command::{Actor, Command, CommandV1, EntityKind, Op};
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory, for_kind};
 use crate::catalog::history::Before;
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
 use crate::catalog::{Catalog, delete, mandatory, publish, reference, tenancy, trail};
-use crate::codec::claims;
+use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::Field;
 use crate::keys::Revision;
@@ -45,7 +45,7 @@ impl Catalog {
         let stamp = Stamp { actor, at: *at, revision };
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.revision() != revision);
         let before = known.map(Before::of);
-        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| trail::look(tenant, op));
+        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| trail::current_value(tenant, op));
         if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
             self.tenant_mut(tenant_id)?.check_room()?;
         }
@@ -164,7 +164,7 @@ fn update<T: Authored>(
     let members = T::merge(&before.body, &patch);
     let (body, new_category) = check::<T>(tenant, Some(&before), members, stamp.actor)?;
     mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;
-    if claims(&body) > claims(&before.body) {
+    if decoded_size(&body) > decoded_size(&before.body) {
         tenant.check_room()?;
     }
     let row = Entity {
@@ -276,9 +276,9 @@ pub(crate) fn put<T: Authored>(
     let name = row.body.name().to_owned();
     let body = row.body.clone();
     T::table_mut(tenant).put(row, &name, before.map(T::name));
-    tenant.index.bytes = tenant.index.bytes + claims(&body) - before.map_or(0, claims);
+    tenant.index.bytes = tenant.index.bytes + decoded_size(&body) - before.map_or(0, decoded_size);
     let new_references = body.references(tenant);
-    tenant.index.repoint(Thing::new(T::KIND, key), &old_references, &new_references);
+    tenant.index.repoint(EntityRef::new(T::KIND, key), &old_references, &new_references);
     T::reindex(tenant, key, before, Some(&body));
     T::update_dependents(tenant, key, before, Some(&body));
     if before != Some(&body) {

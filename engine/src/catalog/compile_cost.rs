@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::publish::names_read;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, UnrollError, Unrolled};
-use crate::codec::{claims, encode};
+use crate::codec::{decoded_size, encode};
 use crate::expr::{Name, Namespace};
 use crate::keys::FlowKey;
 use crate::model::filter::FilterOperator;
@@ -85,7 +85,7 @@ impl FlowCost {
 
 impl Counter {
     fn add_flow(&mut self, config: &FlowConfig) {
-        self.cost.bytes += claims(config) as u64;
+        self.cost.bytes += decoded_size(config) as u64;
         self.fields.extend(names_read(config).into_iter().filter(|name| is_offer_name(name)));
     }
 
@@ -132,7 +132,7 @@ impl Counter {
                 score.overrides.iter().filter_map(|one| Some(&one.channel.as_ref()?.0)).collect();
             self.cost.columns += channels.len() as u64;
         }
-        let bytes = claims(node) as u64 + NODE_BYTES * (1 + conditions.len() as u64);
+        let bytes = decoded_size(node) as u64 + NODE_BYTES * (1 + conditions.len() as u64);
         self.nodes.insert(node, (number, bytes));
         (number, bytes)
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use crate::catalog::apply::{Stamp, not_found, put};
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, for_kind};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::mandatory;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{algorithm, fallback, metric, scope};
-use crate::codec::claims;
+use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::FlowKey;
@@ -39,7 +39,7 @@ pub(crate) fn delete<T: Authored>(
 ) -> Result<Changed, Refusal> {
     let row = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| not_found::<T>(id))?);
     mandatory::check_write(tenant, stamp, id, Some(&row.body), None)?;
-    let target = Thing::new(T::KIND, row.key);
+    let target = EntityRef::new(T::KIND, row.key);
     let cascade = plan(tenant, target, wish, stamp)?;
     let mut done = Done { also: Vec::new(), effect: Vec::new() };
     // What refers goes before what it refers to, so that every reference still resolves: kinds are declared in that order.
@@ -59,9 +59,9 @@ pub(crate) fn delete<T: Authored>(
 #[derive(Default)]
 struct Cascade {
     /// Deleted with the target.
-    gone: BTreeSet<Thing>,
+    gone: BTreeSet<EntityRef>,
     /// Changed so that they no longer name these.
-    unlinked: std::collections::BTreeMap<Thing, BTreeSet<Thing>>,
+    unlinked: std::collections::BTreeMap<EntityRef, BTreeSet<EntityRef>>,
 }
 
 struct Done {
@@ -92,7 +92,7 @@ fn fate(target: EntityKind, user: EntityKind) -> Fate {
     }
 }
 
-fn plan(tenant: &TenantCatalog, target: Thing, wish: Wish, stamp: &Stamp<'_>) -> Result<Cascade, Refusal> {
+fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, stamp: &Stamp<'_>) -> Result<Cascade, Refusal> {
     let mut cascade = Cascade::default();
     let mut conflicts = Faults::new();
     check_target(tenant, target, wish, stamp, &mut conflicts)?;
@@ -148,7 +148,7 @@ fn plan(tenant: &TenantCatalog, target: Thing, wish: Wish, stamp: &Stamp<'_>) ->
 
 fn check_target(
     tenant: &TenantCatalog,
-    target: Thing,
+    target: EntityRef,
     wish: Wish,
     stamp: &Stamp<'_>,
     conflicts: &mut Faults,
@@ -210,25 +210,25 @@ fn check_target(
     Ok(())
 }
 
-fn id_of(tenant: &TenantCatalog, thing: Thing) -> String {
+fn id_of(tenant: &TenantCatalog, thing: EntityRef) -> String {
     for_kind!(thing.kind, Body => {
         Body::table(tenant).get(thing.key()).map(|row| row.id.clone()).unwrap_or_default()
     })
 }
 
 /// Removes a row and everything derived from it.
-fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: Thing, done: &mut Done) {
+fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut Done) {
     let key: T::Key = thing.key();
     let Some(row) = T::table(tenant).get(key).cloned() else { return };
     if T::KIND == EntityKind::Flow {
         // Put back in the opposite order.
         let flow: FlowKey = thing.key();
         let versions: Vec<_> = tenant.flow_versions(flow).iter().rev().cloned().collect();
-        tenant.index.bytes -= versions.iter().map(claims).sum::<usize>();
+        tenant.index.bytes -= versions.iter().map(decoded_size).sum::<usize>();
         versions.into_iter().for_each(|version| tenant.history.replace(Record::Version(flow, version)));
     }
     tenant.remember(Arc::clone(&row));
-    tenant.index.bytes -= claims(&row.body);
+    tenant.index.bytes -= decoded_size(&row.body);
     // While everything is still in place: references resolve.
     T::touched(tenant, key, Some(&row.body), None, &mut done.effect);
     let references = row.body.references(tenant);
@@ -240,7 +240,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: Thing, done: &mut Done
 }
 
 /// Returns true if nothing is left of a rule, policy or collection once `targets` are gone.
-fn is_only_about(tenant: &TenantCatalog, user: Thing, targets: &BTreeSet<Thing>) -> bool {
+fn is_only_about(tenant: &TenantCatalog, user: EntityRef, targets: &BTreeSet<EntityRef>) -> bool {
     let all_gone = |scopes: &[Scope]| {
         scopes.iter().all(|one| scope::target(tenant, one).is_some_and(|thing| targets.contains(&thing)))
     };
@@ -269,33 +269,39 @@ fn is_only_about(tenant: &TenantCatalog, user: Thing, targets: &BTreeSet<Thing>)
     }
 }
 
-fn remaining(tenant: &TenantCatalog, config: &MutualExclusion, targets: &BTreeSet<Thing>) -> Vec<Ref> {
+fn remaining(tenant: &TenantCatalog, config: &MutualExclusion, targets: &BTreeSet<EntityRef>) -> Vec<Ref> {
     let stays = |offer: &&Ref| {
         let key = tenant.offers.key_of(&offer.0);
-        key.is_some_and(|key| !targets.contains(&Thing::new(EntityKind::Offer, key)))
+        key.is_some_and(|key| !targets.contains(&EntityRef::new(EntityKind::Offer, key)))
     };
     config.offer_ids.iter().filter(stays).cloned().collect()
 }
 
 /// Makes `user` forget `targets`.
-fn unlink(tenant: &mut TenantCatalog, user: Thing, targets: &BTreeSet<Thing>, stamp: &Stamp<'_>, done: &mut Done) {
+fn unlink(
+    tenant: &mut TenantCatalog,
+    user: EntityRef,
+    targets: &BTreeSet<EntityRef>,
+    stamp: &Stamp<'_>,
+    done: &mut Done,
+) {
     match user.kind {
         EntityKind::Offer => rewrite::<Offer>(tenant, user, stamp, done, |tenant, offer| {
-            let named = |thing: Option<Thing>| thing.is_some_and(|thing| targets.contains(&thing));
+            let named = |thing: Option<EntityRef>| thing.is_some_and(|thing| targets.contains(&thing));
             let category = offer.category_id.as_ref().and_then(|id| tenant.categories.key_of(&id.0));
-            if named(category.map(|key| Thing::new(Category::KIND, key))) {
+            if named(category.map(|key| EntityRef::new(Category::KIND, key))) {
                 offer.category_id = None;
                 offer.sub_category_id = None;
             }
             let sub_category = offer.sub_category_id.as_ref().and_then(|id| tenant.sub_categories.key_of(&id.0));
-            if named(sub_category.map(|key| Thing::new(SubCategory::KIND, key))) {
+            if named(sub_category.map(|key| EntityRef::new(SubCategory::KIND, key))) {
                 offer.sub_category_id = None;
             }
         }),
         EntityKind::Collection => rewrite::<Collection>(tenant, user, stamp, done, |tenant, collection| {
             collection.offer_ids.retain(|id| {
                 let key = tenant.offers.key_of(&id.0);
-                key.is_some_and(|key| !targets.contains(&Thing::new(Offer::KIND, key)))
+                key.is_some_and(|key| !targets.contains(&EntityRef::new(Offer::KIND, key)))
             });
             // Without explicit members its tags, or nothing at all, would suddenly choose: out of force until looked at.
             if collection.offer_ids.is_empty() && collection.status == Status::Active {
@@ -329,7 +335,7 @@ fn unlink(tenant: &mut TenantCatalog, user: Thing, targets: &BTreeSet<Thing>, st
 
 fn rewrite<T: Authored>(
     tenant: &mut TenantCatalog,
-    thing: Thing,
+    thing: EntityRef,
     stamp: &Stamp<'_>,
     done: &mut Done,
     change: impl FnOnce(&TenantCatalog, &mut T),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::catalog::command::{Actor, EntityKind};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::TenantCatalog;
@@ -58,7 +58,7 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings);
 
     /// Returns everything that the entity references. Covers stored references only, which always resolve.
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing>;
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef>;
 
     /// Brings derived lookups up to date: tags, keys.
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
@@ -252,8 +252,8 @@ pub(crate) fn resolve_all<T: Authored>(
 }
 
 /// The thing a stored reference stands for.
-pub(crate) fn thing_of<T: Authored>(tenant: &TenantCatalog, reference: &Ref) -> Option<Thing> {
-    T::table(tenant).key_of(&reference.0).map(|key| Thing::new(T::KIND, key))
+pub(crate) fn thing_of<T: Authored>(tenant: &TenantCatalog, reference: &Ref) -> Option<EntityRef> {
+    T::table(tenant).key_of(&reference.0).map(|key| EntityRef::new(T::KIND, key))
 }
 
 /// As much of a text as belongs in a message.

@@ -68,7 +68,7 @@ impl Before {
 
 impl Step {
     fn new(before: Before) -> Self {
-        let bytes = codec::claims(&before);
+        let bytes = codec::decoded_size(&before);
         Step { before, replaced: Vec::new(), bytes }
     }
 
@@ -127,7 +127,7 @@ impl History {
     /// Adds to the newest step, if there is one.
     fn add(&mut self, replaced: Record) -> Option<()> {
         let last = Arc::make_mut(self.steps.back_mut()?);
-        let bytes = codec::claims(&replaced);
+        let bytes = codec::decoded_size(&replaced);
         last.replaced.push(replaced);
         last.bytes += bytes;
         self.bytes += bytes;

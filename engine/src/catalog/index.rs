@@ -14,14 +14,14 @@ use crate::primitives::score::LargestValues;
 
 /// Any entity of a tenant: its kind and the number of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Thing {
+pub(crate) struct EntityRef {
     pub(crate) kind: EntityKind,
     pub(crate) index: u32,
 }
 
-impl Thing {
+impl EntityRef {
     pub(crate) fn new<K: TableKey>(kind: EntityKind, key: K) -> Self {
-        Thing { kind, index: key.index() }
+        EntityRef { kind, index: key.index() }
     }
 
     /// The key, for a thing whose kind the caller has looked at.
@@ -34,20 +34,20 @@ impl Thing {
 const WALK_FACTOR: usize = 16;
 
 /// All pairs of which the referenced one is of `kind`, with a key from `first` to `last`.
-fn all_of<K: TableKey>(kind: EntityKind, first: K, last: K) -> std::ops::RangeInclusive<(Thing, Thing)> {
-    let lowest = Thing { kind: EntityKind::ALL[0], index: 0 };
-    let highest = Thing { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
-    (Thing::new(kind, first), lowest)..=(Thing::new(kind, last), highest)
+fn all_of<K: TableKey>(kind: EntityKind, first: K, last: K) -> std::ops::RangeInclusive<(EntityRef, EntityRef)> {
+    let lowest = EntityRef { kind: EntityKind::ALL[0], index: 0 };
+    let highest = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
+    (EntityRef::new(kind, first), lowest)..=(EntityRef::new(kind, last), highest)
 }
 
 /// Margins and revenue values of active general offers, so that the largest of what is left is known at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Worths {
+pub(crate) struct OfferValues {
     margins: Counted,
     revenues: Counted,
 }
 
-impl Worths {
+impl OfferValues {
     /// Counts an offer in.
     pub(crate) fn add(&mut self, margin: f64, revenue: f64) {
         self.margins.add(margin);
@@ -97,14 +97,14 @@ impl Counted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     /// (referenced, referencing).
-    uses: BTreeSet<(Thing, Thing)>,
+    uses: BTreeSet<(EntityRef, EntityRef)>,
     pub(crate) tags: BTreeMap<String, usize>,
     /// Rules with a scope that is no offer and no creative.
     pub(crate) wide_rules: BTreeSet<RuleKey>,
     /// Those of them that read a field of the offer.
     pub(crate) offer_rules: BTreeSet<RuleKey>,
     pub(crate) flows: FlowCost,
-    pub(crate) worths: Worths,
+    pub(crate) worths: OfferValues,
     /// Mandatory offers that are not archived.
     pub(crate) mandatory: BTreeSet<OfferKey>,
     /// Stored bytes of all bodies and flow versions.
@@ -124,7 +124,7 @@ pub(crate) struct Index {
 
 impl Index {
     /// Replaces what `user` references.
-    pub(crate) fn repoint(&mut self, user: Thing, before: &[Thing], after: &[Thing]) {
+    pub(crate) fn repoint(&mut self, user: EntityRef, before: &[EntityRef], after: &[EntityRef]) {
         for target in before {
             self.uses.remove(&(*target, user));
         }
@@ -134,15 +134,15 @@ impl Index {
     }
 
     /// Everything that references `target`, by kind and key. O(log n + result).
-    pub(crate) fn users(&self, target: Thing) -> impl Iterator<Item = Thing> {
-        let first = Thing { kind: EntityKind::ALL[0], index: 0 };
-        let last = Thing { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
+    pub(crate) fn users(&self, target: EntityRef) -> impl Iterator<Item = EntityRef> {
+        let first = EntityRef { kind: EntityKind::ALL[0], index: 0 };
+        let last = EntityRef { kind: EntityKind::ALL[EntityKind::ALL.len() - 1], index: u32::MAX };
         self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
     }
 
     /// The users of `target` of one kind.
-    pub(crate) fn users_of_kind(&self, target: Thing, kind: EntityKind) -> impl Iterator<Item = Thing> {
-        let (first, last) = (Thing { kind, index: 0 }, Thing { kind, index: u32::MAX });
+    pub(crate) fn users_of_kind(&self, target: EntityRef, kind: EntityKind) -> impl Iterator<Item = EntityRef> {
+        let (first, last) = (EntityRef { kind, index: 0 }, EntityRef { kind, index: u32::MAX });
         self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
     }
 
@@ -151,7 +151,7 @@ impl Index {
         &self,
         kind: EntityKind,
         targets: &[K],
-        mut visit: impl FnMut(usize, Thing),
+        mut visit: impl FnMut(usize, EntityRef),
     ) {
         let (Some(first), Some(last)) = (targets.first(), targets.last()) else { return };
         // Walking over what lies between costs less than looking up, unless most of it is not wanted.
@@ -171,15 +171,15 @@ impl Index {
     }
 
     pub(crate) fn creatives_of(&self, offer: OfferKey) -> impl Iterator<Item = CreativeKey> {
-        self.users_of_kind(Thing::new(EntityKind::Offer, offer), EntityKind::Creative).map(Thing::key)
+        self.users_of_kind(EntityRef::new(EntityKind::Offer, offer), EntityKind::Creative).map(EntityRef::key)
     }
 
     pub(crate) fn rules_of(&self, offer: OfferKey) -> impl Iterator<Item = RuleKey> {
-        self.users_of_kind(Thing::new(EntityKind::Offer, offer), EntityKind::Rule).map(Thing::key)
+        self.users_of_kind(EntityRef::new(EntityKind::Offer, offer), EntityKind::Rule).map(EntityRef::key)
     }
 
     pub(crate) fn rules_of_creative(&self, creative: CreativeKey) -> impl Iterator<Item = RuleKey> {
-        self.users_of_kind(Thing::new(EntityKind::Creative, creative), EntityKind::Rule).map(Thing::key)
+        self.users_of_kind(EntityRef::new(EntityKind::Creative, creative), EntityKind::Rule).map(EntityRef::key)
     }
 
     pub(crate) fn add_tags(&mut self, tags: &[String]) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::calendar::iso;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, for_kind};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::fields::record::Field;
@@ -143,7 +143,7 @@ impl TenantCatalog {
         let limit = filter.limit.unwrap_or(limits::PAGE_ITEMS_DEFAULT).clamp(1, limits::PAGE_ITEMS_MAX);
         let category = filter.category_id.as_ref().map(|category| {
             let found = self.find(EntityKind::Category, category).and_then(|id| self.categories.key_of(&id));
-            found.map(|key| Thing::new(EntityKind::Category, key))
+            found.map(|key| EntityRef::new(EntityKind::Category, key))
         });
         let mut page = Page::default();
         let mut last = None;
@@ -180,7 +180,7 @@ impl TenantCatalog {
         add("createdAt", Value::text(iso(row.created_at)));
         add("updatedAt", Value::text(iso(row.updated_at)));
         add("revision", Value::Number(row.revision.0 as f64));
-        let thing = Thing::new(T::KIND, row.key);
+        let thing = EntityRef::new(T::KIND, row.key);
         match T::KIND {
             EntityKind::Category => add("subCategories", self.show_sub_categories(thing)),
             EntityKind::Offer => {
@@ -211,7 +211,7 @@ impl TenantCatalog {
         Value::Map(Arc::new(members))
     }
 
-    fn show_sub_categories(&self, category: Thing) -> Value {
+    fn show_sub_categories(&self, category: EntityRef) -> Value {
         let users = self.index.users_of_kind(category, EntityKind::SubCategory);
         let mut rows: Vec<_> = users.filter_map(|user| self.sub_categories.get(user.key())).collect();
         rows.sort_by_key(|row| (row.body.ordinal, row.key));

@@ -75,7 +75,7 @@ impl Catalog {
     }
 
     /// A catalogue of one tenant to try commands on: it says what the whole would.
-    pub fn trial(tenant: TenantId, catalog: TenantCatalog) -> Self {
+    pub fn of_tenant(tenant: TenantId, catalog: TenantCatalog) -> Self {
         Catalog { tenants: BTreeMap::from([(tenant, catalog)]) }
     }
 

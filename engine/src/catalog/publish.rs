@@ -7,13 +7,13 @@ use crate::catalog::apply::{Stamp, not_found};
 use crate::catalog::command::EntityKind;
 use crate::catalog::compile_cost::{CostError, FlowCost};
 use crate::catalog::entity::{Authored, shown};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, UnrollError};
 use crate::catalog::validate::{filter, flow, formula, node, text};
-use crate::codec::claims;
+use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, refuse_unknown};
 use crate::keys::FlowKey;
@@ -73,7 +73,7 @@ fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
     let mut looked_at = 0;
     while let Some(caller) = callers.get(looked_at).copied() {
         looked_at += 1;
-        let users = tenant.index.users_of_kind(Thing::new(EntityKind::Flow, caller), EntityKind::Flow);
+        let users = tenant.index.users_of_kind(EntityRef::new(EntityKind::Flow, caller), EntityKind::Flow);
         for user in users.map(|user| user.key::<FlowKey>()) {
             if !callers.contains(&user) {
                 callers.push(user);
@@ -289,10 +289,10 @@ fn append(
         body.draft_config = source.clone();
     }
     let version = FlowVersion { number, published_at: stamp.at, config, source };
-    tenant.index.bytes = tenant.index.bytes + claims(&version) + claims(&body) - claims(&row.body);
+    tenant.index.bytes = tenant.index.bytes + decoded_size(&version) + decoded_size(&body) - decoded_size(&row.body);
     tenant.flow_versions.entry(row.key).or_default().push(Arc::new(version));
     tenant.recount_flows();
-    tenant.index.repoint(Thing::new(EntityKind::Flow, row.key), &before, &after);
+    tenant.index.repoint(EntityRef::new(EntityKind::Flow, row.key), &before, &after);
     body.status = Status::Active;
     let name = body.name.clone();
     let updated = Entity {

@@ -10,7 +10,7 @@ use crate::catalog::caps::CapDefinition;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::Authored;
 use crate::catalog::history::{Before, PastSettings};
-use crate::catalog::index::{Index, Thing};
+use crate::catalog::index::{EntityRef, Index};
 use crate::catalog::reference::{ReferenceRow, ReferenceTable};
 use crate::catalog::table::Table;
 use crate::catalog::tenant::{TenantCatalog, TenantState};
@@ -255,7 +255,7 @@ fn rows_of(schema: SchemaKey, table: &ReferenceTable) -> impl Iterator<Item = Re
         while bytes < PIECE_BYTES
             && let Some(row) = rows.next()
         {
-            bytes += codec::claims(row);
+            bytes += codec::decoded_size(row);
             piece.push(ReferenceRow::clone(row));
         }
         (!piece.is_empty()).then_some(Record::Rows(schema, piece))
@@ -414,7 +414,7 @@ fn rebuild<T: Authored>(
 /// Says what cannot be read.
 pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
     (tenant.rule_configs, tenant.policy_configs) = Default::default();
-    if let Some(model) = tenant.models.iter().find(|model| !algorithm::can_be_asked(tenant, &model.body)) {
+    if let Some(model) = tenant.models.iter().find(|model| !algorithm::is_usable(tenant, &model.body)) {
         return Err(format!("the config of model {} is unreadable, or names no model", model.id));
     }
     for rule in tenant.rules.iter() {
@@ -433,7 +433,7 @@ pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
 /// Derives everything that is looked up.
 pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     tenant.index = Index::default();
-    tenant.index.bytes = tenant.flow_versions.values().flatten().map(codec::claims).sum();
+    tenant.index.bytes = tenant.flow_versions.values().flatten().map(codec::decoded_size).sum();
     reindex::<Category>(tenant);
     reindex::<SubCategory>(tenant);
     reindex::<Channel>(tenant);
@@ -455,13 +455,13 @@ pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
 fn reindex<T: Authored>(tenant: &mut TenantCatalog) {
     let rows: Vec<_> = T::table(tenant).iter().cloned().collect();
     for row in &rows {
-        tenant.index.bytes += codec::claims(&row.body);
+        tenant.index.bytes += codec::decoded_size(&row.body);
         T::reindex(tenant, row.key, None, Some(&row.body));
     }
     // Flows may refer to each other: all are known before any reference is looked up.
     for row in &rows {
         let references = row.body.references(tenant);
-        tenant.index.repoint(Thing::new(T::KIND, row.key), &[], &references);
+        tenant.index.repoint(EntityRef::new(T::KIND, row.key), &[], &references);
     }
 }
 

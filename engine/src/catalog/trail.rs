@@ -134,7 +134,7 @@ impl Trail {
 }
 
 /// Returns the current value of what a command is about to change.
-pub(crate) fn look(tenant: &TenantCatalog, op: &Op) -> Value {
+pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
     match op {
         Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) => Value::Null,
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {

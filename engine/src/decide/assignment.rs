@@ -54,7 +54,7 @@ pub fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
 /// As [`assign`], paid from a work budget. It chooses no more once that is exceeded.
 pub(crate) fn assign_within(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
     let most = most.min(CHOSEN_MAX);
-    let mut solving = Solving::new(places, most);
+    let mut solving = Solver::new(places, most);
     for _ in 0..most {
         if !solving.augment(meter) {
             break;
@@ -72,7 +72,7 @@ struct Edge {
     taken: bool,
 }
 
-struct Solving {
+struct Solver {
     edges: Vec<Edge>,
     room: Vec<usize>,
     /// The edge by which each thing is taken.
@@ -86,7 +86,7 @@ struct Reached {
     by: Option<usize>,
 }
 
-impl Solving {
+impl Solver {
     fn new(places: &[RankedSlot], most: usize) -> Self {
         let candidates = |place: &RankedSlot| place.candidates[..place.candidates.len().min(most)].to_vec();
         let lists: Vec<Vec<Candidate>> = places.iter().map(candidates).collect();
@@ -102,7 +102,7 @@ impl Solving {
                 edges.push(Edge { place, thing, index, worth, taken: false });
             }
         }
-        Solving { edges, room: places.iter().map(|place| place.room).collect(), taken_by: vec![None; things.len()] }
+        Solver { edges, room: places.iter().map(|place| place.room).collect(), taken_by: vec![None; things.len()] }
     }
 
     /// Chooses one more along the way that gains most, unless all of them lose or the budget is exceeded.

@@ -9,11 +9,11 @@ use crate::snapshot::bitset;
 use crate::snapshot::rules::{Effect, Question, Rule};
 use crate::snapshot::segment::Content;
 
-/// A slot's spot, and the rules for content there.
-pub(crate) struct Spotting<'a, 'b> {
+/// A slot's channel and placement, and the rules for content there.
+pub(crate) struct SlotContext<'a, 'b> {
     pub(crate) case: &'b Case<'a>,
     pub(crate) evaluation: &'b FlowEvaluation<'a>,
-    pub(crate) spot: SlotScope,
+    pub(crate) slot_scope: SlotScope,
     /// The offers that compete.
     pub(crate) candidate_set: CandidateSet,
     /// The content types that the placement takes, if not all.
@@ -60,7 +60,7 @@ impl CandidateSet {
     }
 }
 
-/// The content that an offer would show in a spot.
+/// The content that an offer would show in a slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Show<'a> {
     /// This.
@@ -73,27 +73,27 @@ pub(crate) enum Show<'a> {
     LostToRequest,
 }
 
-impl<'a, 'b> Spotting<'a, 'b> {
+impl<'a, 'b> SlotContext<'a, 'b> {
     pub(crate) fn new(
         case: &'b Case<'a>,
         evaluation: &'b FlowEvaluation<'a>,
-        spot: SlotScope,
+        slot_scope: SlotScope,
         candidate_set: CandidateSet,
     ) -> Self {
-        let placement = case.shared.placements.get(&spot.placement);
+        let placement = case.shared.placements.get(&slot_scope.placement);
         let types = placement.map(|placement| &*placement.content_types).filter(|types| !types.is_empty());
-        Spotting { case, evaluation, spot, candidate_set, types }
+        SlotContext { case, evaluation, slot_scope, candidate_set, types }
     }
 
     /// Returns true if the placement takes this content: what was made for it was checked when it was written.
     fn takes(&self, content: &Content) -> bool {
-        content.placement == self.spot.placement
+        content.placement == self.slot_scope.placement
             || self.types.is_none_or(|types| types.iter().any(|fits| **fits == *content.entity.body.content_type))
     }
 
     /// Returns true if propositions here must have content.
     pub(crate) fn needs_content(&self) -> bool {
-        self.spot.placement != PlacementKey::NONE || self.evaluation.flow.require_creative
+        self.slot_scope.placement != PlacementKey::NONE || self.evaluation.flow.require_creative
     }
 
     /// `into &=` in stock, with content as compiled.
@@ -118,7 +118,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
 
     /// `into &=` with content as compiled.
     pub(crate) fn narrow_to_content(&self, into: &mut [u64]) {
-        let SlotScope { channel, placement } = self.spot;
+        let SlotScope { channel, placement } = self.slot_scope;
         for part in &self.case.snapshot.parts {
             let into = &mut into[part.range()];
             let on_channel = part.segment.on_channel.get(&channel);
@@ -161,7 +161,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
     /// Returns true if no content that fits here is left when the creatives that these rules name are gone; never, if the offer has
     /// none on the channel and needs none.
     pub(crate) fn is_emptied_by(&self, global: u32, rules: &[&Rule]) -> bool {
-        let SlotScope { channel, placement } = self.spot;
+        let SlotScope { channel, placement } = self.slot_scope;
         let (part, position) = self.case.locate(global);
         let segment = &part.segment;
         let stays = |place: usize| {
@@ -185,12 +185,12 @@ impl<'a, 'b> Spotting<'a, 'b> {
         })
     }
 
-    /// Returns the content that the offer at `global` shows in this spot.
+    /// Returns the content that the offer at `global` shows in this slot.
     pub(crate) fn show(&self, global: u32) -> Show<'b> {
         self.show_by(global, true)
     }
 
-    /// Returns the content that a fallback offer shows in this spot. Rules and the flow's matching mode do not apply to it.
+    /// Returns the content that a fallback offer shows in this slot. Rules and the flow's matching mode do not apply to it.
     pub(crate) fn show_fallback(&self, global: u32) -> Show<'b> {
         self.show_with(global, false, PlacementMatchMode::Any)
     }
@@ -201,7 +201,7 @@ impl<'a, 'b> Spotting<'a, 'b> {
     }
 
     fn show_with(&self, global: u32, rules_bind: bool, mode: PlacementMatchMode) -> Show<'b> {
-        let SlotScope { channel, placement } = self.spot;
+        let SlotScope { channel, placement } = self.slot_scope;
         if channel == ChannelKey::NONE {
             return Show::Nothing;
         }

@@ -329,12 +329,12 @@ pub(crate) struct Chosen {
     pub(crate) category: Option<CategoryKey>,
     pub(crate) sub_category: Option<SubCategoryKey>,
     pub(crate) creative: CreativeKey,
-    pub(crate) spot: SlotScope,
+    pub(crate) slot_scope: SlotScope,
     pub(crate) mandatory: bool,
 }
 
 /// The history of a profile.
-pub(crate) fn look_back(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
+pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
     let Some(profile) = profile else { return History { complete: true, ..History::default() } };
     // The latest impression of each offer comes first, and stays.
     let latest = profile.exposures.iter().rev();

@@ -51,12 +51,12 @@ impl Situation<'_> {
         self.examine(&mut Binding::new(), None, |case, evaluation, _| {
             let of_one = |removed: &Removed| {
                 let (part, position) = case.locate(case.snapshot.global(removed.offer)?);
-                let at = OfferFacts::new(&evaluation.world, case.shared, &part.segment, position);
+                let at = OfferFacts::new(&evaluation.facts, case.shared, &part.segment, position);
                 Probe { at: &at, names: &case.snapshot.names }.removal(catalog, removed)
             };
             removed
                 .iter()
-                .map(|removed| of_one(removed).filter(|_| !evaluation.world.meter.is_exceeded()).unwrap_or_default())
+                .map(|removed| of_one(removed).filter(|_| !evaluation.facts.meter.is_exceeded()).unwrap_or_default())
                 .collect()
         })
     }
@@ -116,7 +116,7 @@ impl Probe<'_, '_, '_> {
 
     fn value(self, name: &Name) -> Value {
         match self.names.clone().resolve(name) {
-            Source::Fact(slot) if usize::from(slot.0) < self.at.world.facts.len() => self.at.fact(slot).clone(),
+            Source::Fact(slot) if usize::from(slot.0) < self.at.facts.facts.len() => self.at.fact(slot).clone(),
             Source::Offer(field) if usize::from(field) < self.at.segment.fields.len() => self.at.offer(field),
             Source::Fact(_) | Source::Offer(_) | Source::Constant(_) => Value::Null,
         }
@@ -124,7 +124,7 @@ impl Probe<'_, '_, '_> {
 
     /// Lists the segments that removed the offer: those that the customer is in, or is not in.
     fn segments(self, segments: &[String], is_member: bool) -> Vec<Comparison> {
-        let is_in = |name: &str| self.names.find_segment(name).is_some_and(|segment| self.at.world.is_in(segment));
+        let is_in = |name: &str| self.names.find_segment(name).is_some_and(|segment| self.at.facts.is_in(segment));
         let decisive = segments.iter().filter(|name| is_in(name) == is_member).take(COMPARISONS_MAX);
         decisive
             .map(|name| Comparison {
@@ -138,7 +138,7 @@ impl Probe<'_, '_, '_> {
 
     fn condition(self, (name, condition): (Name, Condition)) -> Comparison {
         let actual = self.value(&name);
-        let is_paid = self.at.world.meter.spend(condition_steps(&actual, &condition.expected));
+        let is_paid = self.at.facts.meter.spend(condition_steps(&actual, &condition.expected));
         let result = is_paid.then(|| condition.test(&actual, self.at.calendar())).flatten();
         let orders = matches!(
             condition.operator,
@@ -161,7 +161,7 @@ impl Probe<'_, '_, '_> {
         }
         let actual = self.value(&name);
         let pattern = self.at.shared.parts.patterns.get(&authored.pattern_text());
-        let result = pattern.map(|pattern| self.at.world.meter.matches(pattern, &actual));
+        let result = pattern.map(|pattern| self.at.facts.meter.matches(pattern, &actual));
         Comparison { test, inputs: vec![(name, actual)], result, mismatch: None }
     }
 

@@ -27,18 +27,18 @@ pub(crate) fn compute(
         return Vec::new();
     }
 
-    let at = OfferFacts::new(&evaluation.world, case.shared, &part.segment, position);
+    let at = OfferFacts::new(&evaluation.facts, case.shared, &part.segment, position);
     let wanted = &evaluation.flow.computed;
     let asked = numbers.into_iter().flatten().map(|number| (*number, &case.shared.computed[*number as usize]));
     let mut computed: Vec<(u16, Value)> = asked
         .filter(|(_, field)| wanted.is_empty() || wanted.contains(&field.name))
         .map(|(number, field)| {
-            (field.index, evaluation.world.meter.charge(Spender::Offer(at.who().0), || at.computed(number)))
+            (field.index, evaluation.facts.meter.charge(Spender::Offer(at.who().0), || at.computed(number)))
         })
         .collect();
     if let Some(placeholders) = placeholders {
         let members = placeholders.iter().map(|(source, program)| {
-            (source, evaluation.world.meter.charge(Spender::Offer(at.who().0), || program.eval(&at)))
+            (source, evaluation.facts.meter.charge(Spender::Offer(at.who().0), || program.eval(&at)))
         });
         computed.push((PLACEHOLDERS, Value::map(members)));
     }

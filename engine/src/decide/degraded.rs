@@ -1,6 +1,6 @@
 //! Finds out whether a model that could not score made a difference to the answer: to what is proposed, or to nothing being proposed.
 
-use crate::decide::candidates::Spotting;
+use crate::decide::candidates::SlotContext;
 use crate::decide::case::{Case, SlotScope};
 use crate::decide::explain;
 use crate::decide::filling::Filled;
@@ -24,7 +24,7 @@ pub(crate) fn is_degraded<'a>(
     !case.shared.models.is_empty()
         && lanes.iter().zip(outcomes).any(|(lane, filled)| {
             let mut regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
-            regular.any(|pick| rests_on_silence(case, evaluation, lane.spot, pick.global))
+            regular.any(|pick| rests_on_silence(case, evaluation, lane.slot_scope, pick.global))
                 || found_nothing(filled) && is_emptied_by_silence(case, evaluation, available, mandatory, lane)
         })
 }
@@ -36,23 +36,23 @@ fn found_nothing(filled: &Filled) -> bool {
 }
 
 /// Returns true if a P that the offer was scored or admitted by is one that a model should have given, and could not.
-fn rests_on_silence(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope, global: u32) -> bool {
+fn rests_on_silence(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
-    let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, spot)];
+    let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, slot_scope)];
     let set = plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-    let at = OfferFacts::new(&evaluation.world, case.shared, segment, position);
+    let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
     plan.reads_propensity(set) && at.is_unscored(set.model)
         || evaluation.flow.rules.is_some()
-            && (at.is_gated_blindly() || at.is_expected_blindly() && is_compared(case, evaluation, spot, global))
+            && (at.is_gated_blindly() || at.is_expected_blindly() && is_compared(case, evaluation, slot_scope, global))
 }
 
 /// Returns true if a rule compares P of the offer with a threshold, creatives aside.
-fn is_compared(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, spot: SlotScope, global: u32) -> bool {
+fn is_compared(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     let own = segment.rules_of.of(position).iter().map(|number| &segment.rules[*number as usize]);
-    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(case, scopes, global, spot));
+    let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(case, scopes, global, slot_scope));
     own.chain(wide.map(|(rule, _)| rule)).any(|rule| {
         matches!(rule.question, Question::Propensity { .. })
             && (rule.effect == Effect::Hard || !evaluation.by_priority)
@@ -70,8 +70,8 @@ fn is_emptied_by_silence<'a>(
     lane: &OpenSlot,
 ) -> bool {
     let Some(rules) = evaluation.flow.rules else { return false };
-    let spotting = Spotting::new(case, evaluation, lane.spot, lane.candidate_set);
-    let may_ask_all = !evaluation.late_everywhere.is_empty() || !evaluation.late_by_spot.is_empty();
+    let context = SlotContext::new(case, evaluation, lane.slot_scope, lane.candidate_set);
+    let may_ask_all = !evaluation.late_everywhere.is_empty() || !evaluation.late_by_slot.is_empty();
     case.snapshot.parts.iter().any(|part| {
         let (segment, columns) = (&part.segment, &part.segment.rule_columns[rules]);
         let asks = |position: u32| {
@@ -82,12 +82,12 @@ fn is_emptied_by_silence<'a>(
         let competing = bitset::ones(&part.present.0).filter(|position| segment.general.has(*position));
         competing.filter(|position| asks(*position)).any(|position| {
             let global = part.first() + position;
-            let at = OfferFacts::new(&evaluation.world, case.shared, segment, position);
+            let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
             let (by_rule, by_own) = (at.is_expected_blindly(), at.is_gated_blindly());
             if !(by_rule || by_own) || mandatory.contains(&global) {
                 return false;
             }
-            match explain::reason(&spotting, available, global) {
+            match explain::reason(&context, available, global) {
                 RemovalReason::Rule(rule) => by_rule && is_threshold(case, rule),
                 RemovalReason::Eligibility => by_own && !at.is_likely_enough(),
                 RemovalReason::Status

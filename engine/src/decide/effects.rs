@@ -19,28 +19,28 @@ use crate::profile::command::{
     CapTake, CountEvent, Counted, DecisionId, FirstAnswer, Idempotency, PolicyTake, Take, TakeAccount, TakenProposition,
 };
 use crate::profile::decision::{Decision, Proposition, PropositionKind};
+use crate::profile::experiments::{Enrolment, ExperimentId, Experiments};
 use crate::profile::pages::PageKey;
 use crate::profile::state::Profile;
-use crate::profile::trials::{Enrolment, ExperimentId, Trials};
 use crate::profile::view::{EscrowView, Free, Instant, Subject};
 use crate::snapshot::flows::Flow;
 use crate::snapshot::policies::{Policy, Restraint, Tally};
 use crate::snapshot::{Binding, CapPlan, Snapshot};
 use crate::time::{SECOND_MS, Timestamp};
 
-/// Returns the units that a proposition of the offer at `global` takes: one of each strict cap that counts in this spot.
-pub(crate) fn takes(case: &Case<'_>, global: u32, spot: SlotScope) -> Vec<CapTake> {
-    units(case, global, spot, |cap| cap.strict)
+/// Returns the units that a proposition of the offer at `global` takes: one of each strict cap that counts in this slot.
+pub(crate) fn takes(case: &Case<'_>, global: u32, slot_scope: SlotScope) -> Vec<CapTake> {
+    units(case, global, slot_scope, |cap| cap.strict)
 }
 
 /// A unit of each cap that is wanted and counts there.
-fn units(case: &Case<'_>, global: u32, spot: SlotScope, wanted: impl Fn(&CapPlan) -> bool) -> Vec<CapTake> {
+fn units(case: &Case<'_>, global: u32, slot_scope: SlotScope, wanted: impl Fn(&CapPlan) -> bool) -> Vec<CapTake> {
     let (part, position) = case.locate(global);
     let mut units = Vec::new();
-    for cap in part.segment.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(spot.placement)) {
+    for cap in part.segment.caps.of(position).iter().filter(|cap| wanted(cap) && cap.counts_in(slot_scope.placement)) {
         let Some(count_on) = cap.count_on else { continue };
         let mut take = |account, expires_at| units.push(CapTake { cap: cap.cap, account, count_on, expires_at });
-        let expires_at = cap_expiry(case, cap, spot);
+        let expires_at = cap_expiry(case, cap, slot_scope);
         if cap.scope == CapScope::Profile {
             let window = cap_window(cap.per, cap.window, &case.at.frame);
             take(
@@ -49,7 +49,7 @@ fn units(case: &Case<'_>, global: u32, spot: SlotScope, wanted: impl Fn(&CapPlan
             );
         } else if let Some(free) = case.escrow.free(cap.cap, case.at.now) {
             let of = |account| TakeAccount::Global { account, amount: cap.cost };
-            match next_period(case, cap, spot, &free) {
+            match next_period(case, cap, slot_scope, &free) {
                 Some((next, _)) => [free.account, next].into_iter().for_each(|account| take(of(account), expires_at)),
                 // A reservation never reaches into a period in which it holds no unit.
                 None => take(of(free.account), expires_at.min(free.until)),
@@ -61,19 +61,27 @@ fn units(case: &Case<'_>, global: u32, spot: SlotScope, wanted: impl Fn(&CapPlan
 
 /// Returns the next period's account and its free units, if a reservation made now may end there.
 #[inline]
-pub(crate) fn next_period(case: &Case<'_>, cap: &CapPlan, spot: SlotScope, free: &Free) -> Option<(AccountId, u64)> {
+pub(crate) fn next_period(
+    case: &Case<'_>,
+    cap: &CapPlan,
+    slot_scope: SlotScope,
+    free: &Free,
+) -> Option<(AccountId, u64)> {
     let is_reserved = || match cap.count_on {
         Some(CountEvent::Impression) => {
-            !case.shared.channels.get(&spot.channel).is_some_and(|channel| channel.implicit)
+            !case.shared.channels.get(&slot_scope.channel).is_some_and(|channel| channel.implicit)
         }
         Some(CountEvent::Outcome(_)) => true,
         Some(CountEvent::Decision) | None => false,
     };
-    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(case, cap, spot) > free.until)
+    free.next.filter(|_| cap.strict && is_reserved() && cap_expiry(case, cap, slot_scope) > free.until)
 }
 
-fn cap_expiry(case: &Case<'_>, cap: &CapPlan, spot: SlotScope) -> Timestamp {
-    expiry(case.at.now, cap.reservation_seconds.unwrap_or_else(|| case.snapshot.reservation_seconds(spot.channel)))
+fn cap_expiry(case: &Case<'_>, cap: &CapPlan, slot_scope: SlotScope) -> Timestamp {
+    expiry(
+        case.at.now,
+        cap.reservation_seconds.unwrap_or_else(|| case.snapshot.reservation_seconds(slot_scope.channel)),
+    )
 }
 
 fn expiry(now: Timestamp, seconds: u32) -> Timestamp {
@@ -113,16 +121,18 @@ pub fn enrolments_of(
     if offers.is_empty() {
         return Vec::new();
     }
-    let nothing = Trials::default();
-    let known = profile.and_then(Profile::trials).unwrap_or(&nothing);
-    let of_flow = slots::choose_flow(&snapshot.shared, request).and_then(|flow| flow.trial.as_ref());
-    let trials = snapshot.shared.global_holdout.iter().chain(of_flow.filter(|trial| trial.key == arm.experiment));
-    let enrolments = trials.map(|trial| {
+    let nothing = Experiments::default();
+    let known = profile.and_then(Profile::experiments).unwrap_or(&nothing);
+    let of_flow = slots::choose_flow(&snapshot.shared, request).and_then(|flow| flow.experiment.as_ref());
+    let experiments =
+        snapshot.shared.global_holdout.iter().chain(of_flow.filter(|experiment| experiment.key == arm.experiment));
+    let enrolments = experiments.map(|experiment| {
         // A customer in a flow's experiment is in the global treatment group.
-        let (control, stratum) = if trial.key == arm.experiment { (arm.control, arm.stratum) } else { (false, None) };
-        let window_days = u16::try_from(trial.window_days).unwrap_or(u16::MAX);
+        let (control, stratum) =
+            if experiment.key == arm.experiment { (arm.control, arm.stratum) } else { (false, None) };
+        let window_days = u16::try_from(experiment.window_days).unwrap_or(u16::MAX);
         Enrolment {
-            experiment: ExperimentId::of(&trial.key),
+            experiment: ExperimentId::of(&experiment.key),
             control,
             window_days,
             offers: offers.iter().copied().collect(),
@@ -230,8 +240,8 @@ fn counts_at_once(case: &Case<'_>, proposition: &Proposition, implied: bool) -> 
         return Vec::new();
     }
     let Some(global) = case.snapshot.global(proposition.offer) else { return Vec::new() };
-    let spot = SlotScope { channel: proposition.channel, placement: proposition.placement };
-    units(case, global, spot, |cap| {
+    let slot_scope = SlotScope { channel: proposition.channel, placement: proposition.placement };
+    units(case, global, slot_scope, |cap| {
         !cap.strict
             && match cap.count_on {
                 Some(CountEvent::Decision) => true,
@@ -260,18 +270,18 @@ fn policy_takes(case: &Case<'_>, subject: Subject<'_>, binding: &mut Binding, de
         return found;
     }
     binding.follow(&snapshot.names, subject.symbols);
-    let (flow, world) = qualify::lead(case, flow, subject, binding, &mut Vec::new());
+    let (flow, facts) = qualify::lead(case, flow, subject, binding, &mut Vec::new());
     let strict: Vec<&Policy> = selected(flow).filter(|policy| policy.strict).collect();
-    let evaluation = FlowEvaluation::bare(flow, world);
+    let evaluation = FlowEvaluation::bare(flow, facts);
     let overrides: Vec<&Policy> = selected(flow).filter(|policy| contact::lifts(&evaluation, policy)).collect();
     for (proposition, rank) in decision.propositions.iter().zip(1..) {
         let Some(global) = snapshot.global(proposition.offer) else { continue };
         if proposition.kind == PropositionKind::Fallback {
             continue;
         }
-        let spot = SlotScope { channel: proposition.channel, placement: proposition.placement };
-        let candidate = Candidate { global, offer: proposition.offer, creative: proposition.creative, spot };
-        let expires_at = expiry(at.now, snapshot.reservation_seconds(spot.channel));
+        let slot_scope = SlotScope { channel: proposition.channel, placement: proposition.placement };
+        let candidate = Candidate { global, offer: proposition.offer, creative: proposition.creative, slot_scope };
+        let expires_at = expiry(at.now, snapshot.reservation_seconds(slot_scope.channel));
         let is_mandatory = proposition.kind == PropositionKind::Mandatory;
         let is_lifted = overrides.iter().any(|policy| contact::is_bound(case, &evaluation, &policy.scopes, &candidate));
         for policy in &strict {
@@ -302,15 +312,15 @@ fn counted_by(
     tally: Tally,
     candidate: &Candidate,
 ) -> Vec<Counted> {
-    let (scopes, spot) = (&policy.scopes, candidate.spot);
+    let (scopes, slot_scope) = (&policy.scopes, candidate.slot_scope);
     let one = match tally {
         Tally::ByScope => {
             let category = case.category(candidate.global).filter(|category| scopes.categories.contains(category));
             let offer = scopes.offers.binary_search(&candidate.offer).is_ok();
             let found = [
                 evaluation.binds_everything(scopes).then_some(Counted::All),
-                scopes.channels.contains(&spot.channel).then_some(Counted::Channel(spot.channel)),
-                scopes.placements.contains(&spot.placement).then_some(Counted::Placement(spot.placement)),
+                scopes.channels.contains(&slot_scope.channel).then_some(Counted::Channel(slot_scope.channel)),
+                scopes.placements.contains(&slot_scope.placement).then_some(Counted::Placement(slot_scope.placement)),
                 category.map(Counted::Category),
                 offer.then_some(Counted::Offer(candidate.offer)),
                 scopes.creatives.contains(&candidate.creative).then_some(Counted::Creative(candidate.creative)),

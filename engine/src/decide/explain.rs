@@ -1,10 +1,10 @@
 //! Explanations: the factors of what is answered, and why the rest is not. Exhaustive, offer by offer; what is decided stays
 //! the same.
 
-use crate::decide::candidates::{Show, Spotting};
+use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::Case;
 use crate::decide::contact::{self, Candidate};
-use crate::decide::qualify::is_of_spot;
+use crate::decide::qualify::covers_slot;
 use crate::decide::rank::Scorer;
 use crate::decide::{mandatory, screen, suppress};
 use crate::keys::{CreativeKey, OfferKey, RuleKey};
@@ -73,51 +73,51 @@ impl Reasons {
 
 /// Keeps the reason of every general offer that does not compete in a slot. `left` are those that do.
 pub(crate) fn explain_slot(
-    spotting: &Spotting<'_, '_>,
+    context: &SlotContext<'_, '_>,
     available: &[u64],
     mandatory: &[u32],
     left: &[u64],
     reasons: &mut Reasons,
 ) {
-    for part in &spotting.case.snapshot.parts {
+    for part in &context.case.snapshot.parts {
         for position in bitset::ones(&part.present.0) {
             let global = part.first() + position;
             let competes = bitset::has(left, global);
             if part.segment.general.has(position) && !competes && !mandatory.contains(&global) {
-                reasons.keep(global, reason(spotting, available, global));
+                reasons.keep(global, reason(context, available, global));
             }
         }
     }
 }
 
 /// The first stage that removes an offer which does not compete.
-pub(crate) fn reason(spotting: &Spotting<'_, '_>, available: &[u64], global: u32) -> RemovalReason {
-    let (case, evaluation, spot) = (spotting.case, spotting.evaluation, spotting.spot);
-    if !evaluation.world.meter.spend(REASON_STEPS + case.shared.wide_rules.len() as u64)
+pub(crate) fn reason(context: &SlotContext<'_, '_>, available: &[u64], global: u32) -> RemovalReason {
+    let (case, evaluation, slot_scope) = (context.case, context.evaluation, context.slot_scope);
+    if !evaluation.facts.meter.spend(REASON_STEPS + case.shared.wide_rules.len() as u64)
         || !bitset::has(available, global)
     {
         return mandatory::unavailable(case, global);
     }
     let (part, position) = case.locate(global);
-    if !part.segment.inventories[evaluation.flow.inventory].has(position) || !spotting.admits(global) {
+    if !part.segment.inventories[evaluation.flow.inventory].has(position) || !context.admits(global) {
         return RemovalReason::Inventory;
     }
-    if spotting.needs_content() && !spotting.has_content(global) {
+    if context.needs_content() && !context.has_content(global) {
         return RemovalReason::Creative;
     }
-    if let Some(rule) = failing_rule(spotting, global) {
+    if let Some(rule) = failing_rule(context, global) {
         return RemovalReason::Rule(rule);
     }
-    if evaluation.flow.rules.is_some() && !is_eligible(spotting, global) {
+    if evaluation.flow.rules.is_some() && !is_eligible(context, global) {
         return RemovalReason::Eligibility;
     }
     if let Some(reason) = screen::failing(case, evaluation, global) {
         return reason;
     }
-    if suppress::is_opted_out(case, global, spot) {
+    if suppress::is_opted_out(case, global, slot_scope) {
         return RemovalReason::OptOut;
     }
-    let show = spotting.show(global);
+    let show = context.show(global);
     let lost = match show {
         Show::Creative(_) | Show::Nothing => false,
         Show::LostToRule | Show::LostToRequest => true,
@@ -125,25 +125,25 @@ pub(crate) fn reason(spotting: &Spotting<'_, '_>, available: &[u64], global: u32
     if lost || case.request.exclude_offers.contains(&case.offer(global)) {
         return RemovalReason::Excluded;
     }
-    if let Some(reason) = suppress::cap_reached(case, global, spot, &[]) {
+    if let Some(reason) = suppress::cap_reached(case, global, slot_scope, &[]) {
         return reason;
     }
     let creative = match show {
         Show::Creative(content) => content.key,
         Show::Nothing | Show::LostToRule | Show::LostToRequest => CreativeKey::NONE,
     };
-    let candidate = Candidate { global, offer: case.offer(global), creative, spot };
+    let candidate = Candidate { global, offer: case.offer(global), creative, slot_scope };
     contact::blocker(case, evaluation, &candidate, &[], false).map_or(RemovalReason::ZeroFactor, RemovalReason::Policy)
 }
 
 /// The first hard rule, by priority, then key, that removes the offer: it fails and binds it, or it takes its last creative.
-fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
-    let (case, evaluation) = (spotting.case, spotting.evaluation);
+fn failing_rule(context: &SlotContext<'_, '_>, global: u32) -> Option<RuleKey> {
+    let (case, evaluation) = (context.case, context.evaluation);
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     let numbered = |number: &u32| &segment.rules[*number as usize];
     let wide = case.shared.wide_rules.iter().filter(|(_, scopes)| {
-        evaluation.binds(case, scopes, global, spotting.spot) || is_of_spot(scopes, spotting.spot)
+        evaluation.binds(case, scopes, global, context.slot_scope) || covers_slot(scopes, context.slot_scope)
     });
     let is_failing = |rule: &&Rule| {
         rule.effect == Effect::Hard && evaluation.selects(case, rule.key) && !evaluation.passes(case, rule, global)
@@ -163,13 +163,13 @@ fn failing_rule(spotting: &Spotting<'_, '_>, global: u32) -> Option<RuleKey> {
     of_contents.dedup_by_key(|rule| rule.key);
     let emptying = (1..=of_contents.len()).find_map(|count| {
         let fallen = &of_contents[..count];
-        spotting.is_emptied_by(global, fallen).then(|| of_contents[count - 1])
+        context.is_emptied_by(global, fallen).then(|| of_contents[count - 1])
     });
     [own, wide, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
 }
 
-fn is_eligible(spotting: &Spotting<'_, '_>, global: u32) -> bool {
-    let (case, evaluation) = (spotting.case, spotting.evaluation);
+fn is_eligible(context: &SlotContext<'_, '_>, global: u32) -> bool {
+    let (case, evaluation) = (context.case, context.evaluation);
     let (part, position) = case.locate(global);
     let eligibility = &part.segment.offers[position as usize].body.eligibility;
     let recent_enough = |days: f64| {
@@ -178,12 +178,12 @@ fn is_eligible(spotting: &Spotting<'_, '_>, global: u32) -> bool {
     };
     evaluation.is_likely_enough(case, global)
         && eligibility.recency.is_none_or(recent_enough)
-        && part.segment.required.of(position).iter().all(|segment| evaluation.world.is_in(*segment))
+        && part.segment.required.of(position).iter().all(|segment| evaluation.facts.is_in(*segment))
 }
 
 /// The factors of a regular proposition.
 pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, global: u32, creative: CreativeKey) -> Factors {
-    let (part, position) = scorer.spotting.case.locate(global);
+    let (part, position) = scorer.context.case.locate(global);
     let segment = &part.segment;
     let weights = scorer.exponents(&segment.offers[position as usize].body, segment, position);
     let modifiers = if scorer.plan.priority_only {
@@ -201,19 +201,20 @@ pub(crate) fn unscored(scorer: &Scorer<'_, '_, '_>, global: u32) -> Factors {
 }
 
 fn assemble(scorer: &Scorer<'_, '_, '_>, global: u32, modifiers: Modifiers, weights: [f64; 5]) -> Factors {
-    let (part, position) = scorer.spotting.case.locate(global);
+    let (part, position) = scorer.context.case.locate(global);
     let segment = &part.segment;
     let offer = &segment.offers[position as usize].body;
-    let evaluation = scorer.spotting.evaluation;
+    let evaluation = scorer.context.evaluation;
     // A control group ranked by priority is still told what the flow's own plan would see.
-    let own = &scorer.spotting.case.shared.parts.plans.values()[evaluation.flow.plan_on(scorer.spotting.spot.channel)];
+    let own =
+        &scorer.context.case.shared.parts.plans.values()[evaluation.flow.plan_on(scorer.context.slot_scope.channel)];
     let set = own.weights(offer, segment.categories[position as usize]);
     let seen = Scorer { plan: own, ..*scorer };
-    let case = scorer.spotting.case;
+    let case = scorer.context.case;
     let propensity = seen.propensity(segment, position);
-    let models = &evaluation.world.models;
+    let models = &evaluation.facts.models;
     let shadow = set.model.and_then(|model| models.shadow(model)).map(|shadow| {
-        let at = OfferFacts::new(&evaluation.world, case.shared, segment, position);
+        let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
         (shadow, at.propensity_by(Some(shadow)).value)
     });
     let prieu = own.factors(offer, set, seen.personal(segment, global, position), &case.shared.largest);

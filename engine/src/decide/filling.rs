@@ -3,7 +3,7 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::candidates::{Show, Spotting};
+use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::{Case, Chosen, Scratch};
 use crate::decide::contact::{self, Candidate};
 use crate::decide::explain::{self, Reasons};
@@ -95,8 +95,8 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.pools.recycle(scratch);
     }
 
-    pub(super) fn spotting(&self, lane: &OpenSlot) -> Spotting<'a, 'b> {
-        Spotting::new(self.case, self.evaluation, lane.spot, lane.candidate_set)
+    pub(super) fn context(&self, lane: &OpenSlot) -> SlotContext<'a, 'b> {
+        SlotContext::new(self.case, self.evaluation, lane.slot_scope, lane.candidate_set)
     }
 
     pub(crate) fn note(&mut self, global: u32, reason: RemovalReason) {
@@ -111,9 +111,9 @@ impl<'a, 'b> Filling<'a, 'b> {
         let mandatory = std::mem::take(&mut self.mandatory);
         let mut admitted = Vec::with_capacity(mandatory.len() * lanes.len());
         for lane in lanes {
-            let spotting = self.spotting(lane);
+            let context = self.context(lane);
             for global in &mandatory {
-                let standing = lane.active.then(|| mandatory::admit(&spotting, &self.pools.available, *global, &[]));
+                let standing = lane.active.then(|| mandatory::admit(&context, &self.pools.available, *global, &[]));
                 admitted.push(matches!(standing, Some(Ok(_))));
                 let Some(standing) = standing else { continue };
                 let came = standing.map_or_else(|reason| depth(&reason), |_| u8::MAX);
@@ -135,11 +135,11 @@ impl<'a, 'b> Filling<'a, 'b> {
                     self.note(*global, RemovalReason::Outscored);
                     continue;
                 }
-                let spotting = self.spotting(lane);
-                match mandatory::admit(&spotting, &self.pools.available, *global, &self.chosen) {
+                let context = self.context(lane);
+                match mandatory::admit(&context, &self.pools.available, *global, &self.chosen) {
                     Ok(creative) => {
                         self.choose(lane, *global, creative, true);
-                        let factors = self.unscored(&spotting, *global);
+                        let factors = self.unscored(&context, *global);
                         let kind = PropositionKind::Mandatory;
                         filled.picks.push(Pick { global: *global, creative, kind, score: 1.0, factors });
                         break;
@@ -159,20 +159,20 @@ impl<'a, 'b> Filling<'a, 'b> {
             category: case.category(global),
             sub_category: case.sub_category(global),
             creative,
-            spot: lane.spot,
+            slot_scope: lane.slot_scope,
             mandatory,
         });
         self.filled += 1;
     }
 
-    fn unscored(&self, spotting: &Spotting<'a, 'b>, global: u32) -> Option<Box<Factors>> {
-        self.reasons.as_ref().map(|_| Box::new(explain::unscored(&self.scorer(spotting), global)))
+    fn unscored(&self, context: &SlotContext<'a, 'b>, global: u32) -> Option<Box<Factors>> {
+        self.reasons.as_ref().map(|_| Box::new(explain::unscored(&self.scorer(context), global)))
     }
 
-    pub(super) fn scorer<'c>(&'c self, spotting: &'c Spotting<'a, 'b>) -> Scorer<'a, 'b, 'c> {
-        let plan_number = self.evaluation.plan_on(self.case, spotting.spot);
+    pub(super) fn scorer<'c>(&'c self, context: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
+        let plan_number = self.evaluation.plan_on(self.case, context.slot_scope);
         let plan = &self.case.shared.parts.plans.values()[plan_number];
-        Scorer { spotting, plan_number, plan, seen: &self.seen }
+        Scorer { context, plan_number, plan, seen: &self.seen }
     }
 
     /// Fills one slot with the best that nothing bars, else with its fallback offer.
@@ -182,22 +182,28 @@ impl<'a, 'b> Filling<'a, 'b> {
             return;
         };
         let had_room = self.filled < self.most;
-        let spotting = self.spotting(lane);
+        let context = self.context(lane);
         if let Some(mut reasons) = self.reasons.take() {
-            explain::explain_slot(&spotting, &self.pools.available, &self.mandatory, &left, &mut reasons);
+            explain::explain_slot(&context, &self.pools.available, &self.mandatory, &left, &mut reasons);
             self.reasons = Some(reasons);
         }
         if !bitset::is_empty(&left) {
-            self.pick(lane, &spotting, &mut left, filled);
+            self.pick(lane, &context, &mut left, filled);
         }
         scratch.give(left);
         if filled.picks.is_empty() {
-            self.fall_back(lane, &spotting, filled, had_room);
+            self.fall_back(lane, &context, filled, had_room);
         }
     }
 
     /// Chooses from `left`, best first, each choice counting for the next.
-    pub(super) fn pick(&mut self, lane: &OpenSlot, spotting: &Spotting<'a, 'b>, left: &mut [u64], filled: &mut Filled) {
+    pub(super) fn pick(
+        &mut self,
+        lane: &OpenSlot,
+        context: &SlotContext<'a, 'b>,
+        left: &mut [u64],
+        filled: &mut Filled,
+    ) {
         let case = self.case;
         let explained = self.reasons.is_some();
         let room = |filling: &Self, filled: &Filled| {
@@ -216,7 +222,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             {
                 return;
             }
-            let ranked = self.scorer(spotting).best(left, want);
+            let ranked = self.scorer(context).best(left, want);
             for candidate in &ranked[examined..] {
                 if room(self, filled) == 0 {
                     if !explained {
@@ -224,7 +230,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                     }
                     self.note(candidate.global, RemovalReason::Outscored);
                 } else {
-                    self.consider(lane, spotting, *candidate, filled);
+                    self.consider(lane, context, *candidate, filled);
                 }
             }
             if ranked.len() < want || room(self, filled) == 0 {
@@ -237,7 +243,7 @@ impl<'a, 'b> Filling<'a, 'b> {
 
     /// Returns true if an offer that was chosen may not be chosen for this slot as well.
     fn bars(&self, chosen: &Chosen, lane: &OpenSlot) -> bool {
-        self.case.request.duplicates.bar(chosen.spot.placement, lane.spot.placement)
+        self.case.request.duplicates.bar(chosen.slot_scope.placement, lane.slot_scope.placement)
     }
 
     /// Leaves of the offers for a slot those that may be chosen beside earlier choices, caps and policies aside.
@@ -250,7 +256,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn consider(
         &mut self,
         lane: &OpenSlot,
-        spotting: &Spotting<'a, 'b>,
+        context: &SlotContext<'a, 'b>,
         ranked: Ranked,
         filled: &mut Filled,
     ) {
@@ -259,19 +265,19 @@ impl<'a, 'b> Filling<'a, 'b> {
             return;
         }
         let again = self.chosen.iter().any(|chosen| chosen.global == global);
-        if again && let Some(reason) = suppress::cap_reached(case, global, lane.spot, &self.chosen) {
+        if again && let Some(reason) = suppress::cap_reached(case, global, lane.slot_scope, &self.chosen) {
             return self.note(global, reason);
         }
-        let creative = spotting.creative(global);
+        let creative = context.creative(global);
         if self.evaluation.contact.counts_choices() {
-            let candidate = Candidate { global, offer: case.offer(global), creative, spot: lane.spot };
+            let candidate = Candidate { global, offer: case.offer(global), creative, slot_scope: lane.slot_scope };
             if contact::is_barred_by_choices(case, self.evaluation, &candidate, &self.chosen) {
                 let policy = contact::blocker(case, self.evaluation, &candidate, &self.chosen, false);
                 return policy.map_or((), |policy| self.note(global, RemovalReason::Policy(policy)));
             }
         }
         let factors =
-            self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(spotting), global, creative)));
+            self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(context), global, creative)));
         self.choose(lane, global, creative, false);
         let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
         filled.picks.push(Pick { global, creative, kind, score, factors });
@@ -282,7 +288,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn fall_back(
         &mut self,
         lane: &OpenSlot,
-        spotting: &Spotting<'a, 'b>,
+        context: &SlotContext<'a, 'b>,
         filled: &mut Filled,
         had_room: bool,
     ) {
@@ -300,8 +306,8 @@ impl<'a, 'b> Filling<'a, 'b> {
             let barred = !part.live.has(position)
                 || part.excluded.has(position)
                 || case.request.exclude_offers.contains(&fallback)
-                || suppress::is_opted_out(case, global, lane.spot);
-            match spotting.show_fallback(global) {
+                || suppress::is_opted_out(case, global, lane.slot_scope);
+            match context.show_fallback(global) {
                 Show::Creative(content) if !barred => Some((global, content.key)),
                 Show::Creative(_) | Show::Nothing | Show::LostToRule | Show::LostToRequest => None,
             }
@@ -310,7 +316,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             filled.empty = Some(EmptyReason::FallbackUnavailable);
             return;
         };
-        let factors = self.unscored(spotting, global);
+        let factors = self.unscored(context, global);
         filled.picks.push(Pick { global, creative, kind: PropositionKind::Fallback, score: 0.0, factors });
         self.filled += 1;
     }

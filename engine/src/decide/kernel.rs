@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::case::{Case, Scratch, StrataRead, TauRead, look_back, measured};
+use crate::decide::case::{Case, Scratch, StrataRead, TauRead, measured, recent_history};
 use crate::decide::compute::compute;
 use crate::decide::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
@@ -22,9 +22,9 @@ use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::profile::decision::{
     Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
 };
-use crate::profile::trials::ExperimentId;
+use crate::profile::experiments::ExperimentId;
 use crate::profile::view::{EscrowView, Instant, Subject};
-use crate::snapshot::flows::{Flow, Plan, Trial};
+use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
 use crate::snapshot::{Binding, Snapshot};
 
 /// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the
@@ -59,29 +59,31 @@ pub fn decide(
         learned,
         seed,
         steps: scratch.steps.unwrap_or(snapshot.shared.decision_steps),
-        history: look_back(snapshot, subject.profile),
+        history: recent_history(snapshot, subject.profile),
         measured: &measured,
     };
     let named = slots::choose_flow(&snapshot.shared, request);
     let flow = named.unwrap_or(&snapshot.shared.flows[snapshot.shared.base_flow]);
     let assigned = assign(&case, named);
-    let control = assigned.filter(|(_, control)| *control).map(|(trial, _)| trial.action);
+    let control = assigned.filter(|(_, control)| *control).map(|(experiment, _)| experiment.action);
     scratch.rows.clear();
-    let (flow, world) = qualify::lead(&case, flow, subject, binding, &mut scratch.rows);
+    let (flow, facts) = qualify::lead(&case, flow, subject, binding, &mut scratch.rows);
     // A holdout that is ranked by priority is proposed offers too: it is no control for them.
     // The global holdout is left out too: customers of a flow's own experiment would count twice.
-    let teaches_uplift = |trial: &Trial| trial.action == ControlGroupAction::NoOffers && trial.key != GLOBAL_HOLDOUT;
-    let arm = assigned.map(|(trial, control)| Arm {
-        experiment: trial.key.clone(),
+    let teaches_uplift = |experiment: &CompiledExperiment| {
+        experiment.action == ControlGroupAction::NoOffers && experiment.key != GLOBAL_HOLDOUT
+    };
+    let arm = assigned.map(|(experiment, control)| Arm {
+        experiment: experiment.key.clone(),
         control,
-        stratum: if teaches_uplift(trial) { world.stratum() } else { None },
+        stratum: if teaches_uplift(experiment) { facts.stratum() } else { None },
     });
-    let mut evaluation = FlowEvaluation::bare(flow, world);
+    let mut evaluation = FlowEvaluation::bare(flow, facts);
     evaluation.by_priority = control == Some(ControlGroupAction::PriorityOnly);
     qualify::qualify(&case, &mut evaluation, scratch);
     screen::screen(&case, &mut evaluation);
     let lanes = slots::open(&case, flow, flow.active && named.is_some());
-    contact::look(&case, &mut evaluation, lanes.iter().map(|lane| lane.limit).sum(), scratch);
+    contact::evaluate_policies(&case, &mut evaluation, lanes.iter().map(|lane| lane.limit).sum(), scratch);
     recheck_excluded_creatives(&case, &mut evaluation);
     let pools = Pools::new(&case, &evaluation, lanes.len(), binding, scratch);
     let mut filling = Filling::new(&case, &evaluation, pools, scratch);
@@ -105,7 +107,7 @@ pub fn decide(
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
     let propositions = propositions(&case, &evaluation, &lanes, &outcomes);
     let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let feature_bins = if is_evidence { evaluation.world.feature_bins(&flow.learners) } else { Vec::new() };
+    let feature_bins = if is_evidence { evaluation.facts.feature_bins(&flow.learners) } else { Vec::new() };
     let explanation = filling.reasons.take().map(|reasons| {
         let answered = |offer: OfferKey| {
             propositions.iter().any(|proposition| proposition.offer == offer)
@@ -142,12 +144,12 @@ pub fn decide(
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     };
-    if evaluation.world.meter.is_exceeded() {
+    if evaluation.facts.meter.is_exceeded() {
         discard(&mut decision, &evaluation);
     }
     filling.recycle(scratch);
     scratch.strata =
-        StrataRead { tau: tau_read(&case, &evaluation), learners: evaluation.world.models.learners_asked() };
+        StrataRead { tau: tau_read(&case, &evaluation), learners: evaluation.facts.models.learners_used() };
     evaluation.recycle(scratch);
     decision
 }
@@ -160,18 +162,26 @@ fn discard(decision: &mut Decision, evaluation: &FlowEvaluation<'_>) {
 }
 
 /// Returns the experiment that decides about the customer, and true for its control group. The global control group joins no other.
-fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a Trial, bool)> {
-    let draw = |trial: &'a Trial| {
-        let merged = case.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&trial.key)));
-        (trial, is_held_out(&case.request.tenant, &trial.key, merged.unwrap_or(&case.request.customer), trial.percent))
+fn assign<'a>(case: &Case<'a>, flow: Option<&'a Flow>) -> Option<(&'a CompiledExperiment, bool)> {
+    let draw = |experiment: &'a CompiledExperiment| {
+        let merged = case.profile.and_then(|profile| profile.bucketing_id_in(ExperimentId::of(&experiment.key)));
+        (
+            experiment,
+            is_held_out(
+                &case.request.tenant,
+                &experiment.key,
+                merged.unwrap_or(&case.request.customer),
+                experiment.percent,
+            ),
+        )
     };
     let global = case.shared.global_holdout.as_ref().map(draw);
-    global.filter(|(_, control)| *control).or_else(|| flow?.trial.as_ref().map(draw)).or(global)
+    global.filter(|(_, control)| *control).or_else(|| flow?.experiment.as_ref().map(draw)).or(global)
 }
 
 /// Returns the strata in which τ was looked up, if τ counts on any channel.
 fn tau_read(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) -> TauRead {
-    let Some(plan) = evaluation.world.plan.filter(|_| evaluation.world.uplift.get().is_some()) else {
+    let Some(plan) = evaluation.facts.plan.filter(|_| evaluation.facts.uplift.get().is_some()) else {
         return TauRead::None;
     };
     let plans = std::iter::once(&evaluation.flow.plan).chain(evaluation.flow.channel_plans.values());
@@ -198,10 +208,10 @@ fn couple(lanes: &[OpenSlot], outcomes: &mut [Filled], mut note: impl FnMut(u32)
         .iter()
         .zip(outcomes.iter())
         .filter(|(lane, filled)| lane.atomic && filled.picks.is_empty())
-        .map(|(lane, _)| lane.spot.channel)
+        .map(|(lane, _)| lane.slot_scope.channel)
         .collect();
     for (lane, filled) in lanes.iter().zip(outcomes) {
-        if broken.contains(&lane.spot.channel) && !filled.picks.is_empty() {
+        if broken.contains(&lane.slot_scope.channel) && !filled.picks.is_empty() {
             let competed = |pick: &Pick| pick.kind != PropositionKind::Fallback;
             filled.picks.drain(..).filter(competed).for_each(|pick| note(pick.global));
             filled.empty = Some(EmptyReason::Coupling);
@@ -239,14 +249,16 @@ fn propositions(
         propositions.extend(filled.picks.iter().map(|pick| Proposition {
             offer: case.offer(pick.global),
             creative: pick.creative,
-            channel: lane.spot.channel,
-            placement: lane.spot.placement,
+            channel: lane.slot_scope.channel,
+            placement: lane.slot_scope.placement,
             activity: lane.activity,
             slot: lane.number,
             score: pick.score,
             kind: pick.kind,
             takes: match pick.kind {
-                PropositionKind::Regular | PropositionKind::Mandatory => effects::takes(case, pick.global, lane.spot),
+                PropositionKind::Regular | PropositionKind::Mandatory => {
+                    effects::takes(case, pick.global, lane.slot_scope)
+                }
                 PropositionKind::Fallback => Vec::new(),
             },
             computed: compute(case, evaluation, pick.global, pick.creative),

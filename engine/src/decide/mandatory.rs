@@ -1,6 +1,6 @@
 //! Mandatory offers: prepended whatever the scores, past inventory, rules, opt-outs and bypassable policies.
 
-use crate::decide::candidates::{Show, Spotting};
+use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::{Case, Chosen};
 use crate::decide::contact::{self, Candidate};
 use crate::decide::suppress;
@@ -29,22 +29,22 @@ pub(crate) fn now_mandatory(case: &Case<'_>) -> Vec<u32> {
 /// Checks that the offer at `global` may be prepended here after these choices, and picks its creative. `available` are the
 /// positions that status, schedule and emergency exclusion leave.
 pub(crate) fn admit(
-    spotting: &Spotting<'_, '_>,
+    context: &SlotContext<'_, '_>,
     available: &[u64],
     global: u32,
     chosen: &[Chosen],
 ) -> Result<CreativeKey, RemovalReason> {
-    let (case, evaluation) = (spotting.case, spotting.evaluation);
+    let (case, evaluation) = (context.case, context.evaluation);
     if !bitset::has(available, global) {
         return Err(unavailable(case, global));
     }
-    if !spotting.admits(global) {
+    if !context.admits(global) {
         return Err(RemovalReason::Inventory);
     }
-    if spotting.needs_content() && !spotting.has_content(global) {
+    if context.needs_content() && !context.has_content(global) {
         return Err(RemovalReason::Creative);
     }
-    let creative = match spotting.show_by(global, false) {
+    let creative = match context.show_by(global, false) {
         Show::Creative(content) => content.key,
         Show::Nothing => CreativeKey::NONE,
         Show::LostToRule | Show::LostToRequest => return Err(RemovalReason::Excluded),
@@ -53,13 +53,13 @@ pub(crate) fn admit(
     if case.request.exclude_offers.contains(&offer) {
         return Err(RemovalReason::Excluded);
     }
-    if let Some(reason) = suppress::cap_reached(case, global, spotting.spot, chosen) {
+    if let Some(reason) = suppress::cap_reached(case, global, context.slot_scope, chosen) {
         return Err(reason);
     }
     if is_past_limit(case, offer, chosen) {
         return Err(RemovalReason::MandatoryPerDay);
     }
-    let candidate = Candidate { global, offer, creative, spot: spotting.spot };
+    let candidate = Candidate { global, offer, creative, slot_scope: context.slot_scope };
     match contact::blocker(case, evaluation, &candidate, chosen, true) {
         Some(policy) => Err(RemovalReason::Policy(policy)),
         None => Ok(creative),

@@ -1,9 +1,9 @@
-//! The offers that survive the stages. They are computed once per spot, because slots of one spot differ only in their collection, which is applied
+//! The offers that survive the stages. They are computed once per slot scope, because slots of one scope differ only in their collection, which is applied
 //! last.
 
 use smallvec::SmallVec;
 
-use crate::decide::candidates::{CandidateSet, Show, Spotting};
+use crate::decide::candidates::{CandidateSet, Show, SlotContext};
 use crate::decide::case::{Case, Scratch, SlotScope};
 use crate::decide::funnel::Counters;
 use crate::decide::qualify::FlowEvaluation;
@@ -14,15 +14,15 @@ use crate::primitives::score::uplift_base;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::{Binding, bitset};
 
-/// Survivors of one spot, for all slots there.
+/// Survivors of one slot scope, for all slots there.
 struct Pool {
-    spot: SlotScope,
+    slot_scope: SlotScope,
     /// Number of slots that the pool serves.
     slots: usize,
     left: Vec<u64>,
 }
 
-/// The offers that survive the stages, for each spot.
+/// The offers that survive the stages, for each slot scope.
 pub(crate) struct Pools<'a, 'b> {
     case: &'b Case<'a>,
     evaluation: &'b FlowEvaluation<'a>,
@@ -57,7 +57,7 @@ impl<'a, 'b> Pools<'a, 'b> {
             available,
             counters: Counters::new(case.request.counters, slots, case.snapshot.words(), scratch),
             budget_limited: false,
-            suppression: suppress::look(case, scratch),
+            suppression: suppress::find_suppressed(case, scratch),
             evaluated: scratch.blank(),
             failed: scratch.blank(),
             pools: SmallVec::new(),
@@ -73,12 +73,12 @@ impl<'a, 'b> Pools<'a, 'b> {
         self.suppression.recycle(scratch);
     }
 
-    /// Finds the survivors of each spot that an active slot is for. Mandatory offers are no part of them.
+    /// Finds the survivors of each slot scope that an active slot is for. Mandatory offers are no part of them.
     pub(crate) fn fill(&mut self, lanes: &[OpenSlot], mandatory: &[u32], scratch: &mut Scratch) {
         let mut pools = SmallVec::<[Pool; 2]>::new();
         for lane in lanes.iter().filter(|lane| lane.active) {
             let admitted = |into: &mut Vec<u64>| lane.candidate_set.copy_admitted(self.case, &self.available, into);
-            match pools.iter_mut().find(|pool| pool.spot == lane.spot) {
+            match pools.iter_mut().find(|pool| pool.slot_scope == lane.slot_scope) {
                 Some(pool) => {
                     pool.slots += 1;
                     lane.candidate_set.or_admitted(self.case, &self.available, &mut pool.left);
@@ -86,7 +86,7 @@ impl<'a, 'b> Pools<'a, 'b> {
                 None => {
                     let mut left = scratch.blank();
                     admitted(&mut left);
-                    pools.push(Pool { spot: lane.spot, slots: 1, left });
+                    pools.push(Pool { slot_scope: lane.slot_scope, slots: 1, left });
                 }
             }
         }
@@ -99,7 +99,7 @@ impl<'a, 'b> Pools<'a, 'b> {
 
     /// Returns the offers that compete for a slot, or `None` if none may. Call it once per slot.
     pub(crate) fn competing(&mut self, lane: &OpenSlot, scratch: &mut Scratch) -> Option<Vec<u64>> {
-        let pool = self.pools.iter_mut().find(|pool| lane.active && pool.spot == lane.spot)?;
+        let pool = self.pools.iter_mut().find(|pool| lane.active && pool.slot_scope == lane.slot_scope)?;
         if pool.slots == 1 {
             return Some(std::mem::take(&mut pool.left));
         }
@@ -110,17 +110,17 @@ impl<'a, 'b> Pools<'a, 'b> {
 
     /// Leaves the offers of a pool that compete there: the stages in their order, counting what each leaves.
     fn survive(&mut self, pool: &mut Pool, scratch: &mut Scratch) {
-        let (case, evaluation, spot, left) = (self.case, self.evaluation, pool.spot, &mut pool.left[..]);
-        let spotting = &Spotting::new(case, evaluation, spot, CandidateSet::All);
-        spotting.narrow(left);
+        let (case, evaluation, slot_scope, left) = (self.case, self.evaluation, pool.slot_scope, &mut pool.left[..]);
+        let context = &SlotContext::new(case, evaluation, slot_scope, CandidateSet::All);
+        context.narrow(left);
         self.counters.reach(0, left, None);
-        if evaluation.is_barred(spot) {
+        if evaluation.is_barred(slot_scope) {
             left.fill(0);
         }
         bitset::and_not(left, &evaluation.fail);
         let mut lost_to_request = SmallVec::<[u32; 8]>::new();
         for global in evaluation.recheck.iter().filter(|global| bitset::has(left, **global)) {
-            match spotting.show(*global) {
+            match context.show(*global) {
                 Show::Creative(_) | Show::Nothing => {}
                 Show::LostToRule => lost_to_request.push(*global | LOST_TO_RULE),
                 Show::LostToRequest => lost_to_request.push(*global),
@@ -131,21 +131,21 @@ impl<'a, 'b> Pools<'a, 'b> {
                 bitset::clear(left, global & !LOST_TO_RULE);
             }
         }
-        self.qualify_late(spotting, left);
+        self.qualify_late(context, left);
         if !evaluation.late_tests.is_empty() {
             screen::screen_late(case, evaluation, left);
         }
         let qualified = self.counters.reach(1, left, None);
-        let mut idle = lost_to_request.is_empty() && self.suppression.is_idle(case, spot, left);
+        let mut idle = lost_to_request.is_empty() && self.suppression.is_idle(case, slot_scope, left);
         if !idle {
-            self.suppression.suppress(case, spot, left);
+            self.suppression.suppress(case, slot_scope, left);
             lost_to_request.iter().for_each(|global| bitset::clear(left, global & !LOST_TO_RULE));
         }
         for part in &case.snapshot.parts {
             let Some(capped) = &part.segment.global_caps else { continue };
             for (word, mask) in part.range().zip(&capped.0) {
                 for global in bitset::ones_of(left[word] & mask, word as u32 * 64) {
-                    if suppress::exhausted(case, global, spot, &[]).is_some() {
+                    if suppress::exhausted(case, global, slot_scope, &[]).is_some() {
                         bitset::clear(left, global);
                         self.budget_limited = true;
                         idle = false;
@@ -154,12 +154,12 @@ impl<'a, 'b> Pools<'a, 'b> {
             }
         }
         let unsuppressed = self.counters.reach(2, left, qualified.filter(|_| idle));
-        let idle = contact::is_idle(evaluation, spot);
+        let idle = contact::is_idle(evaluation, slot_scope);
         if !idle {
-            contact::restrain(case, evaluation, spotting, left, scratch);
+            contact::restrain(case, evaluation, context, left, scratch);
         }
         self.counters.reach(3, left, unsuppressed.filter(|_| idle));
-        let number = evaluation.plan_on(case, spot);
+        let number = evaluation.plan_on(case, slot_scope);
         for part in &case.snapshot.parts {
             if let Some(zero) = &part.segment.plans[number].zero {
                 bitset::and_not(&mut left[part.range()], &zero.0);
@@ -171,7 +171,7 @@ impl<'a, 'b> Pools<'a, 'b> {
     /// Clears offers that do this customer so much harm that their factor is 0. O(such offers).
     fn spare(&self, plan: &Plan, left: &mut [u64]) {
         let Some(harm) = plan.harm() else { return };
-        let uplift = self.evaluation.world.uplift();
+        let uplift = self.evaluation.facts.uplift();
         for global in uplift.harmful(harm).filter_map(|offer| self.case.snapshot.global(offer)) {
             let (part, position) = self.case.locate(global);
             let (segment, position) = (&part.segment, position as usize);
@@ -184,8 +184,8 @@ impl<'a, 'b> Pools<'a, 'b> {
     }
 
     /// Clears what fails rules that are evaluated offer by offer.
-    fn qualify_late(&mut self, spotting: &Spotting<'a, 'b>, left: &mut [u64]) {
-        let (case, evaluation, spot) = (self.case, self.evaluation, spotting.spot);
+    fn qualify_late(&mut self, context: &SlotContext<'a, 'b>, left: &mut [u64]) {
+        let (case, evaluation, slot_scope) = (self.case, self.evaluation, context.slot_scope);
         let Some(rules) = evaluation.flow.rules else { return };
         let everywhere = !evaluation.late_everywhere.is_empty();
         for part in &case.snapshot.parts {
@@ -204,10 +204,10 @@ impl<'a, 'b> Pools<'a, 'b> {
                 left[word] &= !(asked & self.failed[word]);
             }
         }
-        if evaluation.is_late_in(case, spot) {
+        if evaluation.is_late_in(case, slot_scope) {
             for word in 0..left.len() {
                 for global in bitset::ones_of(left[word], word as u32 * 64) {
-                    if evaluation.fails_in_spot(case, global, spot) {
+                    if evaluation.fails_in_slot(case, global, slot_scope) {
                         bitset::clear(left, global);
                     }
                 }

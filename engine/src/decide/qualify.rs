@@ -28,7 +28,7 @@ use crate::value::Value;
 /// A request under its flow: shared by all its slots.
 pub(crate) struct FlowEvaluation<'a> {
     pub(crate) flow: &'a Flow,
-    pub(crate) world: RequestFacts<'a>,
+    pub(crate) facts: RequestFacts<'a>,
     /// Positions that fail a hard rule wherever they would go.
     pub(crate) fail: Vec<u64>,
     /// Channels and placements that a failing rule bars.
@@ -41,7 +41,7 @@ pub(crate) struct FlowEvaluation<'a> {
     /// Wide rules that must be evaluated per offer for this customer wherever it would go (numbers in `wide_rules`).
     pub(crate) late_everywhere: Vec<usize>,
     /// The same where their channel or placement is meant.
-    pub(crate) late_by_spot: Vec<usize>,
+    pub(crate) late_by_slot: Vec<usize>,
     /// Tests that must be evaluated per offer.
     pub(crate) late_tests: SmallVec<[&'a Screen; 4]>,
     /// Wide soft rules.
@@ -53,17 +53,17 @@ pub(crate) struct FlowEvaluation<'a> {
 
 impl<'a> FlowEvaluation<'a> {
     /// An evaluation of which only flow and facts are looked at.
-    pub(crate) fn bare(flow: &'a Flow, world: RequestFacts<'a>) -> Self {
+    pub(crate) fn bare(flow: &'a Flow, facts: RequestFacts<'a>) -> Self {
         FlowEvaluation {
             flow,
-            world,
+            facts,
             fail: Vec::new(),
             barred_channels: Vec::new(),
             barred_placements: Vec::new(),
             lost: SmallVec::new(),
             recheck: Vec::new(),
             late_everywhere: Vec::new(),
-            late_by_spot: Vec::new(),
+            late_by_slot: Vec::new(),
             late_tests: SmallVec::new(),
             soft: Vec::new(),
             by_priority: false,
@@ -71,9 +71,9 @@ impl<'a> FlowEvaluation<'a> {
         }
     }
 
-    /// The scoring plan in `spot`.
-    pub(crate) fn plan_on(&self, case: &Case<'_>, spot: SlotScope) -> usize {
-        if self.by_priority { case.shared.priority_plan } else { self.flow.plan_on(spot.channel) }
+    /// The scoring plan in `slot_scope`.
+    pub(crate) fn plan_on(&self, case: &Case<'_>, slot_scope: SlotScope) -> usize {
+        if self.by_priority { case.shared.priority_plan } else { self.flow.plan_on(slot_scope.channel) }
     }
 
     /// The selection of rules, if the flow qualifies at all.
@@ -88,14 +88,14 @@ impl<'a> FlowEvaluation<'a> {
 
     /// Returns true if a scope that no offer decides binds this customer.
     pub(crate) fn binds_everything(&self, scopes: &Scopes) -> bool {
-        scopes.global || scopes.segments.iter().any(|segment| self.world.is_in(*segment))
+        scopes.global || scopes.segments.iter().any(|segment| self.facts.is_in(*segment))
     }
 
-    /// Returns true if `scopes` bind the offer at `global` in `spot` (creatives aside).
-    pub(crate) fn binds(&self, case: &Case<'_>, scopes: &Scopes, global: u32, spot: SlotScope) -> bool {
+    /// Returns true if `scopes` bind the offer at `global` in `slot_scope` (creatives aside).
+    pub(crate) fn binds(&self, case: &Case<'_>, scopes: &Scopes, global: u32, slot_scope: SlotScope) -> bool {
         self.binds_everything(scopes)
-            || scopes.channels.contains(&spot.channel)
-            || scopes.placements.contains(&spot.placement)
+            || scopes.channels.contains(&slot_scope.channel)
+            || scopes.placements.contains(&slot_scope.placement)
             || case.category(global).is_some_and(|category| scopes.categories.contains(&category))
             || case.sub_category(global).is_some_and(|sub| scopes.sub_categories.contains(&sub))
             || scopes.offers.binary_search(&case.offer(global)).is_ok()
@@ -103,7 +103,7 @@ impl<'a> FlowEvaluation<'a> {
 
     /// Returns the top spender if the work budget is exceeded.
     pub(crate) fn over_budget(&self) -> Option<Spender> {
-        let meter = &self.world.meter;
+        let meter = &self.facts.meter;
         meter.is_exceeded().then(|| meter.top_spender().unwrap_or(Spender::Flow(self.flow.key)))
     }
 
@@ -115,21 +115,21 @@ impl<'a> FlowEvaluation<'a> {
     /// Answers a question for the offer at `global`.
     pub(crate) fn holds(&self, case: &Case<'_>, spender: Spender, question: &Question, global: u32) -> bool {
         let (part, position) = case.locate(global);
-        let at = OfferFacts::new(&self.world, case.shared, &part.segment, position);
-        self.world.meter.charge(spender, || question.holds(&at, case.profile))
+        let at = OfferFacts::new(&self.facts, case.shared, &part.segment, position);
+        self.facts.meter.charge(spender, || question.holds(&at, case.profile))
     }
 
     /// Returns true if P of the offer at `global` is what its own `eligibility` wants.
     pub(crate) fn is_likely_enough(&self, case: &Case<'_>, global: u32) -> bool {
         let (part, position) = case.locate(global);
-        OfferFacts::new(&self.world, case.shared, &part.segment, position).is_likely_enough()
+        OfferFacts::new(&self.facts, case.shared, &part.segment, position).is_likely_enough()
     }
 
     /// Returns true if the offer at `global` fails a rule that is evaluated offer by offer, wherever it would go.
     pub(crate) fn fails_late(&self, case: &Case<'_>, global: u32) -> bool {
         let Some(rules) = self.flow.rules else { return false };
         // Passing over a rule takes a fraction of a step.
-        if !self.world.meter.spend(case.shared.wide_rules.len() as u64 / 4) {
+        if !self.facts.meter.spend(case.shared.wide_rules.len() as u64 / 4) {
             return true;
         }
         let selector = &case.shared.parts.rules.values()[rules];
@@ -157,23 +157,23 @@ impl<'a> FlowEvaluation<'a> {
             })
     }
 
-    /// Returns true if the offer at `global` fails a rule of `spot` that is evaluated offer by offer.
-    pub(crate) fn fails_in_spot(&self, case: &Case<'_>, global: u32, spot: SlotScope) -> bool {
-        !self.world.meter.spend(self.late_by_spot.len() as u64)
-            || self.late_by_spot.iter().any(|number| {
+    /// Returns true if the offer at `global` fails a rule of `slot_scope` that is evaluated offer by offer.
+    pub(crate) fn fails_in_slot(&self, case: &Case<'_>, global: u32, slot_scope: SlotScope) -> bool {
+        !self.facts.meter.spend(self.late_by_slot.len() as u64)
+            || self.late_by_slot.iter().any(|number| {
                 let (rule, scopes) = &case.shared.wide_rules[*number];
-                is_of_spot(scopes, spot) && !self.passes(case, rule, global)
+                covers_slot(scopes, slot_scope) && !self.passes(case, rule, global)
             })
     }
 
-    /// Returns true if any rule of `spot` is evaluated offer by offer.
-    pub(crate) fn is_late_in(&self, case: &Case<'_>, spot: SlotScope) -> bool {
-        self.late_by_spot.iter().any(|number| is_of_spot(&case.shared.wide_rules[*number].1, spot))
+    /// Returns true if any rule of `slot_scope` is evaluated offer by offer.
+    pub(crate) fn is_late_in(&self, case: &Case<'_>, slot_scope: SlotScope) -> bool {
+        self.late_by_slot.iter().any(|number| covers_slot(&case.shared.wide_rules[*number].1, slot_scope))
     }
 
-    /// Returns true if a failing rule bars everything from `spot`.
-    pub(crate) fn is_barred(&self, spot: SlotScope) -> bool {
-        self.barred_channels.contains(&spot.channel) || self.barred_placements.contains(&spot.placement)
+    /// Returns true if a failing rule bars everything from `slot_scope`.
+    pub(crate) fn is_barred(&self, slot_scope: SlotScope) -> bool {
+        self.barred_channels.contains(&slot_scope.channel) || self.barred_placements.contains(&slot_scope.placement)
     }
 
     /// Gives the buffers back.
@@ -184,7 +184,7 @@ impl<'a> FlowEvaluation<'a> {
     }
 }
 
-/// A spot that no scope means.
+/// A slot scope that no scope means.
 pub(crate) const NOWHERE: SlotScope = SlotScope { channel: ChannelKey::NONE, placement: PlacementKey::NONE };
 
 fn is_late(rule: &Rule) -> bool {
@@ -195,11 +195,11 @@ fn is_late(rule: &Rule) -> bool {
         }
 }
 
-pub(crate) fn is_of_spot(scopes: &Scopes, spot: SlotScope) -> bool {
-    scopes.channels.contains(&spot.channel) || scopes.placements.contains(&spot.placement)
+pub(crate) fn covers_slot(scopes: &Scopes, slot_scope: SlotScope) -> bool {
+    scopes.channels.contains(&slot_scope.channel) || scopes.placements.contains(&slot_scope.placement)
 }
 
-/// `flow` as it is on the way that its conditions lead this customer, and the facts that it shows there: see [`look`].
+/// `flow` as it is on the way that its conditions lead this customer, and the facts that it shows there: see [`gather_facts`].
 pub(crate) fn lead<'a>(
     case: &Case<'a>,
     flow: &'a Flow,
@@ -207,20 +207,20 @@ pub(crate) fn lead<'a>(
     binding: &Binding,
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
 ) -> (&'a Flow, RequestFacts<'a>) {
-    let world = look(case, flow, subject, binding, read);
-    let Some(fork) = flow.fork.as_ref() else { return (flow, world) };
-    let way = fork.choose(&world);
-    let mut world = if way.enrich == flow.enrich {
-        world
+    let facts = gather_facts(case, flow, subject, binding, read);
+    let Some(fork) = flow.fork.as_ref() else { return (flow, facts) };
+    let way = fork.choose(&facts);
+    let mut facts = if way.enrich == flow.enrich {
+        facts
     } else {
-        RequestFacts { meter: world.meter, ..look(case, way, subject, binding, read) }
+        RequestFacts { meter: facts.meter, ..gather_facts(case, way, subject, binding, read) }
     };
-    world.plan = Some(&case.shared.parts.plans.values()[way.plan]);
-    (way, world)
+    facts.plan = Some(&case.shared.parts.plans.values()[way.plan]);
+    (way, facts)
 }
 
 /// The facts that `flow` shows: request, profile, rows. The reference rows among them are noted in `read`.
-pub(crate) fn look<'a>(
+pub(crate) fn gather_facts<'a>(
     case: &Case<'a>,
     flow: &Flow,
     subject: Subject<'a>,
@@ -314,14 +314,14 @@ pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scra
     let mut spare = scratch.blank();
     for (part, lost) in case.snapshot.parts.iter().zip(&mut evaluation.lost) {
         let columns = &part.segment.rule_columns[rules];
-        columns.index.fail_into(&evaluation.world, &mut evaluation.fail[part.range()], &mut spare);
+        columns.index.fail_into(&evaluation.facts, &mut evaluation.fail[part.range()], &mut spare);
         if !columns.creative_index.is_empty() {
-            columns.creative_index.fail_into(&evaluation.world, lost.write(), &mut spare);
+            columns.creative_index.fail_into(&evaluation.facts, lost.write(), &mut spare);
         }
         evaluation.recheck.extend(columns.late_creatives.iter().map(|position| part.first() + position));
     }
     scratch.give(spare);
-    if evaluation.world.meter.is_exceeded() {
+    if evaluation.facts.meter.is_exceeded() {
         return charge_indexed_rules(case, evaluation);
     }
     for (number, (rule, scopes)) in case.shared.wide_rules.iter().enumerate() {
@@ -331,15 +331,15 @@ pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scra
         match (&rule.question, rule.effect) {
             (_, Effect::Match { .. } | Effect::Ranking { .. }) => evaluation.soft.push(number),
             (Question::Request(check), Effect::Hard) => {
-                if !evaluation.world.meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.world)) {
+                if !evaluation.facts.meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.facts)) {
                     bar(case, evaluation, scopes);
                 }
             }
             (Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }, Effect::Hard) => {
-                if !scopes.global && scopes.segments.iter().any(|segment| evaluation.world.is_in(*segment)) {
+                if !scopes.global && scopes.segments.iter().any(|segment| evaluation.facts.is_in(*segment)) {
                     evaluation.late_everywhere.push(number);
                 } else if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
-                    evaluation.late_by_spot.push(number);
+                    evaluation.late_by_slot.push(number);
                 }
             }
             (Question::Recency { .. }, Effect::Hard) => bar_recent(case, evaluation, number, rule, scopes),
@@ -356,11 +356,11 @@ pub(crate) fn qualify(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scra
 #[cold]
 fn charge_indexed_rules(case: &Case<'_>, evaluation: &FlowEvaluation<'_>) {
     let (meter, rules) =
-        (&evaluation.world.meter, case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter()));
+        (&evaluation.facts.meter, case.snapshot.parts.iter().flat_map(|part| part.segment.rules.iter()));
     meter.within(case.steps, || {
         for rule in rules.take_while(|_| !meter.is_exceeded()) {
             if let Question::Request(check) = &rule.question {
-                meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.world));
+                meter.charge(Spender::Rule(rule.key), || check.holds(&evaluation.facts));
             }
         }
     });
@@ -384,7 +384,7 @@ fn bar(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, scopes: &Scopes) {
 /// Bars recently shown offers that a wide recency rule binds.
 fn bar_recent(case: &Case<'_>, evaluation: &mut FlowEvaluation<'_>, number: usize, rule: &Rule, scopes: &Scopes) {
     if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
-        evaluation.late_by_spot.push(number);
+        evaluation.late_by_slot.push(number);
     }
     for global in case.history.seen.iter().filter_map(|seen| seen.global) {
         if evaluation.binds(case, scopes, global, NOWHERE) && !evaluation.passes(case, rule, global) {

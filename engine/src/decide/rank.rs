@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use smallvec::SmallVec;
 
-use crate::decide::candidates::{Show, Spotting};
+use crate::decide::candidates::{Show, SlotContext};
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
@@ -32,7 +32,7 @@ pub(crate) struct Ranked {
 
 /// Scores the offers that survive for a slot.
 pub(crate) struct Scorer<'a, 'b, 'c> {
-    pub(crate) spotting: &'c Spotting<'a, 'b>,
+    pub(crate) context: &'c SlotContext<'a, 'b>,
     pub(crate) plan_number: usize,
     pub(crate) plan: &'b Plan,
     /// Positions of offers in the history.
@@ -44,7 +44,7 @@ const WORDS: usize = BLOCK / 64;
 impl Scorer<'_, '_, '_> {
     /// The best `want` of `left` (`usize::MAX`: all), best first.
     pub(crate) fn best(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
-        let case = self.spotting.case;
+        let case = self.context.case;
         let mut best = SmallVec::new();
         if want == 0 {
             return best;
@@ -119,7 +119,7 @@ impl Scorer<'_, '_, '_> {
     /// Compares two offers by ranking order.
     fn compare(&self, left: &Ranked, right: &Ranked) -> Ordering {
         right.log_score.total_cmp(&left.log_score).then_with(|| {
-            let [(part, left), (other, right)] = [left, right].map(|ranked| self.spotting.case.locate(ranked.global));
+            let [(part, left), (other, right)] = [left, right].map(|ranked| self.context.case.locate(ranked.global));
             let (left, right) = (left as usize, right as usize);
             if part.offset == other.offset {
                 return part.segment.ties[left].cmp(&part.segment.ties[right]);
@@ -130,7 +130,7 @@ impl Scorer<'_, '_, '_> {
 
     /// By how much boosts, P and τ can raise a log-score above what the columns say.
     fn lift(&self, segment: &Segment, columns: &PlanColumns) -> f64 {
-        let boosts = match self.spotting.evaluation.flow.rules {
+        let boosts = match self.context.evaluation.flow.rules {
             Some(rules) if !self.plan.priority_only => segment.rule_columns[rules].boost_bound,
             Some(_) | None => 0.0,
         };
@@ -138,19 +138,19 @@ impl Scorer<'_, '_, '_> {
         let lift = if self.plan.objectives.is_some() { boosts + BOUND_SLACK } else { boosts };
         let lift = if self.is_adapted(columns) { lift + self.plan.lift(self.ceiling()) } else { lift };
         match self.is_uplifted(columns) {
-            true => lift + self.plan.uplift_lift(self.spotting.evaluation.world.uplift().highest()),
+            true => lift + self.plan.uplift_lift(self.context.evaluation.facts.uplift().highest()),
             false => lift,
         }
     }
 
     /// Returns true if scores are other than with τ = 0.
     fn is_uplifted(&self, columns: &PlanColumns) -> bool {
-        columns.uplifted && !self.spotting.evaluation.world.uplift().is_empty()
+        columns.uplifted && !self.context.evaluation.facts.uplift().is_empty()
     }
 
     /// No P is above this.
     fn ceiling(&self) -> f64 {
-        let case = self.spotting.case;
+        let case = self.context.case;
         match self.plan.models().map(|model| is_unbounded(case.shared, model)).max() {
             None => case.learned.ceiling(),
             Some(false) => case.learned.modelled_ceiling(),
@@ -160,7 +160,7 @@ impl Scorer<'_, '_, '_> {
 
     /// Returns true if scores are other than with P = 0.5.
     fn is_adapted(&self, columns: &PlanColumns) -> bool {
-        columns.adaptive && (columns.modelled || !self.spotting.case.learned.is_neutral())
+        columns.adaptive && (columns.modelled || !self.context.case.learned.is_neutral())
     }
 
     fn log_score(&self, segment: &Segment, columns: &PlanColumns, global: u32, position: u32) -> f64 {
@@ -176,7 +176,7 @@ impl Scorer<'_, '_, '_> {
             let is_weighted = columns.weighted && segment.has_weights;
             let (is_adapted, is_uplifted) = (self.is_adapted(columns), self.is_uplifted(columns));
             if columns.relevant || is_weighted || is_adapted || is_uplifted {
-                let case = self.spotting.case;
+                let case = self.context.case;
                 let offer = &segment.offers[position as usize].body;
                 let category = segment.categories[position as usize];
                 // What does not matter is not looked up.
@@ -202,15 +202,15 @@ impl Scorer<'_, '_, '_> {
 
     /// Returns true if nothing modifies the score.
     fn is_plain(&self, segment: &Segment, global: u32, position: u32) -> bool {
-        let soft = match self.spotting.evaluation.flow.rules {
-            Some(rules) => segment.rule_columns[rules].soft.has(position) || !self.spotting.evaluation.soft.is_empty(),
+        let soft = match self.context.evaluation.flow.rules {
+            Some(rules) => segment.rule_columns[rules].soft.has(position) || !self.context.evaluation.soft.is_empty(),
             None => false,
         };
-        !soft && self.spotting.case.shared.guardrails.soft.is_empty() && !bitset::has(self.seen, global)
+        !soft && self.context.case.shared.guardrails.soft.is_empty() && !bitset::has(self.seen, global)
     }
 
     fn weight(&self, global: u32) -> u8 {
-        match self.spotting.show(global) {
+        match self.context.show(global) {
             Show::Creative(content) => content.weight,
             Show::Nothing | Show::LostToRule | Show::LostToRequest => FULL_WEIGHT,
         }
@@ -218,14 +218,14 @@ impl Scorer<'_, '_, '_> {
 
     /// P for this customer, by the model that scores the offer.
     pub(crate) fn propensity(&self, segment: &Segment, position: u32) -> Propensity {
-        let (case, evaluation) = (self.spotting.case, self.spotting.evaluation);
+        let (case, evaluation) = (self.context.case, self.context.evaluation);
         let set = self.plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
-        OfferFacts::new(&evaluation.world, case.shared, segment, position).propensity_by(set.model)
+        OfferFacts::new(&evaluation.facts, case.shared, segment, position).propensity_by(set.model)
     }
 
     /// τ for this customer.
     fn tau(&self, segment: &Segment, position: u32) -> f64 {
-        self.spotting.evaluation.world.uplift().tau(segment.keys[position as usize])
+        self.context.evaluation.facts.uplift().tau(segment.keys[position as usize])
     }
 
     /// P, R and τ for this customer.
@@ -239,15 +239,15 @@ impl Scorer<'_, '_, '_> {
 
     /// R for this customer.
     pub(crate) fn relevance(&self, segment: &Segment, global: u32, position: u32) -> f64 {
-        let case = self.spotting.case;
+        let case = self.context.case;
         let preferred = segment.preferred.of(position);
         let signals = RelevanceSignals {
-            on_channel: segment.is_on_channel(position, self.spotting.spot.channel),
+            on_channel: segment.is_on_channel(position, self.context.slot_scope.channel),
             last_shown: bitset::has(self.seen, global)
                 .then(|| case.last_shown(segment.keys[position as usize]))
                 .flatten(),
             segments: (
-                preferred.iter().filter(|segment| self.spotting.evaluation.world.is_in(**segment)).count(),
+                preferred.iter().filter(|segment| self.context.evaluation.facts.is_in(**segment)).count(),
                 preferred.len(),
             ),
         };
@@ -262,7 +262,7 @@ impl Scorer<'_, '_, '_> {
         position: u32,
         creative: Option<CreativeKey>,
     ) -> Modifiers {
-        let case = self.spotting.case;
+        let case = self.context.case;
         let mut modifiers = Modifiers::NONE;
         if bitset::has(self.seen, global)
             && let Some(profile) = case.profile
@@ -271,26 +271,26 @@ impl Scorer<'_, '_, '_> {
             let value = profile.fatigue(segment.keys[position as usize], half_life, case.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
-        if !self.spotting.evaluation.world.meter.spend(self.spotting.evaluation.soft.len() as u64) {
+        if !self.context.evaluation.facts.meter.spend(self.context.evaluation.soft.len() as u64) {
             return modifiers;
         }
         for rule in self.soft_rules(segment, global, position, creative) {
             match rule.effect {
                 Effect::Hard => {}
                 Effect::Match { multiplier } => {
-                    if !self.spotting.evaluation.passes(case, rule, global) {
+                    if !self.context.evaluation.passes(case, rule, global) {
                         modifiers.matching *= multiplier;
                     }
                 }
                 Effect::Ranking { boost } => {
-                    if self.spotting.evaluation.passes(case, rule, global) {
+                    if self.context.evaluation.passes(case, rule, global) {
                         modifiers.boost *= boost;
                     }
                 }
             }
         }
         for (key, question, multiplier) in &case.shared.guardrails.soft {
-            if !self.spotting.evaluation.holds(case, Spender::Guardrail(*key), question, global) {
+            if !self.context.evaluation.holds(case, Spender::Guardrail(*key), question, global) {
                 modifiers.matching *= multiplier;
             }
         }
@@ -305,7 +305,7 @@ impl Scorer<'_, '_, '_> {
         position: u32,
         creative: Option<CreativeKey>,
     ) -> SmallVec<[&'s Rule; 8]> {
-        let (case, evaluation) = (self.spotting.case, self.spotting.evaluation);
+        let (case, evaluation) = (self.context.case, self.context.evaluation);
         let mut rules = SmallVec::<[&Rule; 8]>::new();
         let Some(selection) = evaluation.flow.rules else { return rules };
         if segment.rule_columns[selection].soft.has(position) {
@@ -314,7 +314,7 @@ impl Scorer<'_, '_, '_> {
             rules.extend(segment.rules_of.of(position).iter().map(numbered).filter(is_soft));
             let range = segment.contents.range(position);
             if range.clone().any(|place| !segment.rules_of_content.of(place as u32).is_empty()) {
-                let creative = creative.unwrap_or_else(|| self.spotting.creative(global));
+                let creative = creative.unwrap_or_else(|| self.context.creative(global));
                 let shown = range.into_iter().find(|place| segment.contents.items()[*place].key == creative);
                 let numbers = shown.map_or(&[][..], |place| segment.rules_of_content.of(place as u32));
                 rules.extend(numbers.iter().map(numbered).filter(is_soft));
@@ -322,7 +322,7 @@ impl Scorer<'_, '_, '_> {
         }
         for number in &evaluation.soft {
             let (rule, scopes) = &case.shared.wide_rules[*number];
-            if evaluation.binds(case, scopes, global, self.spotting.spot) {
+            if evaluation.binds(case, scopes, global, self.context.slot_scope) {
                 rules.push(rule);
             }
         }
@@ -334,11 +334,11 @@ impl Scorer<'_, '_, '_> {
     /// The log-sum of the plan's formula for the offer at `global`; of nothing without one.
     fn formula_terms(&self, segment: &Segment, global: u32, position: u32) -> f64 {
         let Some(program) = &self.plan.formula else { return f64::NEG_INFINITY };
-        let (case, evaluation) = (self.spotting.case, self.spotting.evaluation);
+        let (case, evaluation) = (self.context.case, self.context.evaluation);
         let offer = &segment.offers[position as usize].body;
         let set = self.plan.weights(offer, segment.categories[position as usize]);
         let factors = self.plan.factors(offer, set, self.personal(segment, global, position), &case.shared.largest);
-        self.plan.formula_terms(program, &OfferFacts::new(&evaluation.world, case.shared, segment, position), &factors)
+        self.plan.formula_terms(program, &OfferFacts::new(&evaluation.facts, case.shared, segment, position), &factors)
     }
 
     /// Returns the score that the objectives give the offer at `global`, if there are any objectives.
@@ -346,7 +346,7 @@ impl Scorer<'_, '_, '_> {
         self.plan.objectives.as_ref()?;
         let offer = &segment.offers[position as usize].body;
         let category = segment.categories[position as usize];
-        let largest = &self.spotting.case.shared.largest;
+        let largest = &self.context.case.shared.largest;
         let personal = self.personal(segment, global, position);
         let terms = match &self.plan.formula {
             Some(_) => self.formula_terms(segment, global, position),

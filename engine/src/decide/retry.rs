@@ -1,7 +1,7 @@
 //! A retry repeats the first answer, less what may not be shown now (docs/adr/0042).
 
 use crate::catalog::outcomes::IMPRESSION;
-use crate::decide::candidates::{Show, Spotting};
+use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::{Case, Scratch};
 use crate::decide::pools::Pools;
 use crate::decide::situation::Situation;
@@ -19,9 +19,9 @@ use crate::snapshot::Binding;
 use crate::time::Timestamp;
 
 /// The first call has taken its units, perhaps the last ones.
-struct Paid;
+struct PrepaidEscrow;
 
-impl EscrowView for Paid {
+impl EscrowView for PrepaidEscrow {
     fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {
         Some(Free::unlimited(cap))
     }
@@ -48,19 +48,20 @@ impl Situation<'_> {
         let mut request = self.request.clone();
         request.exclude_creatives = self.other_creatives(propositions);
         let subject = Subject { profile: profile.as_ref(), ..self.subject };
-        Situation { subject, request: &request, escrow: &Paid, ..*self }.examine(
+        Situation { subject, request: &request, escrow: &PrepaidEscrow, ..*self }.examine(
             binding,
             scratch.steps,
             |case, mut evaluation, binding| {
                 qualify::qualify(case, &mut evaluation, scratch);
-                contact::look(case, &mut evaluation, 0, scratch);
+                contact::evaluate_policies(case, &mut evaluation, 0, scratch);
                 let is_active = evaluation.flow.active && slots::choose_flow(case.shared, case.request).is_some();
                 let lanes = slots::open(case, evaluation.flow, is_active);
                 let pools = Pools::new(case, &evaluation, lanes.len(), binding, scratch);
                 for (proposition, reason) in propositions.iter().zip(&mut reasons) {
                     let lane = lanes.iter().find(|lane| lane.number == proposition.slot && lane.active);
-                    let spotting = lane.map(|lane| Spotting::new(case, &evaluation, lane.spot, lane.candidate_set));
-                    *reason = spotting
+                    let context =
+                        lane.map(|lane| SlotContext::new(case, &evaluation, lane.slot_scope, lane.candidate_set));
+                    *reason = context
                         .map_or(Some(RemovalReason::Status), |here| objection(&here, &pools.available, proposition))
                         .or(*reason);
                 }
@@ -129,25 +130,25 @@ fn lost_unit(case: &Case<'_>, proposition: &Proposition, which: (DecisionId, u16
 }
 
 /// Returns the first stage that removes the proposition from its slot.
-fn objection(spotting: &Spotting<'_, '_>, available: &[u64], proposition: &Proposition) -> Option<RemovalReason> {
-    let case = spotting.case;
+fn objection(context: &SlotContext<'_, '_>, available: &[u64], proposition: &Proposition) -> Option<RemovalReason> {
+    let case = context.case;
     let Some(global) = case.snapshot.global(proposition.offer) else { return Some(RemovalReason::Status) };
     let (part, position) = case.locate(global);
     let (reason, show) = match proposition.kind {
         PropositionKind::Fallback if !part.live.has(position) => return Some(RemovalReason::Status),
         PropositionKind::Fallback if part.excluded.has(position) => return Some(RemovalReason::EmergencyExcluded),
         PropositionKind::Fallback => (
-            suppress::is_opted_out(case, global, spotting.spot).then_some(RemovalReason::OptOut),
-            spotting.show_fallback(global),
+            suppress::is_opted_out(case, global, context.slot_scope).then_some(RemovalReason::OptOut),
+            context.show_fallback(global),
         ),
         PropositionKind::Mandatory if mandatory::now_mandatory(case).contains(&global) => {
-            (mandatory::admit(spotting, available, global, &[]).err(), spotting.show_by(global, false))
+            (mandatory::admit(context, available, global, &[]).err(), context.show_by(global, false))
         }
         PropositionKind::Mandatory | PropositionKind::Regular => {
             // `ZeroFactor` is what is left when no stage objects.
-            let reason = Some(explain::reason(spotting, available, global))
-                .filter(|reason| *reason != RemovalReason::ZeroFactor);
-            (reason, spotting.show(global))
+            let reason =
+                Some(explain::reason(context, available, global)).filter(|reason| *reason != RemovalReason::ZeroFactor);
+            (reason, context.show(global))
         }
     };
     let has_content = proposition.creative == CreativeKey::NONE
@@ -167,7 +168,7 @@ fn couple(lanes: &[OpenSlot], propositions: &[Proposition], reasons: &mut [Optio
             let siblings = propositions
                 .iter()
                 .zip(&mut *reasons)
-                .filter(|(proposition, _)| proposition.channel == lane.spot.channel);
+                .filter(|(proposition, _)| proposition.channel == lane.slot_scope.channel);
             siblings.for_each(|(_, reason)| _ = reason.get_or_insert(RemovalReason::Coupled));
         }
     }

@@ -13,7 +13,7 @@ pub(crate) fn screen<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>) {
     for screen in screens(case, evaluation.flow) {
         let test = &case.shared.parts.tests.values()[screen.test];
         if !test.looks_at_offers() {
-            if !evaluation.world.meter.charge(screen.spender(), || test.holds_for_all(&evaluation.world)) {
+            if !evaluation.facts.meter.charge(screen.spender(), || test.holds_for_all(&evaluation.facts)) {
                 evaluation.fail.fill(u64::MAX);
             }
             continue;
@@ -62,7 +62,7 @@ fn screens<'s>(case: &Case<'s>, flow: &'s Flow) -> impl Iterator<Item = &'s Scre
 fn holds(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, screen: &Screen, global: u32) -> bool {
     let (part, position) = case.locate(global);
     let test = &case.shared.parts.tests.values()[screen.test];
-    evaluation.world.meter.charge(screen.spender(), || {
-        test.holds(&OfferFacts::new(&evaluation.world, case.shared, &part.segment, position))
+    evaluation.facts.meter.charge(screen.spender(), || {
+        test.holds(&OfferFacts::new(&evaluation.facts, case.shared, &part.segment, position))
     })
 }

@@ -21,8 +21,8 @@ impl Filling<'_, '_> {
             let mut left = self.pools.competing(lane, scratch);
             if let Some(left) = &mut left {
                 if let Some(mut reasons) = self.reasons.take() {
-                    let spotting = self.spotting(lane);
-                    explain::explain_slot(&spotting, &self.pools.available, &self.mandatory, left, &mut reasons);
+                    let context = self.context(lane);
+                    explain::explain_slot(&context, &self.pools.available, &self.mandatory, left, &mut reasons);
                     self.reasons = Some(reasons);
                 }
                 self.clear_barred(lane, left);
@@ -36,7 +36,7 @@ impl Filling<'_, '_> {
 
         let (mut ranked, mut places) = (Vec::with_capacity(lanes.len()), Vec::with_capacity(lanes.len()));
         for ((lane, left), (filled, slot)) in lanes.iter().zip(&lefts).zip(outcomes.iter().zip(0u16..)) {
-            let best = left.as_ref().map(|left| self.scorer(&self.spotting(lane)).best(left, most)).unwrap_or_default();
+            let best = left.as_ref().map(|left| self.scorer(&self.context(lane)).best(left, most)).unwrap_or_default();
             let copy = if case.request.duplicates == Duplicates::Never { 0 } else { slot };
             let candidates = best.iter().map(|ranked| Candidate {
                 thing: (case.offer(ranked.global), copy),
@@ -45,21 +45,21 @@ impl Filling<'_, '_> {
             places.push(RankedSlot { slot, room: room(filled, lane), candidates: candidates.collect() });
             ranked.push(best);
         }
-        let meter = &self.evaluation.world.meter;
+        let meter = &self.evaluation.facts.meter;
         let assigned = meter.charge(Spender::Arbitration, || assignment::assign_within(&places, most, meter));
 
         for (number, lane) in lanes.iter().enumerate() {
             let Some(left) = &mut lefts[number] else { continue };
-            let spotting = self.spotting(lane);
+            let context = self.context(lane);
             for index in &assigned[number] {
                 let candidate = ranked[number][*index];
-                self.consider(lane, &spotting, candidate, &mut outcomes[number]);
+                self.consider(lane, &context, candidate, &mut outcomes[number]);
                 bitset::clear(left, candidate.global);
             }
         }
         for ((lane, left), filled) in lanes.iter().zip(&mut lefts).zip(outcomes.iter_mut()) {
             if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
-                self.pick(lane, &self.spotting(lane), left, filled);
+                self.pick(lane, &self.context(lane), left, filled);
             }
         }
         for ((lane, left), filled) in lanes.iter().zip(lefts).zip(outcomes) {
@@ -69,7 +69,7 @@ impl Filling<'_, '_> {
                     scratch.give(left);
                     if filled.picks.is_empty() {
                         let has_room = self.filled < self.most;
-                        self.fall_back(lane, &self.spotting(lane), filled, has_room);
+                        self.fall_back(lane, &self.context(lane), filled, has_room);
                     }
                 }
             }

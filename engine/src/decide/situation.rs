@@ -1,6 +1,6 @@
 //! The inputs of a decision, for questions about single offers.
 
-use crate::decide::case::{Case, look_back, measured};
+use crate::decide::case::{Case, measured, recent_history};
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::slots;
@@ -26,12 +26,12 @@ pub struct Situation<'a> {
 }
 
 impl Situation<'_> {
-    /// Loads the facts of the request's flow, as a decision does, and hands them to `ask`.
+    /// Loads the facts of the request's flow, as a decision does, and hands them to `evaluate`.
     pub(super) fn examine<T>(
         &self,
         binding: &mut Binding,
         steps: Option<u32>,
-        ask: impl for<'c> FnOnce(&Case<'c>, FlowEvaluation<'c>, &Binding) -> T,
+        evaluate: impl for<'c> FnOnce(&Case<'c>, FlowEvaluation<'c>, &Binding) -> T,
     ) -> T {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
         binding.follow(&snapshot.names, subject.symbols);
@@ -49,11 +49,11 @@ impl Situation<'_> {
             learned,
             seed: 0,
             steps: steps.unwrap_or(shared.decision_steps),
-            history: look_back(snapshot, profile),
+            history: recent_history(snapshot, profile),
             measured: &measured,
         };
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
-        let (flow, world) = qualify::lead(&case, flow, subject, binding, &mut Vec::new());
-        ask(&case, FlowEvaluation::bare(flow, world), binding)
+        let (flow, facts) = qualify::lead(&case, flow, subject, binding, &mut Vec::new());
+        evaluate(&case, FlowEvaluation::bare(flow, facts), binding)
     }
 }

@@ -17,7 +17,7 @@ const DEFAULT_LIMIT: u32 = 5;
 pub(crate) struct OpenSlot {
     pub(crate) number: Option<u16>,
     pub(crate) activity: Option<ActivityKey>,
-    pub(crate) spot: SlotScope,
+    pub(crate) slot_scope: SlotScope,
     pub(crate) limit: usize,
     /// Flow, activity, placement and channel are in force.
     pub(crate) active: bool,
@@ -66,7 +66,7 @@ pub(crate) fn open(case: &Case<'_>, flow: &Flow, flow_active: bool) -> SmallVec<
         return smallvec![OpenSlot {
             number: None,
             activity: None,
-            spot: SlotScope { channel, placement: PlacementKey::NONE },
+            slot_scope: SlotScope { channel, placement: PlacementKey::NONE },
             limit: request.limit.unwrap_or(DEFAULT_LIMIT).min(flow.most) as usize,
             active: flow_active && is_channel_open(case, channel),
             atomic: false,
@@ -98,7 +98,7 @@ fn lane(case: &Case<'_>, target: SlotTarget, limit: usize, number: u16) -> OpenS
     OpenSlot {
         number: Some(number),
         activity: key,
-        spot: SlotScope { channel, placement: placement.unwrap_or(PlacementKey::NONE) },
+        slot_scope: SlotScope { channel, placement: placement.unwrap_or(PlacementKey::NONE) },
         limit,
         active: placed.is_some_and(|placement| placement.active)
             && is_channel_open(case, channel)

@@ -28,44 +28,44 @@ impl Suppression {
     }
 
     /// `left &= !suppressed here`.
-    pub(crate) fn suppress(&self, case: &Case<'_>, spot: SlotScope, left: &mut [u64]) {
-        if is_opted_out_of_channel(case, spot) {
+    pub(crate) fn suppress(&self, case: &Case<'_>, slot_scope: SlotScope, left: &mut [u64]) {
+        if is_opted_out_of_channel(case, slot_scope) {
             left.fill(0);
             return;
         }
         bitset::and_not(left, self.everywhere.read());
         for (placement, global) in &self.single {
-            if placement.is_none_or(|only| only == spot.placement) {
+            if placement.is_none_or(|only| only == slot_scope.placement) {
                 bitset::clear(left, *global);
             }
         }
     }
 
     /// Returns true if nothing is suppressed here.
-    pub(crate) fn is_idle(&self, case: &Case<'_>, spot: SlotScope, left: &[u64]) -> bool {
+    pub(crate) fn is_idle(&self, case: &Case<'_>, slot_scope: SlotScope, left: &[u64]) -> bool {
         let bars = |(placement, global): &(Option<PlacementKey>, u32)| {
-            placement.is_none_or(|only| only == spot.placement) && bitset::has(left, *global)
+            placement.is_none_or(|only| only == slot_scope.placement) && bitset::has(left, *global)
         };
-        self.everywhere.is_blank() && !self.single.iter().any(bars) && !is_opted_out_of_channel(case, spot)
+        self.everywhere.is_blank() && !self.single.iter().any(bars) && !is_opted_out_of_channel(case, slot_scope)
     }
 }
 
-fn is_opted_out_of_channel(case: &Case<'_>, spot: SlotScope) -> bool {
+fn is_opted_out_of_channel(case: &Case<'_>, slot_scope: SlotScope) -> bool {
     case.profile.is_some_and(|profile| {
         profile
             .opt_outs()
             .iter()
-            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(spot, *channel)))
+            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(slot_scope, *channel)))
     })
 }
 
 /// A request that names no channel may be for any.
-fn may_go_to(spot: SlotScope, channel: ChannelKey) -> bool {
-    spot.channel == channel || spot.channel == ChannelKey::NONE
+fn may_go_to(slot_scope: SlotScope, channel: ChannelKey) -> bool {
+    slot_scope.channel == channel || slot_scope.channel == ChannelKey::NONE
 }
 
 /// Finds what opt-outs, excludes and profile caps suppress.
-pub(crate) fn look(case: &Case<'_>, scratch: &mut Scratch) -> Suppression {
+pub(crate) fn find_suppressed(case: &Case<'_>, scratch: &mut Scratch) -> Suppression {
     let mut found =
         Suppression { everywhere: LazyBitset::new(scratch, case.snapshot.words()), single: SmallVec::new() };
     let single = &mut found.single;
@@ -139,7 +139,7 @@ pub(crate) fn used(case: &Case<'_>, cap: &CapPlan) -> u64 {
 }
 
 /// The global cap of the offer at `global` that has no free unit for one more proposition here.
-pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
+pub(crate) fn exhausted(case: &Case<'_>, global: u32, slot_scope: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
     let (part, position) = case.locate(global);
     let segment = &part.segment;
     if !segment.global_caps.as_ref().is_some_and(|capped| capped.has(position)) {
@@ -147,18 +147,18 @@ pub(crate) fn exhausted(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &
     }
     let key = segment.keys[position as usize];
     let caps = segment.caps.of(position).iter();
-    let mut counting = caps.filter(|cap| cap.scope == CapScope::Global && cap.counts_in(spot.placement));
-    let found = counting.find(|cap| is_short(case, cap, Some(spot), taken(cap, key, chosen)));
+    let mut counting = caps.filter(|cap| cap.scope == CapScope::Global && cap.counts_in(slot_scope.placement));
+    let found = counting.find(|cap| is_short(case, cap, Some(slot_scope), taken(cap, key, chosen)));
     found.map(|cap| cap.cap)
 }
 
 /// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
-/// is known to be used up. With a `spot`, a reservation there may need a unit of the next period too.
-pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, spot: Option<SlotScope>, taken: u64) -> bool {
+/// is known to be used up. With a `slot_scope`, a reservation there may need a unit of the next period too.
+pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, slot_scope: Option<SlotScope>, taken: u64) -> bool {
     let wanted = cap.cost.saturating_mul(taken + 1);
     match case.escrow.free(cap.cap, case.at.now) {
         Some(free) => {
-            let next = spot.and_then(|spot| next_period(case, cap, spot, &free));
+            let next = slot_scope.and_then(|slot_scope| next_period(case, cap, slot_scope, &free));
             !free.allows(wanted, cap.strict) || next.is_some_and(|(_, amount)| amount < wanted)
         }
         // A soft cap promises nothing: without an account it bars nothing.
@@ -169,35 +169,40 @@ pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, spot: Option<SlotScope>, 
 /// Units that earlier choices of the same answer take of a cap. A soft cap on outcomes is taken by none: they may never come.
 fn taken(cap: &CapPlan, offer: OfferKey, chosen: &[Chosen]) -> u64 {
     let counts = cap.strict || matches!(cap.count_on, Some(CountEvent::Decision | CountEvent::Impression));
-    let same = |other: &&Chosen| counts && other.offer == offer && cap.counts_in(other.spot.placement);
+    let same = |other: &&Chosen| counts && other.offer == offer && cap.counts_in(other.slot_scope.placement);
     chosen.iter().filter(same).count() as u64
 }
 
 /// The profile cap of the offer at `global` that has no unit left for one more proposition here.
-pub(crate) fn capped(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
+pub(crate) fn capped(case: &Case<'_>, global: u32, slot_scope: SlotScope, chosen: &[Chosen]) -> Option<CapKey> {
     let (part, position) = case.locate(global);
     let key = part.segment.keys[position as usize];
     let caps = part.segment.caps.of(position).iter();
-    let mut counting = caps.filter(|cap| cap.scope == CapScope::Profile && cap.counts_in(spot.placement));
+    let mut counting = caps.filter(|cap| cap.scope == CapScope::Profile && cap.counts_in(slot_scope.placement));
     let found = counting.find(|cap| used(case, cap) + taken(cap, key, chosen) >= cap.limit);
     found.map(|cap| cap.cap)
 }
 
 /// Returns true if the customer opted out of the offer at `global` here.
-pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, spot: SlotScope) -> bool {
+pub(crate) fn is_opted_out(case: &Case<'_>, global: u32, slot_scope: SlotScope) -> bool {
     case.profile.is_some_and(|profile| {
         profile.opt_outs().iter().any(|opt_out| match opt_out {
             OptOut::Offer(barred) => *barred == case.offer(global),
             OptOut::Category(category) => case.category(global) == Some(*category),
-            OptOut::Channel(channel) => may_go_to(spot, *channel),
+            OptOut::Channel(channel) => may_go_to(slot_scope, *channel),
             OptOut::All => true,
         })
     })
 }
 
 /// The first cap that bars the offer at `global` here: the profile's before global ones.
-pub(crate) fn cap_reached(case: &Case<'_>, global: u32, spot: SlotScope, chosen: &[Chosen]) -> Option<RemovalReason> {
-    capped(case, global, spot, chosen)
+pub(crate) fn cap_reached(
+    case: &Case<'_>,
+    global: u32,
+    slot_scope: SlotScope,
+    chosen: &[Chosen],
+) -> Option<RemovalReason> {
+    capped(case, global, slot_scope, chosen)
         .map(RemovalReason::ProfileCap)
-        .or_else(|| exhausted(case, global, spot, chosen).map(RemovalReason::GlobalCap))
+        .or_else(|| exhausted(case, global, slot_scope, chosen).map(RemovalReason::GlobalCap))
 }

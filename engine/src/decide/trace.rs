@@ -151,13 +151,13 @@ impl EscrowView for Noting<'_> {
 }
 
 /// An escrow as it was noted.
-struct Noted<'a> {
+struct RecordedEscrow<'a> {
     seen: &'a [(CapKey, Option<Free>)],
     /// Supplies the free units of a cap that was not looked up.
     unseen: fn(CapKey) -> Option<Free>,
 }
 
-impl EscrowView for Noted<'_> {
+impl EscrowView for RecordedEscrow<'_> {
     fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {
         match self.seen.binary_search_by_key(&cap, |(cap, _)| *cap) {
             Ok(place) => self.seen[place].1,
@@ -244,7 +244,7 @@ impl Trace {
 
     fn decide(&self, snapshot: &Snapshot, request: &Request, unseen: fn(CapKey) -> Option<Free>) -> Decision {
         let Recorded { names, profile, metrics, escrow, now, frame, seed, .. } = &self.recorded;
-        let escrow = Noted { seen: escrow, unseen };
+        let escrow = RecordedEscrow { seen: escrow, unseen };
         let mut symbols = Symbols::default();
         for name in names {
             symbols.intern(name);

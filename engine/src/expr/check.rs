@@ -204,12 +204,12 @@ impl Checker<'_> {
     }
 
     /// Notes an error unless the value of `id` can be one of `accepted`.
-    fn require(&mut self, id: NodeId, accepted: &[Type], taker: &str) -> bool {
+    fn require(&mut self, id: NodeId, accepted: &[Type], operator: &str) -> bool {
         let found = self.known(id);
         let fits = accepted.iter().any(|accepted| found.fits(*accepted));
         if !fits {
             let accepted: Vec<String> = accepted.iter().map(Type::to_string).collect();
-            let message = format!("{taker} takes a {}, not a {found}", accepted.join(" or "));
+            let message = format!("{operator} takes a {}, not a {found}", accepted.join(" or "));
             self.note(self.ast.node(id).position, message);
         }
         fits

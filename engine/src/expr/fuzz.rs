@@ -8,7 +8,7 @@ use super::ast::NodeKind;
 use super::compile::{Folding, compile_with};
 use super::eval::{binary, may_be_yielded, unary};
 use super::limits::{SOURCE_BYTES_MAX, TEXT_BYTES_MAX};
-use super::properties::{NAMES, Surroundings};
+use super::properties::{NAMES, Variables};
 use super::*;
 use crate::calendar::UTC;
 use crate::value::Value;
@@ -17,7 +17,7 @@ proffer_fuzz::targets!(text, words, tree);
 
 /// Text from anywhere, right or wrong.
 fn text(bytes: &[u8]) {
-    examine(&String::from_utf8_lossy(bytes), &surroundings(&mut Choices::new(bytes)));
+    examine(&String::from_utf8_lossy(bytes), &variables(&mut Choices::new(bytes)));
 }
 
 /// Words of the language in any order.
@@ -69,22 +69,22 @@ fn words(bytes: &[u8]) {
         "pow(",
     ];
     let mut choices = Choices::new(bytes);
-    let surroundings = surroundings(&mut choices);
+    let variables = variables(&mut choices);
     let source: String = choices.rest().iter().map(|byte| WORDS[usize::from(*byte) % WORDS.len()]).collect();
-    examine(&source, &surroundings);
+    examine(&source, &variables);
 }
 
 /// Expressions that parse, unless they are too large.
 fn tree(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
-    let surroundings = surroundings(&mut choices);
+    let variables = variables(&mut choices);
     let mut source = String::new();
     write_expression(&mut choices, &mut source, 24);
-    examine(&source, &surroundings);
+    examine(&source, &variables);
 }
 
 /// Checks the properties that hold for every source.
-fn examine(source: &str, surroundings: &Surroundings) {
+fn examine(source: &str, variables: &Variables) {
     let ast = match parse(source) {
         Ok(ast) => ast,
         Err(error) => {
@@ -99,27 +99,27 @@ fn examine(source: &str, surroundings: &Surroundings) {
         assert_eq!(again, ast);
         assert_eq!(again.to_string(), printed);
     }
-    let mut resolver = surroundings.clone();
-    let value = compile(&ast, &mut resolver).eval(surroundings);
-    assert_eq!(value, compile_with(&ast, &mut resolver, Folding::Off).eval(surroundings), "folding changes nothing");
-    assert_eq!(value, by_hand(&ast, surroundings), "the program computes what the tree says");
+    let mut resolver = variables.clone();
+    let value = compile(&ast, &mut resolver).eval(variables);
+    assert_eq!(value, compile_with(&ast, &mut resolver, Folding::Off).eval(variables), "folding changes nothing");
+    assert_eq!(value, by_hand(&ast, variables), "the program computes what the tree says");
     assert!(
         value.as_number().is_none_or(f64::is_finite) && value.as_text().is_none_or(|text| text.len() <= TEXT_BYTES_MAX)
     );
-    let types = |name: &Name| Type::of(&surroundings.value_of(name));
+    let types = |name: &Name| Type::of(&variables.value_of(name));
     if let Ok(known) = check(&ast, &types) {
         assert!(value.is_null() || known == Type::Any || Type::of(&value) == known, "{value:?} is no {known}");
     }
 }
 
 /// The value of a tree, node by node, both sides of everything: the language without slots, jumps and folding.
-fn by_hand(ast: &Ast, surroundings: &Surroundings) -> Value {
+fn by_hand(ast: &Ast, variables: &Variables) -> Value {
     let mut values: Vec<Value> = Vec::with_capacity(ast.nodes().len());
     for node in ast.nodes() {
         let of = |id: &NodeId| values[id.index()].clone();
         let value = match &node.kind {
             NodeKind::Literal(value) => value.clone(),
-            NodeKind::Name(name) => surroundings.value_of(name),
+            NodeKind::Name(name) => variables.value_of(name),
             NodeKind::List(items) => Value::list(items.iter().map(of)),
             NodeKind::Unary(operator, operand) => unary(*operator, &of(operand)),
             NodeKind::Binary(operator, left, right) => binary(*operator, &of(left), &of(right), &UTC),
@@ -128,7 +128,7 @@ fn by_hand(ast: &Ast, surroundings: &Surroundings) -> Value {
             }
             NodeKind::Call(function, arguments) => {
                 let arguments: Vec<Cow<'_, Value>> = arguments.iter().map(|id| Cow::Owned(of(id))).collect();
-                function.apply(&arguments, surroundings.now(), &UTC)
+                function.apply(&arguments, variables.now(), &UTC)
             }
         };
         values.push(value);
@@ -136,8 +136,8 @@ fn by_hand(ast: &Ast, surroundings: &Surroundings) -> Value {
     values.pop().filter(may_be_yielded).unwrap_or_default()
 }
 
-fn surroundings(choices: &mut Choices<'_>) -> Surroundings {
-    Surroundings(std::array::from_fn(|_| value(choices, 2)))
+fn variables(choices: &mut Choices<'_>) -> Variables {
+    Variables(std::array::from_fn(|_| value(choices, 2)))
 }
 
 fn value(choices: &mut Choices<'_>, depth: usize) -> Value {

@@ -16,9 +16,9 @@ use crate::value::Value;
 pub(super) const NAMES: [&str; 6] = ["customer.a", "context.b.c", "offer.d", "e", "unknown.f", "g"];
 
 #[derive(Clone, Debug)]
-pub(super) struct Surroundings(pub(super) [Value; NAMES.len()]);
+pub(super) struct Variables(pub(super) [Value; NAMES.len()]);
 
-impl Surroundings {
+impl Variables {
     /// Returns the value of a name, or null if the name is unknown.
     pub(super) fn value_of(&self, name: &Name) -> Value {
         let known = NAMES.iter().position(|known| *known == name.to_string());
@@ -26,7 +26,7 @@ impl Surroundings {
     }
 }
 
-impl Resolver for Surroundings {
+impl Resolver for Variables {
     fn resolve(&mut self, name: &Name) -> Source {
         let written = name.to_string();
         match NAMES.iter().position(|known| *known == written) {
@@ -38,7 +38,7 @@ impl Resolver for Surroundings {
     }
 }
 
-impl Environment for Surroundings {
+impl Environment for Variables {
     fn fact(&self, slot: Slot) -> &Value {
         &self.0[usize::from(slot.0)]
     }
@@ -89,8 +89,8 @@ fn values() -> impl Strategy<Value = Value> {
     })
 }
 
-fn surroundings() -> impl Strategy<Value = Surroundings> {
-    [values(), values(), values(), values(), values(), values()].prop_map(Surroundings)
+fn variables() -> impl Strategy<Value = Variables> {
+    [values(), values(), values(), values(), values(), values()].prop_map(Variables)
 }
 
 /// Sources that parse, with parentheses more often than needed.
@@ -164,12 +164,12 @@ proptest! {
     }
 
     #[test]
-    fn folding_changes_no_value(source in sources(), mut surroundings in surroundings()) {
+    fn folding_changes_no_value(source in sources(), mut variables in variables()) {
         let ast = parse(&source).expect("generated sources parse");
-        let folded = compile(&ast, &mut surroundings);
-        let unfolded = compile_with(&ast, &mut surroundings, Folding::Off);
-        let value = folded.eval(&surroundings);
-        prop_assert_eq!(&value, &unfolded.eval(&surroundings));
+        let folded = compile(&ast, &mut variables);
+        let unfolded = compile_with(&ast, &mut variables, Folding::Off);
+        let value = folded.eval(&variables);
+        prop_assert_eq!(&value, &unfolded.eval(&variables));
         prop_assert!(folded.facts().iter().all(|slot| unfolded.facts().contains(slot)));
         if let Some(constant) = folded.constant() {
             prop_assert!(*constant == value || value.is_null());
@@ -183,11 +183,11 @@ proptest! {
     }
 
     #[test]
-    fn values_are_of_the_checked_type(source in sources(), mut surroundings in surroundings()) {
+    fn values_are_of_the_checked_type(source in sources(), mut variables in variables()) {
         let ast = parse(&source).expect("generated sources parse");
-        let types = |name: &Name| Type::of(&surroundings.value_of(name));
+        let types = |name: &Name| Type::of(&variables.value_of(name));
         if let Ok(known) = check(&ast, &types) {
-            let value = compile(&ast, &mut surroundings).eval(&surroundings);
+            let value = compile(&ast, &mut variables).eval(&variables);
             prop_assert!(value.is_null() || known == Type::Any || Type::of(&value) == known, "{:?} is no {}", value, known);
         }
     }
@@ -237,7 +237,7 @@ fn long_chains_do_not_nest_and_do_not_overflow() {
     let chain = |count: usize| vec!["1"; count].join("+");
     let ast = parse(&chain(NODES_MAX / 2)).expect("one node fewer than the limit");
     assert_eq!(ast.to_string(), vec!["1"; NODES_MAX / 2].join(" + "));
-    let mut nothing = Surroundings(std::array::from_fn(|_| Value::Null));
+    let mut nothing = Variables(std::array::from_fn(|_| Value::Null));
     assert_eq!(compile_with(&ast, &mut nothing, Folding::Off).eval(&nothing), Value::Number(256.0));
     assert_eq!(refusal(&chain(NODES_MAX / 2 + 1)), format!("more than {NODES_MAX} values and operations"));
     let list = format!("[{}]", vec!["e"; NODES_MAX - 1].join(","));
@@ -254,9 +254,9 @@ fn source_up_to_the_limit_is_accepted() {
 
 #[test]
 fn text_beyond_the_limit_is_null() {
-    let given = |length: usize| Surroundings(std::array::from_fn(|_| Value::text("x".repeat(length))));
-    let eval = |source: &str, mut surroundings: Surroundings| {
-        compile(&parse(source).expect("parses"), &mut surroundings).eval(&surroundings)
+    let given = |length: usize| Variables(std::array::from_fn(|_| Value::text("x".repeat(length))));
+    let eval = |source: &str, mut variables: Variables| {
+        compile(&parse(source).expect("parses"), &mut variables).eval(&variables)
     };
     for source in ["customer.a", "concat(customer.a, '')", "customer.a + ''", "upper(customer.a)"] {
         assert!(eval(source, given(TEXT_BYTES_MAX)).as_text().is_some(), "{source}");
@@ -269,8 +269,8 @@ fn text_beyond_the_limit_is_null() {
 #[test]
 fn lists_that_hold_too_much_or_are_too_deep_are_null() {
     let yields = |source: &str, given: &Value| {
-        let mut surroundings = Surroundings(std::array::from_fn(|_| given.clone()));
-        let value = compile(&parse(source).expect("parses"), &mut surroundings).eval(&surroundings);
+        let mut variables = Variables(std::array::from_fn(|_| given.clone()));
+        let value = compile(&parse(source).expect("parses"), &mut variables).eval(&variables);
         !value.is_null()
     };
     let long = |length: usize| Value::list(vec![Value::Bool(true); length]);
@@ -284,8 +284,8 @@ fn lists_that_hold_too_much_or_are_too_deep_are_null() {
     assert!(!yields("e", &nested(LIST_DEPTH_MAX + 1)) && !yields("[e]", &nested(LIST_DEPTH_MAX)));
     // Fields that build on each other, each naming the one before twice: the work is that of the limit, and not doubled each time.
     let doubled = (0..64).fold(Value::Bool(true), |before, _| {
-        let mut surroundings = Surroundings(std::array::from_fn(|_| before.clone()));
-        compile(&parse("[offer.d, offer.d]").expect("parses"), &mut surroundings).eval(&surroundings)
+        let mut variables = Variables(std::array::from_fn(|_| before.clone()));
+        compile(&parse("[offer.d, offer.d]").expect("parses"), &mut variables).eval(&variables)
     });
     assert!(doubled.as_list().is_some_and(|items| items.len() == 2));
 }
@@ -318,9 +318,8 @@ fn layout_does_not_matter_to_equality() {
 
 #[test]
 fn equal_programs_are_equal() {
-    let compiled = |source: &str| {
-        compile(&parse(source).expect("parses"), &mut Surroundings(std::array::from_fn(|_| Value::Null)))
-    };
+    let compiled =
+        |source: &str| compile(&parse(source).expect("parses"), &mut Variables(std::array::from_fn(|_| Value::Null)));
     assert_eq!(compiled("customer.a > 1 + 1"), compiled("(customer.a) > 2"));
     assert_ne!(compiled("customer.a > 2"), compiled("customer.a >= 2"));
 }

@@ -91,8 +91,8 @@ mod tests {
 
     use super::*;
     use crate::keys::{Micros, OfferKey, OutcomeKey};
-    use crate::limits::TRIAL_REVENUE_MAX;
-    use crate::profile::trials::{ExperimentId, Opened, Participation, Reaction, Slice};
+    use crate::limits::EXPERIMENT_REVENUE_MAX;
+    use crate::profile::experiments::{ExperimentId, Opened, Participation, Reaction, Slice};
     use crate::time::Timestamp;
 
     const ALL: Slice = Slice { offer: None, outcome: None };
@@ -191,7 +191,7 @@ mod tests {
         let mut tally = ExperimentTally::default();
         tally.count(&customer(false, &[(1, true, i64::MAX), (2, true, i64::MAX)]), ALL, Timestamp(0));
         tally.count(&customer(false, &[(1, true, i64::MIN)]), ALL, Timestamp(0));
-        let limit = i128::from(TRIAL_REVENUE_MAX);
+        let limit = i128::from(EXPERIMENT_REVENUE_MAX);
         assert_eq!((tally.treatment.revenue, tally.treatment.squares), (0, 2 * limit * limit));
     }
 

@@ -15,7 +15,7 @@ mod uplift;
 
 pub use draws::{Draws, Purpose};
 pub use experiment::{ArmResult, EFFECT, ExperimentResult};
-pub use online_regression::{FeatureEffects, OnlineRegressions, Regression, lean};
+pub use online_regression::{FeatureEffects, OnlineRegressions, Regression, shift_log_odds};
 pub use propensity::{Learned, NOTHING, Propensity};
 pub use tallies::Tallies;
 pub use uplift::{Bucket, Effect, LEAST, Surfaces, Uplift, Uplifts};

@@ -20,9 +20,9 @@ const HALVINGS: usize = 30;
 /// A fit is done after a step that gains less than this: what is left then is about the square of that.
 const GAIN_LEAST: f64 = 1e-4;
 
-/// The P of customers who lean so much, in log-odds, towards an offer whose P is `whole` for everybody.
-pub fn lean(whole: f64, leaning: f64) -> f64 {
-    1.0 / (1.0 + libm::exp(-(log_odds(whole) + leaning)))
+/// Returns the P of customers whose log-odds differ by `offset` from those of `whole`, the offer's P for everybody.
+pub fn shift_log_odds(whole: f64, offset: f64) -> f64 {
+    1.0 / (1.0 + libm::exp(-(log_odds(whole) + offset)))
 }
 
 fn log_odds(probability: f64) -> f64 {
@@ -87,7 +87,7 @@ impl Regression {
     }
 
     /// All of it for customers of these groups.
-    pub fn leaning(&self, groups: Groups) -> f64 {
+    pub fn offset(&self, groups: Groups) -> f64 {
         groups_of(groups).fold(self.everybody(), |sum, (feature, group)| sum + self.of(feature, group))
     }
 }
@@ -322,7 +322,7 @@ mod tests {
         let whole = 0.2;
         let found = Regression::fit(whole, &known);
         for way in ways() {
-            let p = lean(whole, found.leaning(Groups::of(way.iter().copied())));
+            let p = shift_log_odds(whole, found.offset(Groups::of(way.iter().copied())));
             assert!((p / truth(&way) - 1.0).abs() < 0.01, "{way:?}: {p}, not {}", truth(&way));
         }
         for (feature, adds) in (0..).zip(TRUTH) {
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn little_evidence_changes_little_and_none_nothing() {
         let p = |counted: &[(Reception, Tally)], groups: &[u8]| {
-            lean(0.05, Regression::fit(0.05, counted).leaning(Groups::of(groups.iter().copied())))
+            shift_log_odds(0.05, Regression::fit(0.05, counted).offset(Groups::of(groups.iter().copied())))
         };
         assert!((p(&[], &[0]) - 0.05).abs() < 1e-15);
         let one = p(&[counted(&[0], 1, 1)], &[0]);
@@ -359,7 +359,7 @@ mod tests {
         for whole in [1e-9, 0.5, 1.0 - 1e-9, 1.0] {
             let found = Regression::fit(whole, &strange);
             for groups in [&[0][..], &[0, 1], &[0, 254], &[3, 3, 3, 3]] {
-                let p = lean(whole, found.leaning(Groups::of(groups.iter().copied())));
+                let p = shift_log_odds(whole, found.offset(Groups::of(groups.iter().copied())));
                 assert!((0.0..=1.0).contains(&p), "{whole} {groups:?}: {p}");
             }
         }
@@ -403,10 +403,10 @@ mod tests {
                 // The table has what the regression says.
                 let of_offer: Vec<_> = together.tallies().receptions_of(model).iter().filter(|(place, _)| place.offer == offer).copied().collect();
                 let whole = together.propensity(offer, None).value;
-                let fitted = (!of_offer.is_empty()).then(|| Regression::fit(whole, &of_offer).leaning(groups));
+                let fitted = (!of_offer.is_empty()).then(|| Regression::fit(whole, &of_offer).offset(groups));
                 prop_assert_eq!(towards(&together), fitted.map(f64::to_bits));
-                let told = together.regressions().regression(model, offer).map(|told| told.leaning(groups));
-                prop_assert_eq!(told.map(f64::to_bits), fitted.map(f64::to_bits));
+                let stored = together.regressions().regression(model, offer).map(|stored| stored.offset(groups));
+                prop_assert_eq!(stored.map(f64::to_bits), fitted.map(f64::to_bits));
             }
         }
 
@@ -417,7 +417,7 @@ mod tests {
                 let found = Regression::fit(whole, counted);
                 let loss = |found: &Regression| {
                     let of_rows = counted.iter().map(|(place, tally)| {
-                        let z = log_odds(whole) + found.leaning(place.groups);
+                        let z = log_odds(whole) + found.offset(place.groups);
                         tally.shown as f64 * softplus(z) - tally.positive as f64 * z
                     });
                     of_rows.sum::<f64>() + RIDGE / 2.0 * found.weights.iter().map(|weight| weight * weight).sum::<f64>()

@@ -65,9 +65,9 @@ fn whoever_looks_again_and_again_is_misled_by_the_fixed_p_and_not_by_the_sequent
         let Ever { fixed, always } = ever_significant([rate, rate], held_out, customers);
         for ((level, fixed), always) in LEVELS.into_iter().zip(fixed).zip(always) {
             let allowed = level * f64::from(EXPERIMENTS);
-            let told = format!("{rate} {held_out} {level}: {always} and {fixed} of {EXPERIMENTS}");
-            assert!(f64::from(always) <= allowed, "{told}");
-            assert!(f64::from(fixed) > 3.0 * allowed, "{told}");
+            let summary = format!("{rate} {held_out} {level}: {always} and {fixed} of {EXPERIMENTS}");
+            assert!(f64::from(always) <= allowed, "{summary}");
+            assert!(f64::from(fixed) > 3.0 * allowed, "{summary}");
         }
     }
 }

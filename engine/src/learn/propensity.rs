@@ -53,7 +53,7 @@ pub struct Learned {
     /// No P is above these: without a model, and whatever a model says.
     ceilings: (f64, f64),
     uplifts: Uplifts,
-    leanings: OnlineRegressions,
+    regressions: OnlineRegressions,
 }
 
 /// All of it follows from the tallies.
@@ -85,7 +85,7 @@ impl Learned {
             all: Propensity::NEUTRAL,
             ceilings: (NEUTRAL_PROPENSITY, 1.0),
             uplifts: Uplifts::NONE,
-            leanings: OnlineRegressions::NONE,
+            regressions: OnlineRegressions::NONE,
         }
     }
 
@@ -108,9 +108,9 @@ impl Learned {
         let uplifts = Uplifts::new(&tallies.strata);
         let offers = Index::new(shown().copied());
         let mut learned =
-            Learned { offers, categories, all, ceilings, uplifts, leanings: OnlineRegressions::NONE, tallies };
+            Learned { offers, categories, all, ceilings, uplifts, regressions: OnlineRegressions::NONE, tallies };
         let whole = |offer| learned.propensity(offer, None).value;
-        learned.leanings = OnlineRegressions::new(&learned.tallies.receptions, whole);
+        learned.regressions = OnlineRegressions::new(&learned.tallies.receptions, whole);
         learned
     }
 
@@ -131,7 +131,7 @@ impl Learned {
 
     /// Returns the regressions that estimate which offers the customers of a group like more or less than others do.
     pub fn regressions(&self) -> &OnlineRegressions {
-        &self.leanings
+        &self.regressions
     }
 
     /// P of an offer that is in `category` now. One look-up by key, and one by category (binary). Allocates nothing.

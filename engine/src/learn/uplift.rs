@@ -325,7 +325,7 @@ mod tests {
     use super::*;
     use crate::learn::{Learned, Tallies};
     use crate::profile::evidence::Evidence;
-    use crate::profile::strata::Trialled;
+    use crate::profile::strata::Contribution;
 
     fn cohorts(treated: (u64, u64), control: (u64, u64)) -> Cohorts {
         let cohort = |(converted, customers)| Cohort { customers, converted };
@@ -427,22 +427,22 @@ mod tests {
         }
     }
 
-    fn seen() -> impl Strategy<Value = Vec<(usize, Trialled)>> {
+    fn seen() -> impl Strategy<Value = Vec<(usize, Contribution)>> {
         let one = (0..3_usize, any::<bool>(), 0..3_u32, 0..4_u8, any::<bool>(), any::<bool>()).prop_map(
             |(shard, named, offer, stratum, control, converted)| {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
-                (shard, Trialled { place, control, converted })
+                (shard, Contribution { place, control, converted })
             },
         );
         prop::collection::vec(one, 0..60)
     }
 
     /// Returns the learned statistics after `shards` shards have counted each of these observations `times` times.
-    fn learned(seen: &[(usize, Trialled)], shards: usize, times: usize) -> Learned {
+    fn learned(seen: &[(usize, Contribution)], shards: usize, times: usize) -> Learned {
         let mut counted = vec![Evidence::default(); shards];
         for (shard, seen) in seen {
             // Whoever comes to the outcome had joined.
-            let joined = Trialled { converted: false, ..*seen };
+            let joined = Contribution { converted: false, ..*seen };
             for _ in 0..times {
                 counted[shard % shards].try_out(&joined);
                 if seen.converted {

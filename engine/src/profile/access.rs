@@ -11,7 +11,7 @@ use crate::limits::OPEN_AHEAD_MS;
 use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::state::Profile;
-use crate::profile::strata::Trialled;
+use crate::profile::strata::Contribution;
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Usage;
 use crate::profile::view::{EscrowView, Free, Subject};
@@ -64,7 +64,7 @@ pub trait StateReader {
 
     /// The escrow of one tenant, as a decision sees it.
     fn escrow(&self, tenant: u32) -> TenantEscrow<'_, Self> {
-        TenantEscrow { look: self, tenant }
+        TenantEscrow { reader: self, tenant }
     }
 
     /// The person a decision is for.
@@ -95,7 +95,7 @@ pub trait StateWriter: StateReader {
     /// Counts evidence. What is only pending may leave it out: no command reads it.
     fn observe(&mut self, tenant: &TenantId, seen: &Observation);
     /// Counts a customer of an experiment; likewise.
-    fn try_out(&mut self, tenant: &TenantId, seen: &Trialled);
+    fn try_out(&mut self, tenant: &TenantId, seen: &Contribution);
     /// Drops evidence; likewise.
     fn forget_evidence(&mut self, tenant: &TenantId, deleted: &Deleted);
 }
@@ -103,16 +103,16 @@ pub trait StateWriter: StateReader {
 /// One tenant's escrow in a shard.
 #[derive(Debug)]
 pub struct TenantEscrow<'a, L: ?Sized> {
-    look: &'a L,
+    reader: &'a L,
     tenant: u32,
 }
 
 impl<L: StateReader + ?Sized> EscrowView for TenantEscrow<'_, L> {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
-        let (account, held) = self.look.current_account(self.tenant, cap, now)?;
+        let (account, held) = self.reader.current_account(self.tenant, cap, now)?;
         let until = held.span().until;
         let next = if until.since_ms(now) <= OPEN_AHEAD_MS {
-            self.look.current_account(self.tenant, cap, until)
+            self.reader.current_account(self.tenant, cap, until)
         } else {
             None
         };

@@ -162,7 +162,7 @@ fn run<L: StateReader>(
     if command.leader != position.leader {
         return Err(Refusal::WrongLeader);
     }
-    let need = draft.look().fence();
+    let need = draft.reader().fence();
     if was_decided(&command.op) && command.revision < need {
         return Err(Refusal::Fenced { need });
     }
@@ -171,7 +171,7 @@ fn run<L: StateReader>(
         ShardOp::PutRow(put) => put_row(draft, put),
         ShardOp::DeleteProfile { tenant, customer } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-            if draft.look().profile(&id).is_some_and(Profile::is_merging) {
+            if draft.reader().profile(&id).is_some_and(Profile::is_merging) {
                 return Err(Refusal::Moving);
             }
             draft.erase(id);
@@ -196,7 +196,7 @@ fn run<L: StateReader>(
         ShardOp::Respond(respond) => draft.respond(respond),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
-            let mut profile = draft.open_home(&id)?;
+            let mut profile = draft.open_active(&id)?;
             let units = profile
                 .interactions
                 .as_mut()
@@ -250,7 +250,7 @@ fn was_decided(op: &ShardOp) -> bool {
 
 /// Takes in the ledger's totals for a generation of the shard; they are nothing to any other.
 fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messages: &[EscrowMessage]) -> Outcome {
-    if generation == draft.look().generation() {
+    if generation == draft.reader().generation() {
         for message in messages {
             receive(draft, message);
         }
@@ -260,7 +260,7 @@ fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messag
 
 /// Takes out what has lapsed of all that fell due by `through`.
 fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcome {
-    let due = draft.look().due(through);
+    let due = draft.reader().due(through);
     for id in due.profiles {
         let profile = draft.open_profile(&id);
         draft.store_profile(id, profile);
@@ -274,14 +274,14 @@ fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) -> Outcom
 /// Takes in the ledger's totals of one account.
 fn receive<L: StateReader>(draft: &mut Draft<'_, L>, message: &EscrowMessage) {
     let id = message.account;
-    if id.ordinal < draft.look().closed_below(id.tenant, id.cap) {
+    if id.ordinal < draft.reader().closed_below(id.tenant, id.cap) {
         return;
     }
     let now = draft.now();
     match draft.account(id) {
         Some(account) => {
             account.receive(message, now);
-            if message.closed && account.is_settled() {
+            if message.closed && account.is_drained() {
                 draft.forget_account(id);
             }
         }
@@ -306,11 +306,11 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     if !is_storable {
         return Err(Refusal::ProfileTooLarge);
     }
-    let mut names = Names::of(draft.look(), &put.tenant);
+    let mut names = Names::of(draft.reader(), &put.tenant);
     let attributes = put.attributes.as_ref().map(|attributes| names.sort(attributes)).transpose()?;
     let segments = put.segments.as_ref().map(|segments| names.add_segments(Vec::new(), segments));
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
-    let mut profile = draft.open_home(&id)?;
+    let mut profile = draft.open_active(&id)?;
     if let Some(attributes) = attributes {
         profile.attributes = attributes;
     }
@@ -329,10 +329,10 @@ fn put_row<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutRow) -> Result<Out
     if !are_values_storable(&put.columns) {
         return Err(Refusal::ProfileTooLarge);
     }
-    let mut names = Names::of(draft.look(), &put.tenant);
+    let mut names = Names::of(draft.reader(), &put.tenant);
     let columns = names.sort(&put.columns)?;
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
-    let mut profile = draft.open_home(&id)?;
+    let mut profile = draft.open_active(&id)?;
     match profile.rows.binary_search_by_key(&put.schema, |(schema, _)| *schema) {
         Ok(index) if put.merge => profile.rows[index].1 = fill(&columns, std::mem::take(&mut profile.rows[index].1)),
         Ok(index) => profile.rows[index].1 = columns,
@@ -356,10 +356,10 @@ pub(crate) struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    pub(crate) fn of<L: StateReader>(look: &'a L, tenant: &TenantId) -> Self {
+    pub(crate) fn of<L: StateReader>(reader: &'a L, tenant: &TenantId) -> Self {
         Names {
             tenant: tenant.clone(),
-            known: look.symbols(tenant).map(Arc::as_ref),
+            known: reader.symbols(tenant).map(Arc::as_ref),
             fresh: BTreeMap::new(),
             last_fresh: None,
         }

@@ -3,8 +3,8 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::CustomerId;
+use crate::profile::experiments::ExperimentId;
 use crate::profile::state::{Exposure, Profile};
-use crate::profile::trials::ExperimentId;
 use crate::time::Timestamp;
 
 /// An earlier id of the customer, which draws use in place of the present one.
@@ -38,7 +38,7 @@ impl Profile {
 
     /// Takes over the id of `other`, which is called `id`, wherever that was assigned first. Call it before the two are combined.
     pub(crate) fn inherit_buckets(&mut self, other: &Profile, id: &CustomerId) {
-        let parts = other.trials().into_iter().flat_map(|trials| trials.participations());
+        let parts = other.experiments().into_iter().flat_map(|experiments| experiments.participations());
         for experiment in parts.map(|part| Some(part.experiment)).chain([None]) {
             if other.assigned_at(experiment) < self.assigned_at(experiment) {
                 let ids = &mut self.interactions.get_or_insert_default().bucketing_ids;
@@ -62,7 +62,7 @@ impl Profile {
 
     /// Returns the first enrolment in an experiment, or without one the first known proposition. `FOREVER` if there was none.
     fn assigned_at(&self, experiment: Option<ExperimentId>) -> Timestamp {
-        let parts = self.trials().into_iter().flat_map(|trials| trials.participations());
+        let parts = self.experiments().into_iter().flat_map(|experiments| experiments.participations());
         let windows =
             parts.filter(|part| experiment.is_none_or(|id| id == part.experiment)).flat_map(|part| &part.windows);
         let decided =

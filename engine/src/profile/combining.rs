@@ -107,7 +107,7 @@ impl InteractionHistory {
             self.keyed.push(Keyed { key: keyed.key ^ scope, ..keyed.clone() });
         }
         self.metrics.take_in(other.metrics);
-        self.trials.take_in(other.trials);
+        self.experiments.take_in(other.experiments);
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::budget::message::{AccountId, EscrowMessage};
-use crate::codec::claims;
+use crate::codec::decoded_size;
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision,
     SchemaKey, TenantId,
@@ -17,6 +17,7 @@ use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::decision::{Decision, Ghost};
 use crate::profile::evidence::Deleted;
+use crate::profile::experiments::Enrolment;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
 use crate::profile::merging::Merge;
 use crate::profile::metrics::Series;
@@ -24,7 +25,6 @@ use crate::profile::orders::Order;
 use crate::profile::pages::PageKey;
 use crate::profile::patch::ProfilePatch;
 use crate::profile::receptions::FeatureBins;
-use crate::profile::trials::Enrolment;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
@@ -280,7 +280,7 @@ impl FirstAnswer {
 
     /// Bytes that reading it will claim, roughly those it takes in memory. O(its parts).
     pub fn bytes(&self) -> usize {
-        size_of::<FirstAnswer>() + claims(self)
+        size_of::<FirstAnswer>() + decoded_size(self)
     }
 }
 

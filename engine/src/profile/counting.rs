@@ -73,8 +73,8 @@ fn run(state: &mut ShardState, command: &ShardCommand) -> Outcome {
     apply(state, Position { leader: LEADER, index: 1 }, command)
 }
 
-fn tally(look: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
-    let metrics = look.profile(&ann()).and_then(Profile::metrics)?;
+fn tally(reader: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Option<Tally> {
+    let metrics = reader.profile(&ann()).and_then(Profile::metrics)?;
     let offer = group(of).offer;
     metrics.tally(MetricKey(metric), GENERATION, &GroupRef { offer, ..GroupRef::default() }, now)
 }

@@ -12,17 +12,17 @@ use crate::profile::access::{ProfileId, StateReader, StateWriter};
 use crate::profile::apply::Refusal;
 use crate::profile::command::TakeAccount;
 use crate::profile::evidence::{Deleted, Observation};
+use crate::profile::experiments::Enrolment;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::metrics::Feed;
 use crate::profile::state::Profile;
-use crate::profile::strata::Trialled;
-use crate::profile::trials::Enrolment;
+use crate::profile::strata::Contribution;
 use crate::time::Timestamp;
 
 /// The changes that a command is about to make.
 #[derive(Debug)]
 pub(crate) struct Draft<'a, L> {
-    look: &'a L,
+    reader: &'a L,
     now: Timestamp,
     writes: Writes,
     /// The command's inputs to metrics.
@@ -42,19 +42,19 @@ pub(crate) struct Writes {
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
     pub(crate) names: Option<(TenantId, Vec<Arc<str>>)>,
     pub(crate) observed: Vec<(TenantId, Observation)>,
-    pub(crate) trialled: Vec<(TenantId, Trialled)>,
+    pub(crate) contribution: Vec<(TenantId, Contribution)>,
     pub(crate) forgotten_evidence: Option<(TenantId, Box<Deleted>)>,
     pub(crate) fence: Option<Revision>,
     pub(crate) level: Option<Level>,
 }
 
 impl<'a, L: StateReader> Draft<'a, L> {
-    pub(crate) fn new(look: &'a L, now: Timestamp) -> Self {
-        Draft { look, now, writes: Writes::default(), feeds: Vec::new(), gone: Vec::new(), enrolments: Vec::new() }
+    pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
+        Draft { reader, now, writes: Writes::default(), feeds: Vec::new(), gone: Vec::new(), enrolments: Vec::new() }
     }
 
-    pub(crate) fn look(&self) -> &'a L {
-        self.look
+    pub(crate) fn reader(&self) -> &'a L {
+        self.reader
     }
 
     /// Log time of the command.
@@ -72,7 +72,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
 
     /// A copy of the profile (a new one for a customer never seen) with everything that is past taken out of it.
     pub(crate) fn open_profile(&mut self, id: &ProfileId) -> Profile {
-        let mut profile = self.look.profile(id).cloned().unwrap_or_default();
+        let mut profile = self.reader.profile(id).cloned().unwrap_or_default();
         profile.lapse(self);
         profile
     }
@@ -81,9 +81,9 @@ impl<'a, L: StateReader> Draft<'a, L> {
     ///
     /// # Errors
     /// The profile is another's now, or soon will be.
-    pub(crate) fn open_home(&mut self, id: &ProfileId) -> Result<Profile, Refusal> {
+    pub(crate) fn open_active(&mut self, id: &ProfileId) -> Result<Profile, Refusal> {
         let profile = self.open_profile(id);
-        profile.is_home(self.now)?;
+        profile.check_active(self.now)?;
         Ok(profile)
     }
 
@@ -96,7 +96,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
     /// The account, settled up to now; `None` if this shard never heard of it.
     pub(crate) fn account(&mut self, id: AccountId) -> Option<&mut EscrowAccount> {
         if !self.writes.accounts.contains_key(&id) {
-            let mut account = self.look.account(id)?.clone();
+            let mut account = self.reader.account(id)?.clone();
             account.advance_time(self.now);
             self.writes.accounts.insert(id, account);
         }
@@ -154,7 +154,7 @@ impl Writes {
         if let Some((tenant, deleted)) = &self.forgotten_evidence {
             writer.forget_evidence(tenant, deleted);
         }
-        for (tenant, seen) in &self.trialled {
+        for (tenant, seen) in &self.contribution {
             writer.try_out(tenant, seen);
         }
     }

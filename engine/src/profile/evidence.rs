@@ -8,7 +8,7 @@ use crate::catalog::TenantCatalog;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{EVIDENCE_FORGOTTEN_MAX, EVIDENCE_SLACK};
 use crate::profile::receptions::{FeatureBins, Reception, Receptions};
-use crate::profile::strata::{Cohorts, Strata, StratumKey, Trialled};
+use crate::profile::strata::{Cohorts, Contribution, Strata, StratumKey};
 use crate::time::Timestamp;
 
 /// n and k.
@@ -102,7 +102,7 @@ impl Evidence {
     }
 
     /// Counts one customer of an experiment.
-    pub fn try_out(&mut self, seen: &Trialled) {
+    pub fn try_out(&mut self, seen: &Contribution) {
         self.strata.observe(seen);
     }
 

@@ -2,8 +2,8 @@
 
 use bincode::{Decode, Encode};
 
-use crate::limits::TRIAL_REVENUE_MAX;
-use crate::profile::trials::{Participation, Reaction, Slice};
+use crate::limits::EXPERIMENT_REVENUE_MAX;
+use crate::profile::experiments::{Participation, Reaction, Slice};
 use crate::time::Timestamp;
 
 /// Sums over the customers of one arm. They add up in any order, over shards too.
@@ -59,7 +59,7 @@ impl ExperimentTally {
         let asked = || part.reactions.iter().filter(is_asked);
         let is_hit = |reaction: &Reaction| outcome.is_some() || reaction.positive;
         let revenue = asked().fold(0_i64, |sum, reaction| sum.saturating_add(reaction.value.0));
-        let revenue = i128::from(revenue.clamp(-TRIAL_REVENUE_MAX, TRIAL_REVENUE_MAX));
+        let revenue = i128::from(revenue.clamp(-EXPERIMENT_REVENUE_MAX, EXPERIMENT_REVENUE_MAX));
         let arm = if control { &mut self.control } else { &mut self.treatment };
         arm.add(&ArmTally {
             customers: 1,

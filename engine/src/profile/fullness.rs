@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use crate::catalog::outcomes::IMPRESSION;
-use crate::codec::{MAX_ENCODED_BYTES, claims};
+use crate::codec::{MAX_ENCODED_BYTES, decoded_size};
 use crate::keys::*;
 use crate::limits::*;
 use crate::model::quotas::ShardTable;
@@ -174,7 +174,7 @@ fn rows_that_would_make_a_profile_unreadable_are_refused_and_nothing_is_lost() {
     assert_eq!(outcomes[kept], Outcome::Refused(Refusal::ProfileTooLarge));
     let profile = state.profile(&ann()).unwrap();
     assert_eq!(profile.rows.len(), kept);
-    assert!(claims(profile) <= profile.weight() && profile.weight() < MAX_ENCODED_BYTES);
+    assert!(decoded_size(profile) <= profile.weight() && profile.weight() < MAX_ENCODED_BYTES);
     // What is there can be replaced by less.
     let less = PutRow {
         tenant: ann().tenant,
@@ -360,7 +360,7 @@ fn a_profile_at_every_limit_can_be_read_again() {
     let values = VALUE_BYTES_PER_PROFILE / size_of::<Value>() - 100;
     profile.attributes = Box::new([(Symbol(0), Value::list(vec![Value::Null; values]))]);
     assert!((VALUE_BYTES_PER_PROFILE * 9 / 10..=VALUE_BYTES_PER_PROFILE).contains(&profile.value_weight()));
-    assert!(claims(&profile) <= profile.weight());
+    assert!(decoded_size(&profile) <= profile.weight());
     let mut state = ShardState::new();
     state.intern(&ann().tenant, &[Arc::from("list")]);
     for customer in 0..3 {

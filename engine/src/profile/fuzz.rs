@@ -7,9 +7,9 @@ use crate::codec::{decode, encode};
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::{Position, ShardCommand, ShardCommandV1, ShardOp};
+use crate::profile::experiments::{Enrolment, ExperimentId};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
-use crate::profile::trials::{Enrolment, ExperimentId};
 use crate::time::Timestamp;
 
 proffer_fuzz::targets!(command_bytes, damaged_command, stored_pieces);
@@ -29,7 +29,7 @@ fn command_bytes(bytes: &[u8]) {
 /// A command as it is sent and stored, with faults.
 fn damaged_command(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
-    let mut bytes = encode(&command(choices.pick(&deeds()).clone()));
+    let mut bytes = encode(&command(choices.pick(&actions()).clone()));
     choices.damage(&mut bytes);
     run(&bytes);
 }
@@ -86,7 +86,7 @@ fn go_on(mut state: ShardState) {
 }
 
 /// Returns one command of each kind. Those that take something also enrol the customer in an experiment.
-fn deeds() -> Vec<ShardOp> {
+fn actions() -> Vec<ShardOp> {
     let (experiment, offers) = (ExperimentId::of("spring"), vec![OfferKey(70), OfferKey(72)]);
     let stratum = Some(Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(2) });
     let enrolment = Enrolment { experiment, control: true, window_days: 30, offers, stratum };
@@ -96,7 +96,7 @@ fn deeds() -> Vec<ShardOp> {
 /// Returns the state that the commands produce.
 fn state() -> ShardState {
     let mut state = ShardState::new();
-    for op in deeds() {
+    for op in actions() {
         apply(&mut state, Position { leader: LEADER, index: 1 }, &command(op));
     }
     state

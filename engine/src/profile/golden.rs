@@ -15,6 +15,7 @@ use crate::profile::command::*;
 use crate::profile::decision::{
     Arm, Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks, SlotOutcome,
 };
+use crate::profile::experiments::{Enrolment, ExperimentId};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId, MergeStep};
 use crate::profile::metrics::{Feed, Group, Trigger};
@@ -22,7 +23,6 @@ use crate::profile::patch::{ProfilePatch, SetPatch};
 use crate::profile::receptions::{FeatureBins, Groups};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
-use crate::profile::trials::{Enrolment, ExperimentId};
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 

@@ -84,7 +84,7 @@ struct Sold {
     held: bool,
 }
 
-struct World {
+struct Fixture {
     shards: Vec<Shard>,
     ledger: Ledger,
     now: Timestamp,
@@ -110,13 +110,13 @@ fn unit(global: bool, expires_at: Timestamp) -> CapTake {
     CapTake { cap, account, count_on: CountEvent::Impression, expires_at }
 }
 
-impl World {
+impl Fixture {
     fn new(limit: u64) -> Self {
         let mut ledger = Ledger::default();
         ledger
             .open(ACCOUNT, Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false }, SHARDS as u16)
             .unwrap();
-        World {
+        Fixture {
             shards: (0..SHARDS).map(|_| Shard::default()).collect(),
             ledger,
             now: Timestamp(1_000_000),
@@ -376,26 +376,26 @@ proptest! {
         limit in 0..20_u64,
         steps in proptest::collection::vec(step(), 0..120),
     ) {
-        let mut world = World::new(limit);
+        let mut fixture = Fixture::new(limit);
         for step in steps {
-            world.run(step);
-            world.check();
+            fixture.run(step);
+            fixture.check();
         }
         for shard in 0..SHARDS {
-            world.commit(shard, usize::MAX);
-            world.run(Step::Restart(shard));
+            fixture.commit(shard, usize::MAX);
+            fixture.run(Step::Restart(shard));
         }
         // Time frees every reservation: what the account says is spent is what was sold.
-        world.now = world.now.plus_ms(DAY_MS);
+        fixture.now = fixture.now.plus_ms(DAY_MS);
         let mut spent = 0;
         for shard in 0..SHARDS {
-            world.run(Step::Tick(shard));
-            world.commit(shard, usize::MAX);
-            let account = world.shards[shard].base.account(ACCOUNT);
+            fixture.run(Step::Tick(shard));
+            fixture.commit(shard, usize::MAX);
+            let account = fixture.shards[shard].base.account(ACCOUNT);
             prop_assert_eq!(account.map_or(0, |account| account.reserved()), 0);
             spent += account.map_or(0, |account| account.spent());
         }
-        prop_assert_eq!(spent, world.used_global);
+        prop_assert_eq!(spent, fixture.used_global);
     }
 
     #[test]

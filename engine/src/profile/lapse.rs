@@ -31,7 +31,7 @@ impl Profile {
         });
 
         interactions.metrics.lapse(now);
-        interactions.trials.lapse(now);
+        interactions.experiments.lapse(now);
         interactions.merges.lapse(now);
         interactions.ghosts.retain(|(_, at)| now.since_ms(*at) < RETENTION_MS);
         if interactions.mandatory.as_ref().is_some_and(|(day, _)| day.until <= now) {
@@ -155,7 +155,7 @@ impl InteractionHistory {
             .chain(marks)
             .chain(keyed)
             .chain(decisions)
-            .chain(self.trials.due())
+            .chain(self.experiments.due())
             .chain(self.merges.due())
             .min())
     }
@@ -251,6 +251,6 @@ impl InteractionHistory {
         self.pages.shrink_to_fit();
         self.orders.shrink_to_fit();
         self.metrics.shrink_to_fit();
-        self.trials.shrink_to_fit();
+        self.experiments.shrink_to_fit();
     }
 }

@@ -8,11 +8,11 @@ use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::{Idempotency, Respond, Take};
 use crate::profile::draft::Draft;
+use crate::profile::experiments::Enrolment;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::{Feed, Trigger};
 use crate::profile::orders::{Counter, Order};
 use crate::profile::state::{InteractionHistory, Profile};
-use crate::profile::trials::Enrolment;
 
 /// A command, and what metrics count if it is done.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -97,7 +97,7 @@ impl<L: StateReader> Draft<'_, L> {
         if let Some(first) = self.first_answer(KeyKind::Event, &id, &event.idempotency)? {
             return Ok(Outcome::Responded(first));
         }
-        let mut profile = self.open_home(&id)?;
+        let mut profile = self.open_active(&id)?;
         self.feed(&mut profile, Trigger::Itself, event.order);
         self.keep_answer(KeyKind::Event, &id, &event.idempotency, Responded::default());
         self.store_profile(id, profile);

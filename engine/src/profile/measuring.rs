@@ -48,8 +48,8 @@ pub struct EventRequest {
 }
 
 /// An occurrence in the form that metrics read.
-struct Happening<'a> {
-    what: What<'a>,
+struct MetricEvent<'a> {
+    what: EventKind<'a>,
     value: Option<Micros>,
     offer: Option<OfferKey>,
     category: Option<CategoryKey>,
@@ -59,7 +59,7 @@ struct Happening<'a> {
 }
 
 #[derive(Clone, Copy)]
-enum What<'a> {
+enum EventKind<'a> {
     Outcome(&'a str),
     Event(&'a str),
 }
@@ -71,8 +71,8 @@ pub fn micros(number: f64) -> Option<Micros> {
 
 /// The command that records an outcome, with what metrics count then. O(metrics).
 pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respond: Respond, at: &Instant) -> ShardOp {
-    let happening = |what| Happening {
-        what: What::Outcome(what),
+    let happening = |what| MetricEvent {
+        what: EventKind::Outcome(what),
         value: respond.value,
         offer: Some(respond.offer),
         category: respond.category,
@@ -82,7 +82,8 @@ pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respo
     };
     let mut feeds = Vec::new();
     // An outcome may imply an impression: whether it does, `apply` knows.
-    let shown = Happening { value: respond.value.filter(|_| respond.outcome == IMPRESSION), ..happening("impression") };
+    let shown =
+        MetricEvent { value: respond.value.filter(|_| respond.outcome == IMPRESSION), ..happening("impression") };
     feeds_of(catalog, &shown, Trigger::Impression(0), at, &mut feeds);
     if let Some(word) = catalog.outcomes().word(respond.outcome).filter(|_| respond.outcome != IMPRESSION) {
         feeds_of(catalog, &happening(word), Trigger::Itself, at, &mut feeds);
@@ -98,8 +99,8 @@ pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respo
 pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, take: Box<Take>, at: &Instant) -> ShardOp {
     let mut feeds = Vec::new();
     for (proposition, rank) in take.propositions.iter().zip(1..).filter(|(shown, _)| shown.implied_impression) {
-        let shown = Happening {
-            what: What::Outcome("impression"),
+        let shown = MetricEvent {
+            what: EventKind::Outcome("impression"),
             value: None,
             offer: Some(proposition.offer),
             category: proposition.category,
@@ -148,8 +149,8 @@ pub fn measure_event(
 ) -> ShardOp {
     let offer = request.offer.and_then(|offer| catalog.offers().get(offer));
     let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
-    let happening = Happening {
-        what: What::Event(&request.event_type),
+    let happening = MetricEvent {
+        what: EventKind::Event(&request.event_type),
         value: request.value.and_then(micros),
         offer: request.offer,
         category,
@@ -198,12 +199,18 @@ pub(crate) fn gone(catalog: &TenantCatalog, profile: Option<&Profile>) -> Vec<Me
     gone
 }
 
-fn feeds_of(catalog: &TenantCatalog, happening: &Happening<'_>, trigger: Trigger, at: &Instant, feeds: &mut Vec<Feed>) {
+fn feeds_of(
+    catalog: &TenantCatalog,
+    happening: &MetricEvent<'_>,
+    trigger: Trigger,
+    at: &Instant,
+    feeds: &mut Vec<Feed>,
+) {
     for row in catalog.metrics().iter().filter(|row| row.body.status == Status::Active) {
         let metric = &row.body;
         let (listens, word) = match happening.what {
-            What::Outcome(word) => (&metric.outcomes, word),
-            What::Event(word) => (&metric.events, word),
+            EventKind::Outcome(word) => (&metric.outcomes, word),
+            EventKind::Event(word) => (&metric.events, word),
         };
         if !listens.iter().any(|known| known == word) {
             continue;
@@ -219,7 +226,7 @@ fn feeds_of(catalog: &TenantCatalog, happening: &Happening<'_>, trigger: Trigger
 }
 
 /// Returns the number that the metric aggregates; `None` if there is no such number.
-fn number_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Micros> {
+fn number_of(happening: &MetricEvent<'_>, metric: &BehavioralMetric) -> Option<Micros> {
     if metric.aggregation == Aggregation::Count {
         return Some(Micros(0));
     }
@@ -230,7 +237,7 @@ fn number_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Mic
 }
 
 /// Returns the group that the occurrence counts in; `None` if it lacks a value that the metric groups by.
-fn group_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Group> {
+fn group_of(happening: &MetricEvent<'_>, metric: &BehavioralMetric) -> Option<Group> {
     let mut group = Group::default();
     for by in &metric.group_by {
         match by {
@@ -246,7 +253,7 @@ fn group_of(happening: &Happening<'_>, metric: &BehavioralMetric) -> Option<Grou
     Some(group)
 }
 
-fn passes(catalog: &TenantCatalog, happening: &Happening<'_>, filters: &FilterGroup) -> bool {
+fn passes(catalog: &TenantCatalog, happening: &MetricEvent<'_>, filters: &FilterGroup) -> bool {
     let mut terms = filters.conditions.iter().map(|term| match term {
         FilterTerm::Group(group) => passes(catalog, happening, group),
         FilterTerm::Condition(condition) => holds(catalog, happening, condition),
@@ -257,11 +264,11 @@ fn passes(catalog: &TenantCatalog, happening: &Happening<'_>, filters: &FilterGr
     }
 }
 
-fn holds(catalog: &TenantCatalog, happening: &Happening<'_>, condition: &FilterCondition) -> bool {
+fn holds(catalog: &TenantCatalog, happening: &MetricEvent<'_>, condition: &FilterCondition) -> bool {
     let id = |id: Option<&String>| id.map_or(Value::Null, Value::text);
     let actual = match condition.field.as_str() {
         "type" => match happening.what {
-            What::Outcome(word) | What::Event(word) => Value::text(word),
+            EventKind::Outcome(word) | EventKind::Event(word) => Value::text(word),
         },
         VALUE => happening.value.map_or(Value::Null, |value| Value::Number(value.0 as f64 / 1e6)),
         "offerId" => id(happening.offer.and_then(|key| catalog.offers().get(key)).map(|row| &row.id)),

@@ -15,11 +15,11 @@ use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Names, Outcome, Refusal};
 use crate::profile::command::TakeAccount;
 use crate::profile::draft::Draft;
+use crate::profile::experiments::{Experiments, Participation};
 use crate::profile::metrics::{Metrics, Series};
 use crate::profile::shard::ShardState;
 use crate::profile::state::{Exposures, InteractionHistory, Lapsed, Profile, Reservation};
 use crate::profile::symbols::Symbols;
-use crate::profile::trials::{Participation, Trials};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -83,7 +83,7 @@ pub struct ProfileTransfer {
     /// The series of the behavioural metrics.
     pub metrics: Vec<Series>,
     /// Experiments.
-    pub trials: Vec<Participation>,
+    pub experiments: Vec<Participation>,
     /// The reservations of global caps that the profile held before it was sealed.
     pub held: Vec<Reservation>,
 }
@@ -268,7 +268,7 @@ impl Profile {
     ///
     /// # Errors
     /// [`Refusal::Moving`] while it is being merged into another, [`Refusal::Moved`] once it was.
-    pub fn is_home(&self, now: Timestamp) -> Result<(), Refusal> {
+    pub fn check_active(&self, now: Timestamp) -> Result<(), Refusal> {
         match self.merges().and_then(Merges::away) {
             Some(Away { leaving: Leaving::Sealed(_), .. }) => Err(Refusal::Moving),
             Some(Away { leaving: Leaving::Gone(until), into, .. }) if now < *until => {
@@ -301,7 +301,8 @@ impl ProfileTransfer {
             exposures: profile.exposures.clone(),
             interactions: profile.interactions.clone(),
             metrics: interactions.map_or(Vec::new(), |interactions| interactions.metrics.series().to_vec()),
-            trials: interactions.map_or(Vec::new(), |interactions| interactions.trials.participations().to_vec()),
+            experiments: interactions
+                .map_or(Vec::new(), |interactions| interactions.experiments.participations().to_vec()),
             held: held.unwrap_or_default(),
         }
     }
@@ -322,8 +323,8 @@ impl ProfileTransfer {
             let unsound = || Refusal::Malformed("what a profile held contradicts itself".to_owned());
             interactions.merges = Merges::default();
             interactions.metrics = Metrics::restored(self.metrics.clone()).ok_or_else(unsound)?;
-            if !self.trials.is_empty() {
-                interactions.trials = Trials::restored(self.trials.clone()).ok_or_else(unsound)?;
+            if !self.experiments.is_empty() {
+                interactions.experiments = Experiments::restored(self.experiments.clone()).ok_or_else(unsound)?;
             }
         }
         Ok(Profile { attributes, segments: segments.into(), rows, exposures: self.exposures.clone(), interactions })
@@ -412,7 +413,7 @@ impl<L: StateReader> Draft<'_, L> {
         if *from == merge.customer {
             return Err(Refusal::Unmergeable(Unmergeable::Itself));
         }
-        profile.is_home(self.now())?;
+        profile.check_active(self.now())?;
         let merges = &mut profile.interactions.get_or_insert_default().merges;
         let is_same = |arrival: &Arrival| {
             arrival.merge == merge.merge || (arrival.from == *from && arrival.arriving != Arriving::Settled)
@@ -437,7 +438,7 @@ impl<L: StateReader> Draft<'_, L> {
         if is_sealed(profile, merge.merge) {
             return Ok(());
         }
-        profile.is_home(self.now())?;
+        profile.check_active(self.now())?;
         let interactions = profile.interactions.get_or_insert_default();
         if !interactions.merges.arrivals().is_empty() {
             return Err(Refusal::Unmergeable(Unmergeable::Chained));
@@ -451,7 +452,7 @@ impl<L: StateReader> Draft<'_, L> {
         let away = Away { merge: merge.merge, into: into.clone(), at: self.now(), leaving: Leaving::Sealed(held) };
         interactions.merges.change(|known| known.away = Some(away));
         let no_names = Symbols::default();
-        let symbols = self.look().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
+        let symbols = self.reader().symbols(&merge.tenant).map_or(&no_names, AsRef::as_ref);
         if encode(&ProfileTransfer::of(profile, symbols)).len() > PROFILE_TRANSFER_BYTES {
             return Err(Refusal::ProfileTooLarge);
         }
@@ -467,7 +468,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(());
         }
         let from = arrival.from.clone();
-        let mut names = Names::of(self.look(), &merge.tenant);
+        let mut names = Names::of(self.reader(), &merge.tenant);
         let mut other = transfer.unpack(profile, &mut names)?;
         let fresh = names.fresh();
         other.lapse(self);

@@ -20,6 +20,7 @@ mod draft;
 pub mod erasures;
 pub mod evidence;
 pub mod experiment_tally;
+pub mod experiments;
 mod generation;
 pub mod key_table;
 pub mod keyed;
@@ -43,13 +44,14 @@ pub mod stored;
 pub mod strata;
 pub mod symbols;
 mod take;
-pub mod trials;
 pub mod usage;
 pub mod view;
 mod weight;
 
 #[cfg(test)]
 mod counting;
+#[cfg(test)]
+mod experimenting;
 #[cfg(test)]
 mod fullness;
 #[cfg(test)]
@@ -62,5 +64,3 @@ mod interleavings;
 mod merged;
 #[cfg(test)]
 mod scenarios;
-#[cfg(test)]
-mod trialling;

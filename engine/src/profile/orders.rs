@@ -6,8 +6,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::catalog::TenantCatalog;
 use crate::codec::encode;
 use crate::keys::{MetricKey, Micros, OfferKey, OutcomeKey};
+use crate::profile::experiments::ExperimentId;
 use crate::profile::metrics::Group;
-use crate::profile::trials::ExperimentId;
 use crate::time::{DAY_MS, Timestamp};
 
 /// An order, or in a profile the mark that one counter has counted it.

@@ -18,7 +18,7 @@ use crate::profile::evidence::{Deleted, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::profile::shard::{Escrow, ShardState};
 use crate::profile::state::Profile;
-use crate::profile::strata::Trialled;
+use crate::profile::strata::Contribution;
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::{Allowance, Usage};
 use crate::time::Timestamp;
@@ -385,7 +385,7 @@ impl StateWriter for OverlayWriter<'_> {
     /// Nothing: no command reads evidence, and what is published is committed.
     fn observe(&mut self, _: &TenantId, _: &Observation) {}
 
-    fn try_out(&mut self, _: &TenantId, _: &Trialled) {}
+    fn try_out(&mut self, _: &TenantId, _: &Contribution) {}
 
     fn forget_evidence(&mut self, _: &TenantId, _: &Deleted) {}
 }

@@ -65,8 +65,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
             self.keep_answer(KeyKind::Event, &id, call, Responded::default());
         }
-        let mut profile = self.open_home(&id)?;
-        let mut names = Names::of(self.look(), tenant);
+        let mut profile = self.open_active(&id)?;
+        let mut names = Names::of(self.reader(), tenant);
         profile.attributes = patch.attributes_of(&profile, &mut names)?;
         profile.segments = patch.segments_of(&profile, &mut names)?;
         if patch.opt_outs != SetPatch::default() {

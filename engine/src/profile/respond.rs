@@ -26,7 +26,7 @@ impl<L: StateReader> Draft<'_, L> {
         if let Some(first) = self.first_answer(KeyKind::Outcome, &id, &respond.idempotency)? {
             return Ok(Outcome::Responded(first));
         }
-        let mut profile = self.open_home(&id)?;
+        let mut profile = self.open_active(&id)?;
         let is_known_order = respond.order.is_some_and(|order| {
             !order.count_once(
                 &Counter::Offer(respond.offer, respond.outcome),
@@ -61,8 +61,8 @@ impl<L: StateReader> Draft<'_, L> {
                     .value
                     .filter(|_| respond.order.is_none_or(|order| order.count_once(&counter, &mut interactions.orders)))
             };
-            let converted = interactions.trials.hear(respond.offer, (respond.outcome, positive), value_in, now);
-            self.writes().trialled.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
+            let converted = interactions.experiments.hear(respond.offer, (respond.outcome, positive), value_in, now);
+            self.writes().contribution.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
         }
     }
 
@@ -160,7 +160,7 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     fn is_of_another_period(&self, account: AccountId) -> bool {
-        self.look().account(account).is_some_and(|account| !account.span().contains(self.now()))
+        self.reader().account(account).is_some_and(|account| !account.span().contains(self.now()))
     }
 
     /// Remembers that the proposition had this outcome.
@@ -188,7 +188,7 @@ impl<L: StateReader> Draft<'_, L> {
                 category: respond.category,
                 outcome: respond.outcome,
                 value: respond.value,
-                client_lag_ms: respond.client_time.map_or(0, |told| now.since_ms(told)),
+                client_lag_ms: respond.client_time.map_or(0, |sent_at| now.since_ms(sent_at)),
                 over_cap: responded.over_cap,
                 repeat: responded.repeat,
                 times: 1,

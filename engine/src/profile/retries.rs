@@ -40,7 +40,7 @@ impl<L: StateReader> Draft<'_, L> {
         id: &ProfileId,
         call: &Idempotency,
     ) -> Result<Option<Responded>, Refusal> {
-        let Some(tag) = self.look().key(&id.tenant, kind, digest(id, call), self.now()) else { return Ok(None) };
+        let Some(tag) = self.reader().key(&id.tenant, kind, digest(id, call), self.now()) else { return Ok(None) };
         if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
             return Err(Refusal::IdempotencyConflict);
         }

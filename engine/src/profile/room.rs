@@ -36,14 +36,14 @@ impl Profile {
     /// Brings every list back under its limit. O(1) unless one is over it.
     pub(crate) fn make_room(&mut self, now: Timestamp) {
         if self.exposures.len() > EXPOSURES_PER_PROFILE {
-            self.crowd(now);
+            self.compact_impressions(now);
         }
         let Some(interactions) = self.interactions.as_mut() else { return };
         if interactions.older.len() > OLDER_PER_PROFILE {
             interactions.round_older();
         }
         if interactions.outcomes.len() > INTERACTIONS_PER_PROFILE {
-            interactions.crowd_outcomes();
+            interactions.compact_outcomes();
         }
         if interactions.decisions.len() > INTERACTIONS_PER_PROFILE {
             interactions.forget_oldest_decisions();
@@ -65,7 +65,7 @@ impl Profile {
     }
 
     /// Counts impressions of the same thing together, until there is room.
-    fn crowd(&mut self, now: Timestamp) {
+    fn compact_impressions(&mut self, now: Timestamp) {
         let interactions = self.interactions.get_or_insert_default();
         let mut crowds: Vec<(Exposure, u32)> = self.exposures.iter().map(|seen| (*seen, 1)).collect();
         crowds.append(&mut interactions.crowds);
@@ -120,7 +120,7 @@ impl InteractionHistory {
     }
 
     /// Keeps the last of outcomes that say the same, with how many there were; then the latest.
-    fn crowd_outcomes(&mut self) {
+    fn compact_outcomes(&mut self) {
         let mut seen: BTreeMap<_, OutcomeRecord> = BTreeMap::new();
         for outcome in self.outcomes.drain(..) {
             let same = (outcome.offer, outcome.category, outcome.outcome, outcome.over_cap, outcome.repeat);

@@ -26,7 +26,7 @@ const CAP: CapKey = CapKey(3);
 const ACCOUNT: AccountId = AccountId { tenant: 1, cap: CapKey(9), ordinal: 0 };
 const HOLD_MS: i64 = 900_000;
 
-struct World {
+struct Fixture {
     state: ShardState,
     now: Timestamp,
     keys: u128,
@@ -52,9 +52,9 @@ fn proposition(offer: u32, takes: Vec<CapTake>) -> TakenProposition {
     }
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
-        World { state: ShardState::new(), now: Timestamp(500 * DAY_MS), keys: 0 }
+        Fixture { state: ShardState::new(), now: Timestamp(500 * DAY_MS), keys: 0 }
     }
 
     fn run(&mut self, op: ShardOp) -> Outcome {
@@ -168,111 +168,111 @@ fn refused_offers(outcome: Outcome) -> Vec<u32> {
 
 #[test]
 fn a_click_implies_one_impression_and_each_outcome_counts_once() {
-    let mut world = World::new();
-    world.grant(5, Span::ALWAYS, false);
-    let own = world.own(3, Window::Lifetime);
-    let click_cap = world.global(CountEvent::Outcome(CLICK));
-    took(world.taking(world.take(1, vec![proposition(1, vec![own])])));
-    let click = world.outcome(Some((1, 1)), CLICK, vec![own, click_cap]);
-    assert_eq!(world.responding(click), Responded::default());
-    let again = world.outcome(Some((1, 1)), CLICK, vec![own, click_cap]);
-    assert_eq!(world.responding(again), Responded { repeat: true, ..Responded::default() });
-    let shown = world.outcome(Some((1, 1)), IMPRESSION, vec![own]);
-    assert!(world.responding(shown).repeat, "the click implied it");
+    let mut fixture = Fixture::new();
+    fixture.grant(5, Span::ALWAYS, false);
+    let own = fixture.own(3, Window::Lifetime);
+    let click_cap = fixture.global(CountEvent::Outcome(CLICK));
+    took(fixture.taking(fixture.take(1, vec![proposition(1, vec![own])])));
+    let click = fixture.outcome(Some((1, 1)), CLICK, vec![own, click_cap]);
+    assert_eq!(fixture.responding(click), Responded::default());
+    let again = fixture.outcome(Some((1, 1)), CLICK, vec![own, click_cap]);
+    assert_eq!(fixture.responding(again), Responded { repeat: true, ..Responded::default() });
+    let shown = fixture.outcome(Some((1, 1)), IMPRESSION, vec![own]);
+    assert!(fixture.responding(shown).repeat, "the click implied it");
 
-    assert_eq!(world.ann().exposures.len(), 1);
-    assert_eq!(world.ann().cap_used(CAP, Window::Lifetime, world.now), 1);
-    assert_eq!(world.state.account(ACCOUNT).unwrap().spent(), 1);
-    let tally = world.state.evidence(&ann().tenant).unwrap().offer(OfferKey(1));
+    assert_eq!(fixture.ann().exposures.len(), 1);
+    assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 1);
+    assert_eq!(fixture.state.account(ACCOUNT).unwrap().spent(), 1);
+    let tally = fixture.state.evidence(&ann().tenant).unwrap().offer(OfferKey(1));
     assert_eq!((tally.shown, tally.positive), (1, 1));
-    assert_eq!(world.ann().fatigue(OfferKey(1), 1e9, world.now), 0.0, "good news resets fatigue");
+    assert_eq!(fixture.ann().fatigue(OfferKey(1), 1e9, fixture.now), 0.0, "good news resets fatigue");
 }
 
 #[test]
 fn a_late_outcome_takes_a_fresh_unit_or_is_over_the_cap() {
-    let mut world = World::new();
-    let own = world.own(1, Window::Lifetime);
-    took(world.taking(world.take(1, vec![proposition(1, vec![own])])));
-    assert_eq!(refused_offers(world.taking(world.take(2, vec![proposition(8, vec![own])]))), [8]);
-    world.wait(HOLD_MS);
-    let own = world.own(1, Window::Lifetime);
-    took(world.taking(world.take(3, vec![proposition(1, vec![own])])));
-    let late = world.outcome(Some((1, 1)), IMPRESSION, vec![own]);
-    assert_eq!(world.responding(late), Responded { late: true, over_cap: true, ..Responded::default() });
-    let in_time = world.outcome(Some((3, 1)), IMPRESSION, vec![own]);
-    assert_eq!(world.responding(in_time), Responded::default());
-    assert_eq!(world.ann().exposures.len(), 2, "both were seen");
-    assert_eq!(world.ann().outcomes().len(), 1, "one is stored as over the cap");
-    assert_eq!(world.ann().cap_used(CAP, Window::Lifetime, world.now), 1);
+    let mut fixture = Fixture::new();
+    let own = fixture.own(1, Window::Lifetime);
+    took(fixture.taking(fixture.take(1, vec![proposition(1, vec![own])])));
+    assert_eq!(refused_offers(fixture.taking(fixture.take(2, vec![proposition(8, vec![own])]))), [8]);
+    fixture.wait(HOLD_MS);
+    let own = fixture.own(1, Window::Lifetime);
+    took(fixture.taking(fixture.take(3, vec![proposition(1, vec![own])])));
+    let late = fixture.outcome(Some((1, 1)), IMPRESSION, vec![own]);
+    assert_eq!(fixture.responding(late), Responded { late: true, over_cap: true, ..Responded::default() });
+    let in_time = fixture.outcome(Some((3, 1)), IMPRESSION, vec![own]);
+    assert_eq!(fixture.responding(in_time), Responded::default());
+    assert_eq!(fixture.ann().exposures.len(), 2, "both were seen");
+    assert_eq!(fixture.ann().outcomes().len(), 1, "one is stored as over the cap");
+    assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 1);
 }
 
 #[test]
 fn what_is_shown_by_being_decided_is_used_at_once() {
-    let mut world = World::new();
-    world.grant(1, Span::ALWAYS, false);
-    let units = vec![world.own(1, Window::Lifetime), world.global(CountEvent::Decision)];
+    let mut fixture = Fixture::new();
+    fixture.grant(1, Span::ALWAYS, false);
+    let units = vec![fixture.own(1, Window::Lifetime), fixture.global(CountEvent::Decision)];
     let implied = TakenProposition { implied_impression: true, ..proposition(1, units) };
-    took(world.taking(world.take(1, vec![implied])));
-    assert_eq!((world.ann().exposures.len(), world.state.account(ACCOUNT).unwrap().spent()), (1, 1));
-    assert!(world.ann().interactions.as_ref().unwrap().reservations.is_empty());
-    assert_eq!(world.state.evidence(&ann().tenant).unwrap().all().shown, 1);
+    took(fixture.taking(fixture.take(1, vec![implied])));
+    assert_eq!((fixture.ann().exposures.len(), fixture.state.account(ACCOUNT).unwrap().spent()), (1, 1));
+    assert!(fixture.ann().interactions.as_ref().unwrap().reservations.is_empty());
+    assert_eq!(fixture.state.evidence(&ann().tenant).unwrap().all().shown, 1);
 }
 
 #[test]
 fn what_is_no_evidence_is_not_counted_as_shown() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let held_out = TakenProposition { implied_impression: true, evidence: false, ..proposition(1, Vec::new()) };
-    took(world.taking(world.take(1, vec![held_out])));
-    assert_eq!(world.ann().exposures.len(), 1);
-    assert!(world.state.evidence(&ann().tenant).is_none_or(|evidence| evidence.all().shown == 0));
+    took(fixture.taking(fixture.take(1, vec![held_out])));
+    assert_eq!(fixture.ann().exposures.len(), 1);
+    assert!(fixture.state.evidence(&ann().tenant).is_none_or(|evidence| evidence.all().shown == 0));
 }
 
 #[test]
 fn soft_caps_count_what_the_decision_shows_as_far_as_they_have_units() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     for decision in 1..=3 {
         let implied = TakenProposition { implied_impression: true, ..proposition(1, Vec::new()) };
-        let counts = vec![world.own(2, Window::Lifetime)];
-        took(world.taking(Take { counts, ..world.take(decision, vec![implied]) }));
-        assert_eq!(world.ann().cap_used(CAP, Window::Lifetime, world.now), decision.min(2));
+        let counts = vec![fixture.own(2, Window::Lifetime)];
+        took(fixture.taking(Take { counts, ..fixture.take(decision, vec![implied]) }));
+        assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), decision.min(2));
     }
     // Said again by the channel, it is a repeat and counts nowhere twice.
-    let again = world.outcome(Some((3, 1)), IMPRESSION, vec![world.own(9, Window::Lifetime)]);
-    assert!(world.responding(again).repeat);
-    assert_eq!(world.ann().cap_used(CAP, Window::Lifetime, world.now), 2);
+    let again = fixture.outcome(Some((3, 1)), IMPRESSION, vec![fixture.own(9, Window::Lifetime)]);
+    assert!(fixture.responding(again).repeat);
+    assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 2);
 }
 
 #[test]
 fn what_passes_a_strict_policy_by_counts_and_is_not_refused() {
-    let mut world = World::new();
-    let policy = |world: &World, limit| PolicyTake {
+    let mut fixture = Fixture::new();
+    let policy = |fixture: &Fixture, limit| PolicyTake {
         rank: 1,
         counted: Counted::All,
         limit,
         window: Window::Rolling { ms: HOUR_MS },
         earlier_only: false,
-        expires_at: world.now.plus_ms(HOLD_MS),
+        expires_at: fixture.now.plus_ms(HOLD_MS),
     };
-    let take = |world: &World, decision, limit| Take {
-        policies: vec![policy(world, limit)],
-        ..world.take(decision, vec![proposition(1, Vec::new())])
+    let take = |fixture: &Fixture, decision, limit| Take {
+        policies: vec![policy(fixture, limit)],
+        ..fixture.take(decision, vec![proposition(1, Vec::new())])
     };
-    took(world.taking(take(&world, 1, 1)));
-    took(world.taking(take(&world, 2, u64::MAX)));
-    assert_eq!(world.ann().impressions(Counted::All, Window::Lifetime, world.now), 2);
-    assert_eq!(refused_offers(world.taking(take(&world, 3, 2))), [1]);
+    took(fixture.taking(take(&fixture, 1, 1)));
+    took(fixture.taking(take(&fixture, 2, u64::MAX)));
+    assert_eq!(fixture.ann().impressions(Counted::All, Window::Lifetime, fixture.now), 2);
+    assert_eq!(refused_offers(fixture.taking(take(&fixture, 3, 2))), [1]);
 }
 
 #[test]
 fn a_refused_decision_takes_nothing_at_all() {
-    let mut world = World::new();
-    world.grant(1, Span::ALWAYS, false);
-    let unit = world.global(CountEvent::Impression);
-    let before = world.state.hash();
+    let mut fixture = Fixture::new();
+    fixture.grant(1, Span::ALWAYS, false);
+    let unit = fixture.global(CountEvent::Impression);
+    let before = fixture.state.hash();
     let two = vec![proposition(1, vec![unit]), proposition(2, vec![unit])];
-    assert_eq!(refused_offers(world.taking(world.take(1, two))), [2]);
-    assert_eq!(world.state.hash(), before);
-    assert_eq!(world.state.escrow(1).free(ACCOUNT.cap, world.now).unwrap().amount, 1);
+    assert_eq!(refused_offers(fixture.taking(fixture.take(1, two))), [2]);
+    assert_eq!(fixture.state.hash(), before);
+    assert_eq!(fixture.state.escrow(1).free(ACCOUNT.cap, fixture.now).unwrap().amount, 1);
 }
 
 /// An empty decision over so many candidates.
@@ -319,217 +319,217 @@ fn an_answer_is_kept_for_retries_without_computed_fields_that_no_log_entry_could
 
 #[test]
 fn an_outcome_uses_no_unit_that_is_held_for_another_offers_cap() {
-    let mut world = World::new();
-    world.grant(1, Span::ALWAYS, false);
-    let own = world.own(1, Window::Lifetime);
-    let unit = world.global(CountEvent::Impression);
-    took(world.taking(world.take(1, vec![proposition(2, vec![unit])])));
-    let mistaken = world.outcome(Some((1, 1)), IMPRESSION, vec![own]);
-    world.responding(mistaken);
-    let account = world.state.account(ACCOUNT).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.grant(1, Span::ALWAYS, false);
+    let own = fixture.own(1, Window::Lifetime);
+    let unit = fixture.global(CountEvent::Impression);
+    took(fixture.taking(fixture.take(1, vec![proposition(2, vec![unit])])));
+    let mistaken = fixture.outcome(Some((1, 1)), IMPRESSION, vec![own]);
+    fixture.responding(mistaken);
+    let account = fixture.state.account(ACCOUNT).unwrap();
     assert_eq!((account.spent(), account.reserved()), (0, 1), "rank 1 is another offer's");
-    assert_eq!(world.ann().cap_used(CAP, Window::Lifetime, world.now), 1);
+    assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 1);
 }
 
 #[test]
 fn a_retried_decision_gets_the_first_answer_for_its_time() {
-    let mut world = World::new();
-    let key = Idempotency { key: 4, body: 9, until: world.now.plus_ms(15 * 60_000) };
-    let own = world.own(9, Window::Lifetime);
+    let mut fixture = Fixture::new();
+    let key = Idempotency { key: 4, body: 9, until: fixture.now.plus_ms(15 * 60_000) };
+    let own = fixture.own(9, Window::Lifetime);
     let answer = |funnel| Some(Arc::new(FirstAnswer { decision: said(funnel), contended: false, metrics: Vec::new() }));
-    let first = Take { idempotency: Some(key), answer: answer(1), ..world.take(1, vec![proposition(1, vec![own])]) };
-    let again = Take { idempotency: Some(key), answer: answer(2), ..world.take(2, vec![proposition(2, vec![own])]) };
-    assert_eq!(took(world.taking(first)).first_answer, None);
-    let repeated = took(world.taking(again.clone()));
+    let first = Take { idempotency: Some(key), answer: answer(1), ..fixture.take(1, vec![proposition(1, vec![own])]) };
+    let again = Take { idempotency: Some(key), answer: answer(2), ..fixture.take(2, vec![proposition(2, vec![own])]) };
+    assert_eq!(took(fixture.taking(first)).first_answer, None);
+    let repeated = took(fixture.taking(again.clone()));
     assert_eq!((repeated.decision, repeated.first_answer), (DecisionId(1), answer(1)));
     let other = Take { idempotency: Some(Idempotency { body: 8, ..key }), ..again.clone() };
-    assert_eq!(world.taking(other), Outcome::Refused(Refusal::IdempotencyConflict));
-    assert_eq!(world.taking(world.take(1, Vec::new())), Outcome::Refused(Refusal::DecisionRepeated));
-    world.wait(15 * 60_000);
-    assert_eq!(world.run(ShardOp::Tick), Outcome::Done);
-    assert_eq!(world.ann().keyed_bytes(), 0);
-    assert_eq!(took(world.taking(again)).first_answer, None);
+    assert_eq!(fixture.taking(other), Outcome::Refused(Refusal::IdempotencyConflict));
+    assert_eq!(fixture.taking(fixture.take(1, Vec::new())), Outcome::Refused(Refusal::DecisionRepeated));
+    fixture.wait(15 * 60_000);
+    assert_eq!(fixture.run(ShardOp::Tick), Outcome::Done);
+    assert_eq!(fixture.ann().keyed_bytes(), 0);
+    assert_eq!(took(fixture.taking(again)).first_answer, None);
 }
 
 #[test]
 fn a_calendar_reservation_takes_room_in_the_day_that_it_reaches_into() {
-    let mut world = World::new();
-    let day = Span { from: world.now, until: world.now.plus_ms(DAY_MS) };
+    let mut fixture = Fixture::new();
+    let day = Span { from: fixture.now, until: fixture.now.plus_ms(DAY_MS) };
     let next = Span { from: day.until, until: day.until.plus_ms(DAY_MS) };
-    world.wait(DAY_MS - 1_000);
-    let yesterday = world.own(1, Window::Calendar(day));
-    took(world.taking(world.take(1, vec![proposition(1, vec![yesterday])])));
-    world.wait(2_000);
-    let today = world.own(1, Window::Calendar(next));
-    assert_eq!(refused_offers(world.taking(world.take(2, vec![proposition(1, vec![today])]))), [1]);
-    let shown = world.outcome(Some((1, 1)), IMPRESSION, vec![today]);
-    assert_eq!(world.responding(shown), Responded::default());
-    assert_eq!(world.ann().cap_used(CAP, Window::Calendar(next), world.now), 1, "the impression is today's");
+    fixture.wait(DAY_MS - 1_000);
+    let yesterday = fixture.own(1, Window::Calendar(day));
+    took(fixture.taking(fixture.take(1, vec![proposition(1, vec![yesterday])])));
+    fixture.wait(2_000);
+    let today = fixture.own(1, Window::Calendar(next));
+    assert_eq!(refused_offers(fixture.taking(fixture.take(2, vec![proposition(1, vec![today])]))), [1]);
+    let shown = fixture.outcome(Some((1, 1)), IMPRESSION, vec![today]);
+    assert_eq!(fixture.responding(shown), Responded::default());
+    assert_eq!(fixture.ann().cap_used(CAP, Window::Calendar(next), fixture.now), 1, "the impression is today's");
 }
 
 #[test]
 fn superseding_and_releasing_give_unshown_units_back() {
-    let mut world = World::new();
-    world.grant(2, Span::ALWAYS, false);
-    let unit = world.global(CountEvent::Impression);
-    took(world.taking(world.take(1, vec![proposition(1, vec![unit]), proposition(2, vec![unit])])));
-    let shown = world.outcome(Some((1, 1)), IMPRESSION, vec![unit]);
-    world.responding(shown);
-    let next = Take { supersedes: Some(DecisionId(1)), ..world.take(2, vec![proposition(3, vec![unit])]) };
-    took(world.taking(next));
-    let account = world.state.account(ACCOUNT).unwrap();
+    let mut fixture = Fixture::new();
+    fixture.grant(2, Span::ALWAYS, false);
+    let unit = fixture.global(CountEvent::Impression);
+    took(fixture.taking(fixture.take(1, vec![proposition(1, vec![unit]), proposition(2, vec![unit])])));
+    let shown = fixture.outcome(Some((1, 1)), IMPRESSION, vec![unit]);
+    fixture.responding(shown);
+    let next = Take { supersedes: Some(DecisionId(1)), ..fixture.take(2, vec![proposition(3, vec![unit])]) };
+    took(fixture.taking(next));
+    let account = fixture.state.account(ACCOUNT).unwrap();
     assert_eq!((account.spent(), account.reserved(), account.free()), (1, 1, 0));
     let (tenant, customer) = (ann().tenant, ann().customer);
     let release = Release { tenant, customer, decision: DecisionId(2), ranks: vec![1] };
-    assert_eq!(world.run(ShardOp::Release(release)), Outcome::Released { units: 1 });
-    assert_eq!(world.state.account(ACCOUNT).unwrap().free(), 1);
+    assert_eq!(fixture.run(ShardOp::Release(release)), Outcome::Released { units: 1 });
+    assert_eq!(fixture.state.account(ACCOUNT).unwrap().free(), 1);
 }
 
 #[test]
 fn a_deleted_profile_returns_what_it_held() {
-    let mut world = World::new();
-    world.grant(1, Span::ALWAYS, false);
-    took(world.taking(world.take(1, vec![proposition(1, vec![world.global(CountEvent::Impression)])])));
+    let mut fixture = Fixture::new();
+    fixture.grant(1, Span::ALWAYS, false);
+    took(fixture.taking(fixture.take(1, vec![proposition(1, vec![fixture.global(CountEvent::Impression)])])));
     let (tenant, customer) = (ann().tenant, ann().customer);
-    world.run(ShardOp::DeleteProfile { tenant, customer });
-    assert!(world.state.profile(&ann()).is_none());
-    assert_eq!((world.state.account(ACCOUNT).unwrap().free(), world.state.profile_count()), (1, 0));
-    assert_eq!(world.state.next_due(), None);
+    fixture.run(ShardOp::DeleteProfile { tenant, customer });
+    assert!(fixture.state.profile(&ann()).is_none());
+    assert_eq!((fixture.state.account(ACCOUNT).unwrap().free(), fixture.state.profile_count()), (1, 0));
+    assert_eq!(fixture.state.next_due(), None);
 }
 
 #[test]
 fn what_a_held_out_customer_does_all_the_same_is_recorded_and_takes_nothing() {
-    let mut world = World::new();
-    let own = world.own(9, Window::Lifetime);
-    let bought = Respond { withheld: true, ..world.outcome(None, CLICK, vec![own]) };
-    assert_eq!(world.responding(bought), Responded::default());
-    let profile = world.ann();
+    let mut fixture = Fixture::new();
+    let own = fixture.own(9, Window::Lifetime);
+    let bought = Respond { withheld: true, ..fixture.outcome(None, CLICK, vec![own]) };
+    assert_eq!(fixture.responding(bought), Responded::default());
+    let profile = fixture.ann();
     assert_eq!((profile.outcomes().len(), profile.exposures.len()), (1, 0));
-    assert_eq!(profile.cap_used(CAP, Window::Lifetime, world.now), 0);
+    assert_eq!(profile.cap_used(CAP, Window::Lifetime, fixture.now), 0);
 }
 
 #[test]
 fn mandatory_offers_are_limited_by_distinct_offers_a_day() {
-    let mut world = World::new();
-    let day = Span { from: world.now, until: world.now.plus_ms(DAY_MS) };
+    let mut fixture = Fixture::new();
+    let day = Span { from: fixture.now, until: fixture.now.plus_ms(DAY_MS) };
     let mandatory = |offer| TakenProposition { mandatory: true, ..proposition(offer, Vec::new()) };
-    let take = |world: &World, decision, offers: &[u32], day| Take {
+    let take = |fixture: &Fixture, decision, offers: &[u32], day| Take {
         mandatory: Some((day, 2)),
-        ..world.take(decision, offers.iter().map(|offer| mandatory(*offer)).collect())
+        ..fixture.take(decision, offers.iter().map(|offer| mandatory(*offer)).collect())
     };
-    took(world.taking(take(&world, 1, &[1, 2], day)));
-    took(world.taking(take(&world, 2, &[2, 1], day)));
-    assert_eq!(refused_offers(world.taking(take(&world, 3, &[1, 3], day))), [3]);
-    world.wait(DAY_MS);
+    took(fixture.taking(take(&fixture, 1, &[1, 2], day)));
+    took(fixture.taking(take(&fixture, 2, &[2, 1], day)));
+    assert_eq!(refused_offers(fixture.taking(take(&fixture, 3, &[1, 3], day))), [3]);
+    fixture.wait(DAY_MS);
     let next = Span { from: day.until, until: day.until.plus_ms(DAY_MS) };
-    took(world.taking(take(&world, 4, &[3], next)));
+    took(fixture.taking(take(&fixture, 4, &[3], next)));
 }
 
 #[test]
 fn a_strict_policy_holds_within_an_answer_but_a_cooldown_looks_at_earlier_ones() {
-    let mut world = World::new();
-    let policy = |world: &World, rank, earlier_only| PolicyTake {
+    let mut fixture = Fixture::new();
+    let policy = |fixture: &Fixture, rank, earlier_only| PolicyTake {
         rank,
         counted: Counted::All,
         limit: 1,
         window: Window::Rolling { ms: HOUR_MS },
         earlier_only,
-        expires_at: world.now.plus_ms(HOLD_MS),
+        expires_at: fixture.now.plus_ms(HOLD_MS),
     };
-    let take = |world: &World, decision, earlier_only| Take {
-        policies: vec![policy(world, 1, earlier_only), policy(world, 2, earlier_only)],
-        ..world.take(decision, vec![proposition(1, Vec::new()), proposition(2, Vec::new())])
+    let take = |fixture: &Fixture, decision, earlier_only| Take {
+        policies: vec![policy(fixture, 1, earlier_only), policy(fixture, 2, earlier_only)],
+        ..fixture.take(decision, vec![proposition(1, Vec::new()), proposition(2, Vec::new())])
     };
-    assert_eq!(refused_offers(world.taking(take(&world, 1, false))), [2]);
-    took(world.taking(take(&world, 2, true)));
-    assert_eq!(refused_offers(world.taking(take(&world, 3, true))), [1, 2], "held");
-    world.wait(HOLD_MS);
-    took(world.taking(take(&world, 4, true)));
-    let shown = world.outcome(Some((4, 1)), IMPRESSION, Vec::new());
-    world.responding(shown);
-    world.wait(HOLD_MS);
-    assert_eq!(refused_offers(world.taking(take(&world, 5, true))), [1, 2], "shown within the hour");
-    world.wait(HOUR_MS);
-    took(world.taking(take(&world, 6, true)));
+    assert_eq!(refused_offers(fixture.taking(take(&fixture, 1, false))), [2]);
+    took(fixture.taking(take(&fixture, 2, true)));
+    assert_eq!(refused_offers(fixture.taking(take(&fixture, 3, true))), [1, 2], "held");
+    fixture.wait(HOLD_MS);
+    took(fixture.taking(take(&fixture, 4, true)));
+    let shown = fixture.outcome(Some((4, 1)), IMPRESSION, Vec::new());
+    fixture.responding(shown);
+    fixture.wait(HOLD_MS);
+    assert_eq!(refused_offers(fixture.taking(take(&fixture, 5, true))), [1, 2], "shown within the hour");
+    fixture.wait(HOUR_MS);
+    took(fixture.taking(take(&fixture, 6, true)));
 }
 
 #[test]
 fn without_a_proposition_an_outcome_takes_a_unit_if_one_is_free() {
-    let mut world = World::new();
-    let own = world.own(1, Window::Rolling { ms: HOUR_MS });
+    let mut fixture = Fixture::new();
+    let own = fixture.own(1, Window::Rolling { ms: HOUR_MS });
     for expected in [false, true] {
-        let shown = world.outcome(None, IMPRESSION, vec![own]);
-        assert_eq!(world.responding(shown), Responded { over_cap: expected, ..Responded::default() });
+        let shown = fixture.outcome(None, IMPRESSION, vec![own]);
+        assert_eq!(fixture.responding(shown), Responded { over_cap: expected, ..Responded::default() });
     }
-    world.wait(HOUR_MS);
-    let shown = world.outcome(None, IMPRESSION, vec![own]);
-    assert_eq!(world.responding(shown), Responded::default());
+    fixture.wait(HOUR_MS);
+    let shown = fixture.outcome(None, IMPRESSION, vec![own]);
+    assert_eq!(fixture.responding(shown), Responded::default());
 }
 
 #[test]
 fn a_fence_refuses_what_was_decided_before_it() {
-    let mut world = World::new();
-    assert_eq!(world.run(ShardOp::Fence(Revision(6))), Outcome::Done);
-    assert_eq!(world.taking(world.take(1, Vec::new())), Outcome::Refused(Refusal::Fenced { need: Revision(6) }));
-    assert_eq!(world.run(ShardOp::Tick), Outcome::Done);
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.run(ShardOp::Fence(Revision(6))), Outcome::Done);
+    assert_eq!(fixture.taking(fixture.take(1, Vec::new())), Outcome::Refused(Refusal::Fenced { need: Revision(6) }));
+    assert_eq!(fixture.run(ShardOp::Tick), Outcome::Done);
 }
 
 #[test]
 fn an_account_that_was_closed_is_not_revived_by_an_old_message() {
-    let mut world = World::new();
-    let day = Span { from: Timestamp(0), until: world.now.plus_ms(1_000) };
-    world.grant(5, day, false);
-    world.wait(1_000);
-    assert_eq!(world.state.next_due(), Some(day.until));
-    world.run(ShardOp::Tick);
-    assert_eq!(world.state.account(ACCOUNT).unwrap().returned(), 5);
-    world.grant(5, day, true);
-    assert_eq!(world.state.account(ACCOUNT), None);
-    world.grant(5, Span::ALWAYS, false);
-    assert_eq!(world.state.account(ACCOUNT), None);
+    let mut fixture = Fixture::new();
+    let day = Span { from: Timestamp(0), until: fixture.now.plus_ms(1_000) };
+    fixture.grant(5, day, false);
+    fixture.wait(1_000);
+    assert_eq!(fixture.state.next_due(), Some(day.until));
+    fixture.run(ShardOp::Tick);
+    assert_eq!(fixture.state.account(ACCOUNT).unwrap().returned(), 5);
+    fixture.grant(5, day, true);
+    assert_eq!(fixture.state.account(ACCOUNT), None);
+    fixture.grant(5, Span::ALWAYS, false);
+    assert_eq!(fixture.state.account(ACCOUNT), None);
 }
 
 #[test]
 fn log_time_never_runs_back() {
-    let mut world = World::new();
-    world.run(ShardOp::Tick);
-    let before = world.state.log_time();
-    world.wait(-HOUR_MS);
-    world.run(ShardOp::Tick);
-    assert_eq!(world.state.log_time(), before);
+    let mut fixture = Fixture::new();
+    fixture.run(ShardOp::Tick);
+    let before = fixture.state.log_time();
+    fixture.wait(-HOUR_MS);
+    fixture.run(ShardOp::Tick);
+    assert_eq!(fixture.state.log_time(), before);
 }
 
 #[test]
 fn a_clone_is_not_touched_by_what_is_applied_later() {
-    let mut world = World::new();
-    let shown = world.outcome(None, IMPRESSION, Vec::new());
-    world.responding(shown);
-    let snapshot = world.state.clone();
+    let mut fixture = Fixture::new();
+    let shown = fixture.outcome(None, IMPRESSION, Vec::new());
+    fixture.responding(shown);
+    let snapshot = fixture.state.clone();
     let hash = snapshot.hash();
-    let shown = world.outcome(None, IMPRESSION, Vec::new());
-    world.responding(shown);
+    let shown = fixture.outcome(None, IMPRESSION, Vec::new());
+    fixture.responding(shown);
     assert_eq!(snapshot.hash(), hash);
-    assert_ne!(world.state.hash(), hash);
+    assert_ne!(fixture.state.hash(), hash);
 }
 
 #[test]
 fn a_deleted_profile_leaves_nothing_but_keys_of_outcomes_and_a_retry_counts_once() {
-    let mut world = World::new();
-    took(world.taking(world.take(1, vec![proposition(1, vec![world.own(3, Window::Lifetime)])])));
-    let click = world.outcome(Some((1, 1)), CLICK, Vec::new());
-    world.responding(click.clone());
+    let mut fixture = Fixture::new();
+    took(fixture.taking(fixture.take(1, vec![proposition(1, vec![fixture.own(3, Window::Lifetime)])])));
+    let click = fixture.outcome(Some((1, 1)), CLICK, Vec::new());
+    fixture.responding(click.clone());
     let id = ann();
     let delete = ShardOp::DeleteProfile { tenant: id.tenant.clone(), customer: id.customer.clone() };
-    assert_eq!(world.run(delete.clone()), Outcome::Done);
-    assert!(world.state.profile(&id).is_none());
-    let again = world.responding(click.clone());
+    assert_eq!(fixture.run(delete.clone()), Outcome::Done);
+    assert!(fixture.state.profile(&id).is_none());
+    let again = fixture.responding(click.clone());
     assert!(again.duplicate, "{again:?}");
-    assert!(world.state.profile(&id).is_none(), "nothing was counted");
+    assert!(fixture.state.profile(&id).is_none(), "nothing was counted");
     let other = Respond { idempotency: Idempotency { body: 2, ..click.idempotency }, ..click.clone() };
-    assert_eq!(world.run(ShardOp::Respond(Box::new(other))), Outcome::Refused(Refusal::IdempotencyConflict));
-    assert_eq!(world.run(delete), Outcome::Done);
-    assert!(world.responding(click).duplicate, "deleted twice");
-    world.wait(DAY_MS + DAY_MS / 16);
-    world.run(ShardOp::Tick);
-    assert_eq!(world.state.usage(&id.tenant), Default::default(), "a day later nothing at all is left");
+    assert_eq!(fixture.run(ShardOp::Respond(Box::new(other))), Outcome::Refused(Refusal::IdempotencyConflict));
+    assert_eq!(fixture.run(delete), Outcome::Done);
+    assert!(fixture.responding(click).duplicate, "deleted twice");
+    fixture.wait(DAY_MS + DAY_MS / 16);
+    fixture.run(ShardOp::Tick);
+    assert_eq!(fixture.state.usage(&id.tenant), Default::default(), "a day later nothing at all is left");
 }

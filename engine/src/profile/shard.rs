@@ -16,7 +16,7 @@ use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
 use crate::profile::evidence::{Deleted, Evidence, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
 use crate::profile::state::{Profile, Reservation};
-use crate::profile::strata::Trialled;
+use crate::profile::strata::Contribution;
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Usage;
 use crate::time::Timestamp;
@@ -246,7 +246,7 @@ impl ShardState {
         let is_meant = |entry: &&Entry| {
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
-            entry.tenant == number && is_in && entry.profile.is_home(self.log_time).is_ok()
+            entry.tenant == number && is_in && entry.profile.check_active(self.log_time).is_ok()
         };
         let mut customers = Vec::new();
         for chunk in usize::from(part)..CHUNKS {
@@ -534,7 +534,7 @@ impl StateWriter for ShardState {
         Arc::make_mut(&mut self.tenants[number as usize].evidence).observe(seen);
     }
 
-    fn try_out(&mut self, tenant: &TenantId, seen: &Trialled) {
+    fn try_out(&mut self, tenant: &TenantId, seen: &Contribution) {
         let number = self.number_of(tenant);
         Arc::make_mut(&mut self.tenants[number as usize].evidence).try_out(seen);
     }

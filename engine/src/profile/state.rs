@@ -14,13 +14,13 @@ use crate::profile::bucketing::BucketingId;
 use crate::profile::by_cap::ByCap;
 use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount};
 use crate::profile::decision::Ghost;
+use crate::profile::experiments::Experiments;
 use crate::profile::keyed::KeyedCalls;
 use crate::profile::lapse::Due;
 use crate::profile::merging::Merges;
 use crate::profile::metrics::Metrics;
 use crate::profile::orders::Order;
 use crate::profile::pages::PageOffer;
-use crate::profile::trials::Trials;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
@@ -204,7 +204,7 @@ pub struct InteractionHistory {
     /// The counts of the behavioural metrics.
     pub metrics: Metrics,
     /// The customer's enrolments and outcomes in experiments.
-    pub trials: Trials,
+    pub experiments: Experiments,
     /// Other ids of the same person.
     pub merges: Merges,
     /// Time when something falls due, as of the last command.
@@ -442,8 +442,8 @@ impl Profile {
     }
 
     /// Returns the customer's enrolments and outcomes in experiments.
-    pub fn trials(&self) -> Option<&Trials> {
-        self.interactions.as_ref().map(|interactions| &interactions.trials)
+    pub fn experiments(&self) -> Option<&Experiments> {
+        self.interactions.as_ref().map(|interactions| &interactions.experiments)
     }
 
     /// Returns the customer's opt-outs.

@@ -13,6 +13,7 @@ use crate::keys::{CapKey, CategoryKey, OfferKey, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::PIECE_BYTES;
 use crate::profile::evidence::{Evidence, Tally};
+use crate::profile::experiments::{Experiments, Participation};
 use crate::profile::key_table::{KeyKind, StoredKeys};
 use crate::profile::merging::{Known, Merges};
 use crate::profile::metrics::{Metrics, Series};
@@ -20,7 +21,6 @@ use crate::profile::receptions::Reception;
 use crate::profile::shard::{CHUNKS, Entry, ShardState, Tenant};
 use crate::profile::state::Profile;
 use crate::profile::strata::{Cohorts, StratumKey};
-use crate::profile::trials::{Participation, Trials};
 use crate::time::Timestamp;
 
 /// One piece of an encoded shard.
@@ -70,7 +70,7 @@ enum PieceV1 {
     /// The metric counts of profiles that follow this piece: tenant's number, customer, series. Present only if there are any.
     Metrics(Vec<(u32, Box<str>, Vec<Series>)>),
     /// The same of experiments.
-    Trials(Vec<(u32, Box<str>, Vec<Participation>)>),
+    Experiments(Vec<(u32, Box<str>, Vec<Participation>)>),
     /// The same of merges.
     Merges(Vec<(u32, Box<str>, Known)>),
     /// The counters for uplift.
@@ -209,8 +209,8 @@ impl ShardState {
                         if let Some(metrics) = measured.remove(&(tenant, customer.clone())) {
                             profile.interactions.get_or_insert_default().metrics = metrics;
                         }
-                        if let Some(trials) = tried.remove(&(tenant, customer.clone())) {
-                            profile.interactions.get_or_insert_default().trials = trials;
+                        if let Some(experiments) = tried.remove(&(tenant, customer.clone())) {
+                            profile.interactions.get_or_insert_default().experiments = experiments;
                         }
                         if let Some(merges) = merged.remove(&(tenant, customer.clone())) {
                             profile.interactions.get_or_insert_default().merges = merges;
@@ -228,12 +228,12 @@ impl ShardState {
                         }
                     }
                 }
-                PieceV1::Trials(of) => {
+                PieceV1::Experiments(of) => {
                     for (tenant, customer, participations) in of {
-                        let trials = Trials::restored(participations);
-                        let trials =
-                            trials.ok_or(RestoreError::Broken("a part in an experiment that none can have"))?;
-                        if tried.insert((tenant, customer), trials).is_some() {
+                        let experiments = Experiments::restored(participations);
+                        let experiments =
+                            experiments.ok_or(RestoreError::Broken("a part in an experiment that none can have"))?;
+                        if tried.insert((tenant, customer), experiments).is_some() {
                             return Err(RestoreError::Broken("a profile's experiments twice"));
                         }
                     }
@@ -288,7 +288,7 @@ impl ShardState {
     fn encode_profiles(&self, chunk: usize) -> Vec<Vec<u8>> {
         let entries = self.sorted_chunk(chunk);
         let mut pieces = encode_metrics(&entries);
-        pieces.extend(encode_trials(&entries));
+        pieces.extend(encode_experiments(&entries));
         pieces.extend(encode_merges(&entries));
         let mut open = Vec::new();
         let mut bytes = 0;
@@ -330,22 +330,24 @@ fn encode_metrics(entries: &[&Entry]) -> Vec<Vec<u8>> {
 }
 
 /// Encodes these customers' enrolments and outcomes in experiments.
-fn encode_trials(entries: &[&Entry]) -> Vec<Vec<u8>> {
+fn encode_experiments(entries: &[&Entry]) -> Vec<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut open = Vec::new();
     let mut bytes = 0;
     for entry in entries {
-        let Some(trials) = entry.profile.trials().filter(|of| !of.participations().is_empty()) else { continue };
-        let size = size_of::<(u32, Box<str>, Vec<Participation>)>() + entry.customer.len() + trials.weight();
+        let Some(experiments) = entry.profile.experiments().filter(|of| !of.participations().is_empty()) else {
+            continue;
+        };
+        let size = size_of::<(u32, Box<str>, Vec<Participation>)>() + entry.customer.len() + experiments.weight();
         if bytes + size > PIECE_BYTES && !open.is_empty() {
-            pieces.push(write(PieceV1::Trials(std::mem::take(&mut open))));
+            pieces.push(write(PieceV1::Experiments(std::mem::take(&mut open))));
             bytes = 0;
         }
         bytes += size;
-        open.push((entry.tenant, entry.customer.clone(), trials.participations().to_vec()));
+        open.push((entry.tenant, entry.customer.clone(), experiments.participations().to_vec()));
     }
     if !open.is_empty() {
-        pieces.push(write(PieceV1::Trials(open)));
+        pieces.push(write(PieceV1::Experiments(open)));
     }
     pieces
 }

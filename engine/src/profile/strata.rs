@@ -50,7 +50,7 @@ pub struct Cohorts {
 
 /// The contribution of one customer to the counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trialled {
+pub struct Contribution {
     /// The key of the counter.
     pub place: StratumKey,
     /// In which arm.
@@ -90,7 +90,7 @@ pub struct Strata {
 
 impl Strata {
     /// Counts one customer. Where there is no room for another place, nobody is counted there, in neither arm. O(log places).
-    pub(super) fn observe(&mut self, seen: &Trialled) {
+    pub(super) fn observe(&mut self, seen: &Contribution) {
         let is_room = !seen.converted && self.by_key.len() < STRATA_PER_TENANT;
         let cohorts = match is_room {
             true => self.by_key.entry(seen.place).or_default(),
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn without_room_for_another_place_nobody_is_counted_there() {
-        let seen = |offer: u32, converted| Trialled {
+        let seen = |offer: u32, converted| Contribution {
             place: StratumKey { model: None, offer: OfferKey(offer), stratum: 0 },
             control: false,
             converted,

@@ -123,7 +123,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::Malformed("a key comes with the answer to a retry, and only then".to_owned()));
         }
         let id = ProfileId { tenant: take.tenant.clone(), customer: take.customer.clone() };
-        let mut profile = self.open_home(&id)?;
+        let mut profile = self.open_active(&id)?;
         if let Some(key) = &take.idempotency
             && let Some(Keyed { decision, at, answer, .. }) = profile.answered(key)?
         {
@@ -167,8 +167,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
         for enrolment in &std::mem::take(&mut self.enrolments) {
-            let joined = interactions.trials.enrol(enrolment, self.now());
-            self.writes().trialled.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
+            let joined = interactions.experiments.enrol(enrolment, self.now());
+            self.writes().contribution.extend(joined.into_iter().map(|seen| (take.tenant.clone(), seen)));
         }
         if let Some(keyed) = keyed {
             interactions.keyed.push(keyed);

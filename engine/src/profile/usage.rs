@@ -116,8 +116,8 @@ pub struct Allowance<'a> {
 
 impl Allowance<'_> {
     /// Refuses writes that add to a full table. The write that fills one passes, except for names. O(1) while there is room.
-    pub(super) fn check(&self, look: &impl StateReader, writes: &Writes) -> Result<(), Refusal> {
-        let before = look.usage(self.tenant);
+    pub(super) fn check(&self, reader: &impl StateReader, writes: &Writes) -> Result<(), Refusal> {
+        let before = reader.usage(self.tenant);
         if writes
             .names
             .as_ref()
@@ -130,7 +130,7 @@ impl Allowance<'_> {
             return Ok(());
         }
         let mut after = before;
-        writes.profiles.iter().for_each(|(id, profile)| after.replace(&id.customer.0, look.profile(id), profile));
+        writes.profiles.iter().for_each(|(id, profile)| after.replace(&id.customer.0, reader.profile(id), profile));
         writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
         let grows = |table| after[table] > before[table];
         if let Some(table) = full.find(|table| grows(*table)) {

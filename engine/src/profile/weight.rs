@@ -15,6 +15,7 @@ use crate::limits::{
 use crate::profile::bucketing::BucketingId;
 use crate::profile::command::{Counted, OptOut};
 use crate::profile::decision::Ghost;
+use crate::profile::experiments::{Opened, Participation, Reaction};
 use crate::profile::merging::Arrival;
 use crate::profile::metrics::{Series, Tally};
 use crate::profile::orders::Order;
@@ -23,7 +24,6 @@ use crate::profile::state::{
     Answer, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile,
     Reservation, Used,
 };
-use crate::profile::trials::{Opened, Participation, Reaction};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -96,7 +96,10 @@ impl Profile {
     /// Returns its bytes in memory, with the parts that are stored apart.
     pub(crate) fn bytes(&self) -> usize {
         self.weight()
-            + self.interactions.as_ref().map_or(0, |of| of.metrics.weight() + of.trials.weight() + of.merges.weight())
+            + self
+                .interactions
+                .as_ref()
+                .map_or(0, |of| of.metrics.weight() + of.experiments.weight() + of.merges.weight())
     }
 
     /// All of it. O(values and caps).

@@ -26,11 +26,11 @@ pub enum Check {
 
 impl Check {
     /// The answer.
-    pub fn holds(&self, world: &RequestFacts<'_>) -> bool {
+    pub fn holds(&self, facts: &RequestFacts<'_>) -> bool {
         match self {
-            Check::Condition { slot, condition } => world.meter.holds(condition, world.value(*slot), world.calendar),
-            Check::Segments(segments) => segments.iter().all(|segment| world.is_in(*segment)),
-            Check::Program(program) => is_true(&program.eval(world)),
+            Check::Condition { slot, condition } => facts.meter.holds(condition, facts.value(*slot), facts.calendar),
+            Check::Segments(segments) => segments.iter().all(|segment| facts.is_in(*segment)),
+            Check::Program(program) => is_true(&program.eval(facts)),
             Check::Constant(answer) => *answer,
         }
     }

@@ -39,9 +39,9 @@ impl Segment {
                 None => Arc::new(self.collect(catalog, &shared.collections[number].body)),
             })
             .collect();
-        let inventories = shared.parts.inventories.values().iter().map(|stock| {
-            let known = was.and_then(|was| was.parts.inventories.values().iter().position(|known| known == stock));
-            known.map_or_else(|| self.take_inventory(stock), |known| Arc::clone(&self.inventories[known]))
+        let inventories = shared.parts.inventories.values().iter().map(|inventory| {
+            let known = was.and_then(|was| was.parts.inventories.values().iter().position(|known| known == inventory));
+            known.map_or_else(|| self.take_inventory(inventory), |known| Arc::clone(&self.inventories[known]))
         });
         self.inventories = inventories.collect();
         let plans = shared.parts.plans.values().iter().map(|plan| {
@@ -114,9 +114,9 @@ impl Segment {
         all
     }
 
-    fn take_inventory(&self, stock: &CompiledInventory) -> Arc<Bits> {
+    fn take_inventory(&self, inventory: &CompiledInventory) -> Arc<Bits> {
         let mut bits = Bits::none(self.len);
-        match stock {
+        match inventory {
             CompiledInventory::All => return Arc::clone(&self.general),
             CompiledInventory::Categories(categories, sub_categories) => {
                 let members = categories.iter().filter_map(|key| self.by_category.get(key));
@@ -129,7 +129,7 @@ impl Segment {
             }
             CompiledInventory::Common(inventories) => {
                 bits = Bits::clone(&self.general);
-                inventories.iter().for_each(|stock| and(&mut bits.0, &self.take_inventory(stock).0));
+                inventories.iter().for_each(|inventory| and(&mut bits.0, &self.take_inventory(inventory).0));
             }
         }
         and(&mut bits.0, &self.general.0);

@@ -47,7 +47,7 @@ pub struct RequestFacts<'a> {
 }
 
 impl<'a> RequestFacts<'a> {
-    /// A world without facts: what is settled there is settled for everybody.
+    /// Returns the facts of an empty request. An answer that is certain for them holds for every request.
     pub(crate) fn of_nothing(calendar: &'a Calendar) -> Self {
         RequestFacts {
             facts: SmallVec::new(),
@@ -113,7 +113,7 @@ impl Environment for RequestFacts<'_> {
 /// A request's facts together with one offer's fields.
 #[derive(Debug)]
 pub struct OfferFacts<'a, 'b> {
-    pub(crate) world: &'b RequestFacts<'a>,
+    pub(crate) facts: &'b RequestFacts<'a>,
     pub(crate) shared: &'b Shared,
     pub(crate) segment: &'b Segment,
     pub(crate) position: u32,
@@ -124,8 +124,8 @@ pub struct OfferFacts<'a, 'b> {
 
 impl<'a, 'b> OfferFacts<'a, 'b> {
     /// The offer at `position` of `segment`. Allocates nothing until a computed field is read that others build on.
-    pub(crate) fn new(world: &'b RequestFacts<'a>, shared: &'b Shared, segment: &'b Segment, position: u32) -> Self {
-        OfferFacts { world, shared, segment, position, known: RefCell::default() }
+    pub(crate) fn new(facts: &'b RequestFacts<'a>, shared: &'b Shared, segment: &'b Segment, position: u32) -> Self {
+        OfferFacts { facts, shared, segment, position, known: RefCell::default() }
     }
 
     /// The value of computed field number `index` of the offer's category; one of another type than declared is null. A
@@ -160,7 +160,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
     /// The model that gives it.
     pub(super) fn rules_model(&self) -> Option<ModelKey> {
         let position = self.position as usize;
-        let plan = self.world.plan?;
+        let plan = self.facts.plan?;
         plan.weights(&self.segment.offers[position].body, self.segment.categories[position]).model
     }
 
@@ -183,7 +183,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
 
 impl Environment for OfferFacts<'_, '_> {
     fn fact(&self, slot: Slot) -> &Value {
-        self.world.value(slot)
+        self.facts.value(slot)
     }
 
     fn offer(&self, field: u16) -> Value {
@@ -193,21 +193,21 @@ impl Environment for OfferFacts<'_, '_> {
             super::segment::Cell::Metric(reading) => {
                 let position = self.position as usize;
                 let candidate = (self.segment.keys[position], self.segment.categories[position]);
-                self.world.measures.value(reading, Some(candidate))
+                self.facts.measures.value(reading, Some(candidate))
             }
         }
     }
 
     fn now(&self) -> Timestamp {
-        self.world.now
+        self.facts.now
     }
 
     fn calendar(&self) -> &Calendar {
-        self.world.calendar
+        self.facts.calendar
     }
 
     fn meter(&self) -> Option<&Meter> {
-        self.world.meter()
+        self.facts.meter()
     }
 }
 

@@ -71,7 +71,7 @@ pub struct Flow {
     /// The online learners that it teaches, ascending.
     pub learners: Vec<ModelKey>,
     /// Holdout.
-    pub trial: Option<Trial>,
+    pub experiment: Option<CompiledExperiment>,
     /// The branches, if conditionals split the flow. The other fields then hold the settings common to all branches.
     pub fork: Option<Box<Fork>>,
 }
@@ -106,7 +106,7 @@ pub enum Loading {
 
 /// An enabled experiment.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Trial {
+pub struct CompiledExperiment {
     /// Its name.
     pub key: String,
     /// Share held out.
@@ -317,7 +317,7 @@ impl Flow {
             computed: Vec::new(),
             properties: BTreeMap::new(),
             learners: Vec::new(),
-            trial: None,
+            experiment: None,
             fork: None,
         }
     }
@@ -365,7 +365,7 @@ pub struct Fork {
     /// Conditions, in order.
     whens: Vec<Check>,
     /// The target of each condition, followed by the target for when no condition holds.
-    turns: Vec<BranchTarget>,
+    targets: Vec<BranchTarget>,
 }
 
 /// The target of a condition.
@@ -379,11 +379,11 @@ enum BranchTarget {
 
 impl Fork {
     /// The flow as it is for a request. O(conditions).
-    pub(crate) fn choose(&self, world: &RequestFacts<'_>) -> &Flow {
+    pub(crate) fn choose(&self, facts: &RequestFacts<'_>) -> &Flow {
         let mut fork = self;
         loop {
-            let taken = fork.whens.iter().position(|when| when.holds(world)).unwrap_or(fork.whens.len());
-            match &fork.turns[taken] {
+            let taken = fork.whens.iter().position(|when| when.holds(facts)).unwrap_or(fork.whens.len());
+            match &fork.targets[taken] {
                 BranchTarget::Fork(next) => fork = next,
                 BranchTarget::Way(flow) => return flow,
             }
@@ -403,7 +403,7 @@ impl Compiler<'_> {
     fn unpublished(&mut self) -> Flow {
         let (catalog, authored) = (self.catalog, self.authored);
         let published = catalog.current_version(authored.key);
-        let trial = published.and_then(|version| version.config.flow_config.experiment.as_ref());
+        let experiment = published.and_then(|version| version.config.flow_config.experiment.as_ref());
         Flow {
             key: Some(authored.key),
             version: published.map_or(0, |version| version.number),
@@ -423,11 +423,11 @@ impl Compiler<'_> {
             computed: Vec::new(),
             properties: BTreeMap::new(),
             learners: Vec::new(),
-            trial: trial.filter(|trial| trial.enabled).map(|trial| Trial {
-                key: trial.key.clone().unwrap_or_else(|| authored.body.key.clone()),
-                percent: trial.holdout_percent,
-                action: trial.control_group_action,
-                window_days: trial.window_days,
+            experiment: experiment.filter(|experiment| experiment.enabled).map(|experiment| CompiledExperiment {
+                key: experiment.key.clone().unwrap_or_else(|| authored.body.key.clone()),
+                percent: experiment.holdout_percent,
+                action: experiment.control_group_action,
+                window_days: experiment.window_days,
             }),
             fork: None,
         }
@@ -439,13 +439,13 @@ impl Compiler<'_> {
             None => Check::Constant(false),
         });
         let whens: Vec<Check> = whens.collect();
-        let turns = (0..=whens.len()).map(|choice| {
+        let targets = (0..=whens.len()).map(|choice| {
             choices.push(choice);
-            let turn = self.branch_target(choices);
+            let target = self.branch_target(choices);
             choices.pop();
-            turn
+            target
         });
-        Fork { turns: turns.collect(), whens }
+        Fork { targets: targets.collect(), whens }
     }
 
     fn branch_target(&mut self, choices: &mut Vec<usize>) -> BranchTarget {
@@ -522,7 +522,7 @@ impl Compiler<'_> {
         flow.channel_plans = named.map(|channel| (channel, number(Some(channel)))).collect();
         let of_score = score.map(Score::model_keys).into_iter().flatten();
         flow.learners = learners(catalog, of_score.chain(formula.and_then(|formula| formula.model_key.as_deref())));
-        inventories.retain(|stock| *stock != CompiledInventory::All);
+        inventories.retain(|inventory| *inventory != CompiledInventory::All);
         flow.inventory = parts.inventories.number(match inventories.len() {
             0 => CompiledInventory::All,
             1 => inventories.remove(0),

@@ -1,7 +1,7 @@
 //! Guardrails, compiled: hard ones are tests like those of filters, soft ones are asked of each offer that is scored.
 
 use super::flows::Parts;
-use super::rules::{Question, ask_expression};
+use super::rules::{Question, compile_expression};
 use super::screens::{Screen, Test};
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
@@ -27,10 +27,10 @@ impl Guardrails {
         rows.sort_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
         let mut found = Guardrails::default();
         for row in rows {
-            let question = ask_expression(names, &row.body.expression);
+            let question = compile_expression(names, &row.body.expression);
             match row.body.mode {
                 GuardrailMode::Hard => {
-                    let test = parts.tests.number(Test::Ask(question));
+                    let test = parts.tests.number(Test::Question(question));
                     found.hard.push(Screen { test, reason: RemovalReason::Guardrail(row.key) });
                 }
                 GuardrailMode::Soft => found.soft.push((row.key, question, row.body.multiplier)),

@@ -113,7 +113,7 @@ pub enum Restraint {
     /// Lets through what others block, for customers in all of these segments.
     Override(Vec<u32>),
     /// Blocks the candidates for which a metric comparison is true.
-    Asked(Question),
+    Question(Question),
 }
 
 impl Restraint {
@@ -127,7 +127,7 @@ impl Restraint {
             | Restraint::Segments(_)
             | Restraint::Hours(_)
             | Restraint::Override(_)
-            | Restraint::Asked(_) => false,
+            | Restraint::Question(_) => false,
         }
     }
 
@@ -276,7 +276,7 @@ fn restrain(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -
             let is_counted =
                 catalog.metrics().by_name(&config.metric).is_some_and(|row| row.body.status == Status::Active);
             let question = compare_name(names, config.condition());
-            Restraint::Asked(if is_counted { question } else { Question::Request(Check::Constant(true)) })
+            Restraint::Question(if is_counted { question } else { Question::Request(Check::Constant(true)) })
         }
     }
 }

@@ -249,8 +249,8 @@ impl PredicateIndex {
         PredicateIndex { failing: failing.if_any().map(Arc::new), ..self.clone() }
     }
 
-    /// Sets the bit of every position with a test that fails in `world`. `spare` is scratch.
-    pub fn fail_into(&self, world: &RequestFacts<'_>, into: &mut [u64], spare: &mut Vec<u64>) {
+    /// Sets the bit of every position with a test that fails in `facts`. `spare` is scratch.
+    pub fn fail_into(&self, facts: &RequestFacts<'_>, into: &mut [u64], spare: &mut Vec<u64>) {
         if let Some(failing) = &self.failing {
             bitset::or(into, &failing.0);
         }
@@ -258,20 +258,20 @@ impl PredicateIndex {
         for thresholds in self.thresholds.chunks(AT_ONCE) {
             let failing = &mut [Failing::default(); AT_ONCE][..thresholds.len()];
             for (failing, thresholds) in failing.iter_mut().zip(thresholds) {
-                *failing = thresholds.failing(world.value(thresholds.slot));
+                *failing = thresholds.failing(facts.value(thresholds.slot));
             }
             bitset::or_all(into, failing.iter().map(|failing| failing.row).filter(|row| !row.is_empty()));
             fail_groups(failing, into);
         }
         for memberships in &*self.memberships {
-            memberships.fail_into(world.value(memberships.slot), into, spare);
+            memberships.fail_into(facts.value(memberships.slot), into, spare);
         }
         for layer in &*self.segments {
-            let answered = world.segments().iter().filter_map(|segment| layer.members.get(segment));
+            let answered = facts.segments().iter().filter_map(|segment| layer.members.get(segment));
             fail_asking(&layer.asking, answered, into, spare);
         }
         for (test, members) in &*self.others {
-            if !test.holds(world) {
+            if !test.holds(facts) {
                 members.or_into(into);
             }
         }
@@ -463,7 +463,7 @@ mod tests {
         fn index_fails_exactly_what_fails_a_check(
             len in 1u32..300,
             required in prop::collection::vec((any::<u32>(), check()), 0..400),
-            worlds in prop::collection::vec(
+            requests in prop::collection::vec(
                 (prop::collection::vec(value(), SLOTS as usize), prop::collection::btree_set(0..SEGMENTS, 0..3)), 1..8,
             ),
         ) {
@@ -474,17 +474,17 @@ mod tests {
             let index = builder.build();
             let words = bitset::words_for(len as usize);
             let mut spare = vec![0; words];
-            for (facts, segments) in worlds {
-                let world = RequestFacts {
+            for (facts, segments) in requests {
+                let facts = RequestFacts {
                     facts: facts.iter().collect(),
                     segments: segments.into_iter().collect(),
                     ..RequestFacts::of_nothing(&UTC)
                 };
                 let mut failing = vec![0; words];
-                index.fail_into(&world, &mut failing, &mut spare);
+                index.fail_into(&facts, &mut failing, &mut spare);
                 let mut expected = Bits::none(len as usize);
                 for (raw, check) in &required {
-                    if !check.holds(&world) {
+                    if !check.holds(&facts) {
                         bitset::set(&mut expected.0, raw % len);
                     }
                 }
@@ -509,13 +509,13 @@ mod tests {
         let mut spare = vec![0; bitset::words_for(len)];
         for value in [-1, 0, 63, 64, 777, 4_998, 4_999, 6_000] {
             let fact = Value::Number(f64::from(value));
-            let world = RequestFacts {
+            let facts = RequestFacts {
                 facts: smallvec::smallvec![&fact],
                 segments: Vec::new(),
                 ..RequestFacts::of_nothing(&UTC)
             };
             let mut failing = vec![0; bitset::words_for(len)];
-            index.fail_into(&world, &mut failing, &mut spare);
+            index.fail_into(&facts, &mut failing, &mut spare);
             let passing = (0..len as u32).filter(|position| !bitset::has(&failing, *position)).count() as i32;
             assert_eq!(passing, (value + 1).clamp(0, len as i32));
         }

@@ -123,7 +123,7 @@ pub(crate) fn rule_columns(
 impl RuleColumns {
     /// Without the wide rules.
     fn new(segment: &Segment, shared: &Shared, selector: &Selector<RuleKey>) -> Self {
-        let world = RequestFacts::of_column(shared, segment);
+        let facts = RequestFacts::of_column(shared, segment);
         let mut index = Builder::new(segment.len);
         let mut late = Bits::none(segment.len);
         let mut soft = Bits::none(segment.len);
@@ -136,7 +136,7 @@ impl RuleColumns {
                     (Effect::Hard, Question::Request(check)) => index.require(check, position),
                     (Effect::Hard, Question::Recency { .. }) => {}
                     (Effect::Hard, Question::Program(_) | Question::Field { .. } | Question::Propensity { .. }) => {
-                        match rule.question.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {
+                        match rule.question.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
                             Some(passes) => index.require(&Check::Constant(passes), position),
                             None => put(&mut late.0, position, true),
                         }
@@ -205,14 +205,14 @@ fn unite(into: &mut Bits, more: &Bits) {
 
 impl WideColumn {
     fn new(segment: &Segment, shared: &Shared, rule: &Rule, scopes: &Scopes) -> Self {
-        let world = RequestFacts::of_column(shared, segment);
+        let facts = RequestFacts::of_column(shared, segment);
         let mut members = if scopes.global { Bits::all(segment.len) } else { Bits::none(segment.len) };
         let (categories, sub_categories) = (&segment.by_category, &segment.by_sub_category);
         scopes.categories.iter().filter_map(|key| categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         scopes.sub_categories.iter().filter_map(|key| sub_categories.get(key)).for_each(|m| m.or_into(&mut members.0));
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in bitset::ones(&members.0) {
-            match rule.question.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {
+            match rule.question.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),

@@ -63,14 +63,14 @@ impl Question {
     /// The answer for one offer.
     pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>, profile: Option<&Profile>) -> bool {
         match self {
-            Question::Request(check) => check.holds(at.world),
+            Question::Request(check) => check.holds(at.facts),
             Question::Program(program) => is_true(&program.eval(at)),
             Question::Field { field, condition } => {
-                at.world.meter.holds(condition, &expr::Environment::offer(at, *field), at.world.calendar)
+                at.facts.meter.holds(condition, &expr::Environment::offer(at, *field), at.facts.calendar)
             }
             Question::Recency { days } => {
                 let last = profile.and_then(|profile| profile.last_shown(at.segment.keys[at.position as usize]));
-                last.is_none_or(|last| at.world.now.since_ms(last) as f64 >= days * DAY_MS as f64)
+                last.is_none_or(|last| at.facts.now.since_ms(last) as f64 >= days * DAY_MS as f64)
             }
             Question::Propensity { least } => at.propensity().value >= *least,
         }
@@ -105,7 +105,7 @@ impl Question {
             }
             Question::Field { field, .. } => reads_only_stored(std::slice::from_ref(field)),
         };
-        settled.then(|| at.world.meter.lend(CELL_STEPS_MAX, || self.holds(at, None)))?
+        settled.then(|| at.facts.meter.lend(CELL_STEPS_MAX, || self.holds(at, None)))?
     }
 }
 
@@ -135,7 +135,7 @@ impl Rule {
             RuleStage::Match => Effect::Match { multiplier: config.multiplier() },
             RuleStage::Ranking => Effect::Ranking { boost: config.boost() },
         };
-        let question = ask(names, config);
+        let question = compile_question(names, config);
         Some(Rule { key: rule.key, priority: rule.body.priority.0, effect, question })
     }
 
@@ -145,11 +145,11 @@ impl Rule {
     }
 }
 
-fn ask(names: &mut Names, config: &RuleConfig) -> Question {
+fn compile_question(names: &mut Names, config: &RuleConfig) -> Question {
     match config {
         RuleConfig::SegmentRequired(config) => Question::Request(require_segments(names, &config.required_segments)),
         RuleConfig::AttributeCondition(config) => compare_name(names, config.condition()),
-        RuleConfig::Expression(config) => ask_expression(names, &config.expression),
+        RuleConfig::Expression(config) => compile_expression(names, &config.expression),
         RuleConfig::PropensityThreshold(config) => {
             // 0 is below every P.
             match config.min_propensity {
@@ -164,7 +164,7 @@ fn ask(names: &mut Names, config: &RuleConfig) -> Question {
 }
 
 /// Compiles the question whether an expression is true.
-pub(crate) fn ask_expression(names: &mut Names, expression: &str) -> Question {
+pub(crate) fn compile_expression(names: &mut Names, expression: &str) -> Question {
     match program(names, expression) {
         None => Question::Request(Check::Constant(false)),
         Some(program) => match program.constant() {

@@ -38,7 +38,7 @@ impl Screen {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Test {
     /// One question.
-    Ask(Question),
+    Question(Question),
     /// A pattern is in a value.
     Matches {
         /// The source of the value.
@@ -81,13 +81,13 @@ impl Test {
 
     fn of_condition(names: &mut Names, patterns: &mut Patterns, condition: &FilterCondition) -> Test {
         if let Some(test) = condition.condition() {
-            return Test::Ask(compare_name(names, (condition.name(), test)));
+            return Test::Question(compare_name(names, (condition.name(), test)));
         }
         let source = names.resolve(&condition.name());
         let text = condition.pattern_text();
         // None is stored that does not compile.
         let Some(pattern) = patterns.get(&text).cloned().or_else(|| Pattern::new(&text).ok().map(Arc::new)) else {
-            return Test::Ask(Question::Request(Check::Constant(false)));
+            return Test::Question(Question::Request(Check::Constant(false)));
         };
         patterns.insert(text, Arc::clone(&pattern));
         Test::Matches { source, pattern }
@@ -96,10 +96,10 @@ impl Test {
     /// The answer for one offer.
     pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>) -> bool {
         match self {
-            Test::Ask(question) => question.holds(at, None),
+            Test::Question(question) => question.holds(at, None),
             Test::Matches { source, pattern } => match source {
-                Source::Fact(slot) => at.world.meter.matches(pattern, at.world.value(*slot)),
-                Source::Offer(field) => at.world.meter.matches(pattern, &at.offer(*field)),
+                Source::Fact(slot) => at.facts.meter.matches(pattern, at.facts.value(*slot)),
+                Source::Offer(field) => at.facts.meter.matches(pattern, &at.offer(*field)),
                 Source::Constant(value) => pattern.is_in(value),
             },
             Test::All(parts) => parts.iter().all(|part| part.holds(at)),
@@ -110,33 +110,33 @@ impl Test {
     /// Returns true if the answer can differ from offer to offer.
     pub(crate) fn looks_at_offers(&self) -> bool {
         match self {
-            Test::Ask(question) => question.looks_at_offers(),
+            Test::Question(question) => question.looks_at_offers(),
             Test::Matches { source, .. } => matches!(source, Source::Offer(_)),
             Test::All(parts) | Test::Any(parts) => parts.iter().any(Test::looks_at_offers),
         }
     }
 
     /// The answer for every offer, of a test that looks at none.
-    pub(crate) fn holds_for_all(&self, world: &RequestFacts<'_>) -> bool {
+    pub(crate) fn holds_for_all(&self, facts: &RequestFacts<'_>) -> bool {
         match self {
-            Test::Ask(Question::Request(check)) => check.holds(world),
-            Test::Ask(
+            Test::Question(Question::Request(check)) => check.holds(facts),
+            Test::Question(
                 Question::Program(_) | Question::Field { .. } | Question::Recency { .. } | Question::Propensity { .. },
             ) => false,
             Test::Matches { source, pattern } => match source {
-                Source::Fact(slot) => world.meter.matches(pattern, world.value(*slot)),
+                Source::Fact(slot) => facts.meter.matches(pattern, facts.value(*slot)),
                 Source::Offer(_) => false,
                 Source::Constant(value) => pattern.is_in(value),
             },
-            Test::All(parts) => parts.iter().all(|part| part.holds_for_all(world)),
-            Test::Any(parts) => parts.iter().any(|part| part.holds_for_all(world)),
+            Test::All(parts) => parts.iter().all(|part| part.holds_for_all(facts)),
+            Test::Any(parts) => parts.iter().any(|part| part.holds_for_all(facts)),
         }
     }
 
     /// Returns true if any of these fields of the offer is read, except by computed ones.
     fn reads_any(&self, fields: &[u16]) -> bool {
         match self {
-            Test::Ask(question) => question.reads_any(fields),
+            Test::Question(question) => question.reads_any(fields),
             Test::Matches { source: Source::Offer(field), .. } => fields.contains(field),
             Test::Matches { source: Source::Fact(_) | Source::Constant(_), .. } => false,
             Test::All(parts) | Test::Any(parts) => parts.iter().any(|part| part.reads_any(fields)),
@@ -146,12 +146,12 @@ impl Test {
     /// The answer, if offer `at` alone decides it.
     pub(super) fn answer_from_offer(&self, at: &OfferFacts<'_, '_>) -> Option<bool> {
         match self {
-            Test::Ask(question) => question.answer_from_offer(at),
+            Test::Question(question) => question.answer_from_offer(at),
             Test::Matches { source, pattern } => match source {
                 Source::Fact(_) => None,
                 Source::Offer(field) => {
                     let column = &at.segment.fields[usize::from(*field)];
-                    column.is_stored(at.position).then(|| at.world.meter.lend(CELL_STEPS_MAX, || self.holds(at)))?
+                    column.is_stored(at.position).then(|| at.facts.meter.lend(CELL_STEPS_MAX, || self.holds(at)))?
                 }
                 Source::Constant(value) => Some(pattern.is_in(value)),
             },
@@ -185,10 +185,10 @@ pub struct TestColumn {
 
 impl TestColumn {
     fn new(segment: &Segment, shared: &Shared, test: &Test) -> Self {
-        let world = RequestFacts::of_column(shared, segment);
+        let facts = RequestFacts::of_column(shared, segment);
         let (mut failing, mut late) = (Bits::none(segment.len), Bits::none(segment.len));
         for position in 0..segment.len as u32 {
-            match test.answer_from_offer(&OfferFacts::new(&world, shared, segment, position)) {
+            match test.answer_from_offer(&OfferFacts::new(&facts, shared, segment, position)) {
                 Some(true) => {}
                 Some(false) => put(&mut failing.0, position, true),
                 None => put(&mut late.0, position, true),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::flows::{Flow, Parts, Plan, Trial};
+use super::flows::{CompiledExperiment, Flow, Parts, Plan};
 use super::guardrails::Guardrails;
 use super::metrics::{self, Metric};
 use super::models::{self, Model};
@@ -122,7 +122,7 @@ pub struct Shared {
     pub(crate) calendar: Calendar,
     /// The attribute that holds a customer's own time zone.
     pub(crate) zone_attribute: Option<String>,
-    pub(crate) global_holdout: Option<Trial>,
+    pub(crate) global_holdout: Option<CompiledExperiment>,
     pub(crate) mandatory_per_day: u32,
     pub(crate) reservation_seconds: u32,
     pub(crate) outcome_window_ms: i64,
@@ -209,7 +209,7 @@ impl Shared {
         let collections: Vec<_> = catalog.collections().iter().cloned().collect();
         Shared {
             zone_attribute: settings.zone_attribute(),
-            global_holdout: settings.global_holdout.as_ref().map(|holdout| Trial {
+            global_holdout: settings.global_holdout.as_ref().map(|holdout| CompiledExperiment {
                 key: GLOBAL_HOLDOUT.to_owned(),
                 percent: holdout.percent,
                 action: ControlGroupAction::NoOffers,

@@ -20,14 +20,14 @@ impl Snapshot {
         let words = (0..LIST_ITEMS_MAX).map(|number| Value::text(format!("item-{number}")));
         let nobody = CustomerId::new("");
         [Value::text("x".repeat(REQUEST_TEXT_BYTES_MAX)), Value::list(words)].iter().any(|fact| {
-            let world = RequestFacts {
+            let facts = RequestFacts {
                 facts: SmallVec::from_elem(fact, self.names.fact_count()),
                 meter: Meter::new(self.shared.decision_steps),
                 models: Models::new(&self.shared, 0, (&self.tenant, &nobody)),
                 ..RequestFacts::of_nothing(&self.shared.calendar)
             };
-            Stress { snapshot: self, world: &world }.spend(spender);
-            world.meter.is_exceeded()
+            Stress { snapshot: self, facts: &facts }.spend(spender);
+            facts.meter.is_exceeded()
         })
     }
 }
@@ -35,7 +35,7 @@ impl Snapshot {
 #[derive(Clone, Copy)]
 struct Stress<'w, 'a> {
     snapshot: &'w Snapshot,
-    world: &'w RequestFacts<'a>,
+    facts: &'w RequestFacts<'a>,
 }
 
 impl<'w, 'a> Stress<'w, 'a> {
@@ -77,7 +77,7 @@ impl<'w, 'a> Stress<'w, 'a> {
     }
 
     fn flow(self, flow: &Flow) {
-        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(self.world));
+        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(self.facts));
         way.screens.iter().for_each(|screen| self.screen(screen));
     }
 
@@ -86,24 +86,24 @@ impl<'w, 'a> Stress<'w, 'a> {
     }
 
     fn question(self, question: &Question) {
-        self.test(&Test::Ask(question.clone()));
+        self.test(&Test::Question(question.clone()));
     }
 
     fn test(self, test: &Test) {
         if test.looks_at_offers() {
             self.offers().filter(|at| test.answer_from_offer(at).is_none()).for_each(|at| _ = test.holds(&at));
         } else {
-            test.holds_for_all(self.world);
+            test.holds_for_all(self.facts);
         }
     }
 
     /// Returns the active offers, until the budget is exceeded.
     fn offers(self) -> impl Iterator<Item = OfferFacts<'a, 'w>> {
-        let Stress { snapshot, world } = self;
+        let Stress { snapshot, facts } = self;
         let all = snapshot.parts.iter().flat_map(move |part| {
             bitset::ones(&part.live.0)
-                .map(move |position| OfferFacts::new(world, &snapshot.shared, &part.segment, position))
+                .map(move |position| OfferFacts::new(facts, &snapshot.shared, &part.segment, position))
         });
-        all.take_while(|_| !world.meter.is_exceeded())
+        all.take_while(|_| !facts.meter.is_exceeded())
     }
 }

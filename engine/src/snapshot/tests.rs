@@ -6,15 +6,15 @@ use super::Snapshot;
 use super::bitset::Bits;
 use super::columns::PlanColumns;
 use super::segment::Segment;
-use crate::catalog::tests::{World, json};
+use crate::catalog::tests::{Fixture, json};
 use crate::catalog::{EntityKind, Op};
 use crate::keys::TenantId;
 
 /// A base of three offers and a fallback one, a wide rule that looks at offers, and a flow whose scores blend the margin.
-fn scene() -> (World, Snapshot) {
-    let mut world = World::empty();
+fn scene() -> (Fixture, Snapshot) {
+    let mut facts = Fixture::empty();
     let mut create = |kind, id: &str, body: &str| {
-        world.create(kind, id, json(body)).unwrap_or_else(|refusal| panic!("{body}: {refusal}"));
+        facts.create(kind, id, json(body)).unwrap_or_else(|refusal| panic!("{body}: {refusal}"));
     };
     create(EntityKind::Channel, "web", r#"{"name":"web"}"#);
     create(EntityKind::Placement, "top", r#"{"name":"top","channelId":"web"}"#);
@@ -46,9 +46,9 @@ fn scene() -> (World, Snapshot) {
     let nodes = nodes.collect::<Vec<_>>().join(",");
     let flow = format!(r#"{{"key":"blend","name":"blend","draftConfig":{{"version":2,"nodes":[{nodes}]}}}}"#);
     create(EntityKind::Flow, "flow", &flow);
-    world.apply(Op::PublishFlow { id: "flow".to_owned() }).unwrap();
-    let snapshot = Snapshot::compile(&TenantId::new("t"), world.tenant(), world.tenant().revision());
-    (world, snapshot)
+    facts.apply(Op::PublishFlow { id: "flow".to_owned() }).unwrap();
+    let snapshot = Snapshot::compile(&TenantId::new("t"), facts.tenant(), facts.tenant().revision());
+    (facts, snapshot)
 }
 
 fn wide_rule(name: &str, field: &str, least: u8) -> String {
@@ -57,9 +57,9 @@ fn wide_rule(name: &str, field: &str, least: u8) -> String {
 }
 
 /// The next snapshot after a write.
-fn after(world: &mut World, snapshot: &Snapshot, op: Op) -> Snapshot {
-    let changed = world.apply(op).expect("the write is valid");
-    snapshot.update(world.tenant(), &changed.effect, world.tenant().revision())
+fn after(facts: &mut Fixture, snapshot: &Snapshot, op: Op) -> Snapshot {
+    let changed = facts.apply(op).expect("the write is valid");
+    snapshot.update(facts.tenant(), &changed.effect, facts.tenant().revision())
 }
 
 fn create(kind: EntityKind, id: &str, body: &str) -> Op {
@@ -127,9 +127,9 @@ fn a_write_makes_anew_what_follows_from_it_and_nothing_else() {
         ),
     ];
     for (write, stale) in writes {
-        let (mut world, before) = scene();
+        let (mut facts, before) = scene();
         let shown = format!("{write:?}");
-        let after = after(&mut world, &before, write);
+        let after = after(&mut facts, &before, write);
         assert_eq!(made_anew(&before, &after), stale, "{shown}");
         assert_eq!(after.parts.len(), 1, "{shown}");
     }
@@ -137,23 +137,23 @@ fn a_write_makes_anew_what_follows_from_it_and_nothing_else() {
 
 #[test]
 fn a_new_plan_comes_beside_those_that_are_there() {
-    let (mut world, before) = scene();
-    let shown = world.tenant().get(EntityKind::Flow, "flow").unwrap();
+    let (mut facts, before) = scene();
+    let shown = facts.tenant().get(EntityKind::Flow, "flow").unwrap();
     let draft = shown.as_map().unwrap()["draftConfig"].clone();
     let body = json(r#"{"key":"other","name":"other"}"#);
     let mut members = crate::value::Members::clone(body.as_map().unwrap());
     members.insert(Arc::from("draftConfig"), draft);
     let body = crate::value::Value::Map(Arc::new(members));
-    let drafted = after(&mut world, &before, Op::Create { kind: EntityKind::Flow, id: "two".to_owned(), body });
-    let published = after(&mut world, &drafted, Op::PublishFlow { id: "two".to_owned() });
+    let drafted = after(&mut facts, &before, Op::Create { kind: EntityKind::Flow, id: "two".to_owned(), body });
+    let published = after(&mut facts, &drafted, Op::PublishFlow { id: "two".to_owned() });
     assert_eq!(made_anew(&before, &published), Vec::<&str>::new());
     assert_eq!(before.parts[0].segment.plans.len(), published.parts[0].segment.plans.len(), "equal plans are one");
 }
 
 #[test]
 fn a_new_largest_margin_makes_only_the_plans_anew_that_blend_it() {
-    let (mut world, before) = scene();
-    let after = after(&mut world, &before, edit(EntityKind::Offer, "a", r#"{"margin":40}"#));
+    let (mut facts, before) = scene();
+    let after = after(&mut facts, &before, edit(EntityKind::Offer, "a", r#"{"margin":40}"#));
     assert_eq!(made_anew(&before, &after), ["plans"]);
     let (old, new) = bases(&before, &after);
     let plans = after.shared.parts.plans.values();
@@ -166,8 +166,8 @@ fn a_new_largest_margin_makes_only_the_plans_anew_that_blend_it() {
 
 #[test]
 fn an_edit_of_one_offer_leaves_the_base_alone() {
-    let (mut world, before) = scene();
-    let after = after(&mut world, &before, edit(EntityKind::Offer, "c", r#"{"priority":7}"#));
+    let (mut facts, before) = scene();
+    let after = after(&mut facts, &before, edit(EntityKind::Offer, "c", r#"{"priority":7}"#));
     assert!(Arc::ptr_eq(&before.parts[0].segment, &after.parts[0].segment));
     assert!(Arc::ptr_eq(&before.shared, &after.shared));
     assert!(Arc::ptr_eq(&before.policies, &after.policies) && Arc::ptr_eq(&before.names, &after.names));
@@ -176,43 +176,43 @@ fn an_edit_of_one_offer_leaves_the_base_alone() {
 
 #[test]
 fn a_snapshot_whose_offers_are_sorted_by_a_plan_no_longer_default_wants_a_rebuild() {
-    let (mut world, before) = scene();
+    let (mut facts, before) = scene();
     assert!(!before.wants_rebuild());
-    let after = after(&mut world, &before, Op::UpdateSettings { patch: json(r#"{"defaultFlowKey":"blend"}"#) });
+    let after = after(&mut facts, &before, Op::UpdateSettings { patch: json(r#"{"defaultFlowKey":"blend"}"#) });
     assert!(after.wants_rebuild());
-    assert!(!Snapshot::compile(&TenantId::new("t"), world.tenant(), world.tenant().revision()).wants_rebuild());
+    assert!(!Snapshot::compile(&TenantId::new("t"), facts.tenant(), facts.tenant().revision()).wants_rebuild());
 }
 
 #[test]
 fn names_that_nothing_reads_any_more_ask_for_a_rebuild_in_the_end() {
-    let (mut world, mut snapshot) = scene();
+    let (mut facts, mut snapshot) = scene();
     let body = r#"{"name":"r","scope":"global","ruleType":"expression","config":{"expression":"true"}}"#;
-    snapshot = after(&mut world, &snapshot, create(EntityKind::Rule, "r", body));
+    snapshot = after(&mut facts, &snapshot, create(EntityKind::Rule, "r", body));
     for round in 0..=10 {
         assert!(!snapshot.wants_rebuild(), "{round}");
         let names: Vec<String> = (0..100).map(|number| format!(r#""s{round}_{number}""#)).collect();
         let config = format!(r#"{{"requiredSegments":[{}]}}"#, names.join(","));
         let patch = format!(r#"{{"ruleType":"segment_required","config":{config}}}"#);
-        snapshot = after(&mut world, &snapshot, edit(EntityKind::Rule, "r", &patch));
+        snapshot = after(&mut facts, &snapshot, edit(EntityKind::Rule, "r", &patch));
     }
     assert!(snapshot.wants_rebuild());
 }
 
 #[test]
 fn a_compile_leaves_cells_beyond_its_steps_to_decisions() {
-    let mut world = World::empty();
+    let mut facts = Fixture::empty();
     for number in 0..100 {
         let body = format!(r#"{{"name":"o{number}","description":"{}"}}"#, "x".repeat(8_000));
-        world.create(EntityKind::Offer, &format!("o{number}"), json(&body)).unwrap();
+        facts.create(EntityKind::Offer, &format!("o{number}"), json(&body)).unwrap();
     }
     let guardrail = r#"{"name":"g","expression":"contains(offer.description, 'y')"}"#;
-    world.create(EntityKind::Guardrail, "g", json(guardrail)).unwrap();
-    let left = |world: &World| {
-        let snapshot = Snapshot::compile(&TenantId::new("t"), world.tenant(), world.tenant().revision());
+    facts.create(EntityKind::Guardrail, "g", json(guardrail)).unwrap();
+    let left = |facts: &Fixture| {
+        let snapshot = Snapshot::compile(&TenantId::new("t"), facts.tenant(), facts.tenant().revision());
         let column = snapshot.parts[0].segment.tests[0].clone().unwrap();
         column.late.as_ref().map_or(0, |late| super::bitset::count(&late.0))
     };
-    assert_eq!(left(&world), 0);
-    world.apply(Op::UpdateQuotas { patch: json(r#"{"compiledCells":200}"#) }).unwrap();
-    assert!((70..90).contains(&left(&world)), "22,000 steps pay for about 20 of these offers: {}", left(&world));
+    assert_eq!(left(&facts), 0);
+    facts.apply(Op::UpdateQuotas { patch: json(r#"{"compiledCells":200}"#) }).unwrap();
+    assert!((70..90).contains(&left(&facts)), "22,000 steps pay for about 20 of these offers: {}", left(&facts));
 }

@@ -48,8 +48,9 @@ impl Scene {
     /// P of each offer, best first, and whether a model said it.
     fn likely(&self) -> Vec<(String, f64, bool)> {
         let factors = self.decide(&self.request()).explanation.expect("it was asked for").factors;
-        let told = self.proposed(&self.request()).into_iter().zip(factors);
-        told.map(|(id, one)| (id, (one.propensity * 1e3).round() / 1e3, one.source == PropensitySource::Model))
+        let explained_factors = self.proposed(&self.request()).into_iter().zip(factors);
+        explained_factors
+            .map(|(id, one)| (id, (one.propensity * 1e3).round() / 1e3, one.source == PropensitySource::Model))
             .collect()
     }
 }

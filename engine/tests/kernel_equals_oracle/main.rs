@@ -5,6 +5,7 @@
 
 mod catalogue;
 mod dice;
+mod inputs;
 mod learners;
 mod metrics;
 mod models;
@@ -15,7 +16,6 @@ mod scenarios;
 mod scene;
 mod slots;
 mod uplift;
-mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -30,8 +30,8 @@ use proffer_engine::keys::PlacementKey;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{DecisionId, Idempotency, Take};
 use proffer_engine::profile::decision::{Arm, Decision, Proposition, PropositionKind};
+use proffer_engine::profile::experiments::{Enrolment, ExperimentId};
 use proffer_engine::profile::symbols::Symbols;
-use proffer_engine::profile::trials::{Enrolment, ExperimentId};
 use proffer_engine::profile::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
 use proptest::prelude::*;
@@ -39,7 +39,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use catalogue::{Made, Plan};
-use world::World;
+use inputs::Inputs;
 
 /// Random catalogues, each with a profile.
 const CATALOGUES: u32 = 85;
@@ -85,25 +85,25 @@ fn requests() -> impl Strategy<Value = Vec<u64>> {
     prop::collection::vec(any::<u64>().no_shrink(), 1..=2 * REQUESTS)
 }
 
-fn subject(world: &World) -> Subject<'_> {
-    Subject { profile: world.profile.as_ref(), symbols: &world.symbols }
+fn subject(inputs: &Inputs) -> Subject<'_> {
+    Subject { profile: inputs.profile.as_ref(), symbols: &inputs.symbols }
 }
 
-fn naive(catalog: &TenantCatalog, world: &World, request: &Request) -> Decision {
+fn naive(catalog: &TenantCatalog, inputs: &Inputs, request: &Request) -> Decision {
     proffer_oracle::decide(
         catalog,
-        subject(world),
-        &world.escrow,
-        world.learned.tallies(),
+        subject(inputs),
+        &inputs.escrow,
+        inputs.learned.tallies(),
         request,
-        &world.at,
-        seed(world),
+        &inputs.at,
+        seed(inputs),
     )
 }
 
 /// Returns the seed of the decisions under these inputs. It differs between most inputs.
-fn seed(world: &World) -> u64 {
-    world.at.now.0 as u64
+fn seed(inputs: &Inputs) -> u64 {
+    inputs.at.now.0 as u64
 }
 
 /// A deciding thread: its buffers live from one decision to the next, and from one snapshot to the next.
@@ -114,17 +114,17 @@ struct Kernel {
 }
 
 impl Kernel {
-    fn decide(&mut self, snapshot: &Snapshot, world: &World, request: &Request) -> Decision {
+    fn decide(&mut self, snapshot: &Snapshot, inputs: &Inputs, request: &Request) -> Decision {
         let Kernel { binding, scratch } = self;
         decide(
             snapshot,
-            subject(world),
+            subject(inputs),
             binding,
-            &world.escrow,
-            &world.learned,
+            &inputs.escrow,
+            &inputs.learned,
             request,
-            &world.at,
-            seed(world),
+            &inputs.at,
+            seed(inputs),
             scratch,
         )
     }
@@ -132,20 +132,20 @@ impl Kernel {
 
 impl Kernel {
     /// Builds the take of `decision`, if it has one.
-    fn take(&mut self, snapshot: &Snapshot, world: &World, request: &Request, decision: &Decision) -> Option<Take> {
-        self.take_as(snapshot, world, request, decision, (None, false))
+    fn take(&mut self, snapshot: &Snapshot, inputs: &Inputs, request: &Request, decision: &Decision) -> Option<Take> {
+        self.take_as(snapshot, inputs, request, decision, (None, false))
     }
 
     /// Builds the take under a key, also if it is written for a place in an experiment anyway.
     fn take_as(
         &mut self,
         snapshot: &Snapshot,
-        world: &World,
+        inputs: &Inputs,
         request: &Request,
         decision: &Decision,
         (idempotency, enrols): (Option<Idempotency>, bool),
     ) -> Option<Take> {
-        let earlier = world
+        let earlier = inputs
             .profile
             .iter()
             .flat_map(|profile| &profile.interactions)
@@ -154,7 +154,7 @@ impl Kernel {
         let taking =
             Taking { decision: decision_id, idempotency, supersedes: None, contended: false, enrols, page: None };
         let binding = &mut self.binding;
-        take_of(snapshot, subject(world), binding, &world.escrow, request, decision, &world.at, taking)
+        take_of(snapshot, subject(inputs), binding, &inputs.escrow, request, decision, &inputs.at, taking)
     }
 }
 
@@ -162,16 +162,16 @@ impl Kernel {
 fn check_enrolling(
     kernel: &mut Kernel,
     snapshot: &Snapshot,
-    world: &World,
+    inputs: &Inputs,
     request: &Request,
     decision: &Decision,
 ) -> Result<(), TestCaseError> {
-    let takes = kernel.take(snapshot, world, request, decision).is_some();
-    let key = Idempotency { key: 1, body: 2, until: world.at.now };
-    let take = kernel.take_as(snapshot, world, request, decision, (Some(key), true));
+    let takes = kernel.take(snapshot, inputs, request, decision).is_some();
+    let key = Idempotency { key: 1, body: 2, until: inputs.at.now };
+    let take = kernel.take_as(snapshot, inputs, request, decision, (Some(key), true));
     let kept = take.map(|take| (take.idempotency, take.answer.is_some()));
     prop_assert_eq!(kept, Some((takes.then_some(key), takes)), "for {:?}", request);
-    prop_assert_eq!(kernel.take_as(snapshot, world, request, decision, (Some(key), false)).is_some(), takes);
+    prop_assert_eq!(kernel.take_as(snapshot, inputs, request, decision, (Some(key), false)).is_some(), takes);
     Ok(())
 }
 
@@ -180,20 +180,20 @@ fn check_taken(
     kernel: &mut Kernel,
     snapshot: &Snapshot,
     catalog: &TenantCatalog,
-    world: &World,
+    inputs: &Inputs,
     request: &Request,
 ) -> Result<(), TestCaseError> {
-    let decision = kernel.decide(snapshot, world, request);
-    check_enrolling(kernel, snapshot, world, request, &decision)?;
-    let Some(take) = kernel.take(snapshot, world, request, &decision) else { return Ok(()) };
-    let next = match world.after(take.clone()) {
+    let decision = kernel.decide(snapshot, inputs, request);
+    check_enrolling(kernel, snapshot, inputs, request, &decision)?;
+    let Some(take) = kernel.take(snapshot, inputs, request, &decision) else { return Ok(()) };
+    let next = match inputs.after(take.clone()) {
         Ok(next) => next,
         Err(refusal) => return Err(TestCaseError::fail(format!("{refusal:?} of {take:?} for {request:?}"))),
     };
     // Nothing has happened but the decision itself, so its retry loses nothing.
-    let key = Idempotency { key: 1, body: 2, until: world.at.now };
+    let key = Idempotency { key: 1, body: 2, until: inputs.at.now };
     let first = kernel
-        .take_as(snapshot, world, request, &decision, (Some(key), false))
+        .take_as(snapshot, inputs, request, &decision, (Some(key), false))
         .and_then(|take| take.answer)
         .expect("it takes something");
     let retry = Situation {
@@ -205,7 +205,7 @@ fn check_taken(
         at: &next.at,
     };
     let withdrawn = retry
-        .withdrawn((take.decision, world.at.now), &first, &mut kernel.binding, &mut kernel.scratch)
+        .withdrawn((take.decision, inputs.at.now), &first, &mut kernel.binding, &mut kernel.scratch)
         .expect("it is within its budget");
     prop_assert_eq!(withdrawn, [], "of {:?} for {:?}", decision, request);
     check_equal(kernel, snapshot, catalog, &next, request)
@@ -272,20 +272,20 @@ fn check_equal(
     kernel: &mut Kernel,
     snapshot: &Snapshot,
     catalog: &TenantCatalog,
-    world: &World,
+    inputs: &Inputs,
     request: &Request,
 ) -> Result<(), TestCaseError> {
-    let expected = naive(catalog, world, request);
-    let found = kernel.decide(snapshot, world, request);
+    let expected = naive(catalog, inputs, request);
+    let found = kernel.decide(snapshot, inputs, request);
     prop_assert_eq!(&found, &expected, "kernel left, naive right, for {:?}", request);
     check_shape(catalog, request, &found)?;
-    let place = enrolments_of(snapshot, None, request, &found, &world.at);
+    let place = enrolments_of(snapshot, None, request, &found, &inputs.at);
     prop_assert_eq!(place, enrolments(catalog, &expected), "compiled left, authored right, for {:?}", request);
     let silent = Request { explain: Explain::Off, ..request.clone() };
     let unexplained = Decision { explanation: None, ..found };
-    prop_assert_eq!(&kernel.decide(snapshot, world, &silent), &unexplained, "explaining changes {:?}", request);
-    check_replayed(kernel, snapshot, catalog, world, &silent)?;
-    let uncounted = kernel.decide(snapshot, world, &Request { counters: false, ..silent });
+    prop_assert_eq!(&kernel.decide(snapshot, inputs, &silent), &unexplained, "explaining changes {:?}", request);
+    check_replayed(kernel, snapshot, catalog, inputs, &silent)?;
+    let uncounted = kernel.decide(snapshot, inputs, &Request { counters: false, ..silent });
     let funnel = uncounted.funnel;
     prop_assert_eq!(uncounted, Decision { funnel, ..unexplained }, "counting changes {:?}", request);
     Ok(())
@@ -327,28 +327,37 @@ fn check_replayed(
     kernel: &mut Kernel,
     snapshot: &Snapshot,
     catalog: &TenantCatalog,
-    world: &World,
+    inputs: &Inputs,
     request: &Request,
 ) -> Result<(), TestCaseError> {
-    let noting = Noting::new(&world.escrow);
+    let noting = Noting::new(&inputs.escrow);
     let Kernel { binding, scratch } = kernel;
-    let mut decision =
-        decide(snapshot, subject(world), binding, &noting, &world.learned, request, &world.at, seed(world), scratch);
+    let mut decision = decide(
+        snapshot,
+        subject(inputs),
+        binding,
+        &noting,
+        &inputs.learned,
+        request,
+        &inputs.at,
+        seed(inputs),
+        scratch,
+    );
     // By the customer's first letter: their names are of one length.
     let letter = usize::from(request.customer.0.as_bytes()[0]);
     let contention = [Contention::None, Contention::Units, Contention::Everything][letter % 3];
     contention.withhold(&mut decision);
     let read = Read {
-        at: world.at,
-        seed: seed(world),
+        at: inputs.at,
+        seed: seed(inputs),
         escrow: noting.into_seen(),
         refused: Vec::new(),
         contention,
-        learned: Arc::clone(&world.learned),
+        learned: Arc::clone(&inputs.learned),
         rows: scratch.take_rows(),
         strata: scratch.strata(),
     };
-    let trace = Trace::new(subject(world), request, read, &decision);
+    let trace = Trace::new(subject(inputs), request, read, &decision);
     let stored = Trace::decode(&trace.encode()).expect("it was written just now");
     // What compiles a thousand offers for each request tests little more.
     let compiled = (catalog.offers().len() < 30 && request.segments.len() == 2)
@@ -376,12 +385,12 @@ proptest! {
         let made = Made::build(&plan);
         let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
         let snapshot = Snapshot::compile(&made.tenant, catalog, made.revision());
-        let world = World::build(catalog, profile, &history, Symbols::default());
+        let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
         let mut kernel = Kernel::default();
         for seed in requests {
-            let request = world::request(catalog, &made.tenant, seed);
-            check_equal(&mut kernel, &snapshot, catalog, &world, &request)?;
-            check_taken(&mut kernel, &snapshot, catalog, &world, &request)?;
+            let request = inputs::request(catalog, &made.tenant, seed);
+            check_equal(&mut kernel, &snapshot, catalog, &inputs, &request)?;
+            check_taken(&mut kernel, &snapshot, catalog, &inputs, &request)?;
         }
     }
 }
@@ -396,11 +405,11 @@ proptest! {
         let made = Made::build(&plan);
         let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
         let snapshot = Snapshot::compile(&made.tenant, catalog, made.revision());
-        let world = World::build(catalog, profile, &history, Symbols::default());
+        let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
         let mut kernel = Kernel::default();
         for seed in requests {
-            let request = world::request(catalog, &made.tenant, seed);
-            check_equal(&mut kernel, &snapshot, catalog, &world, &request)?;
+            let request = inputs::request(catalog, &made.tenant, seed);
+            check_equal(&mut kernel, &snapshot, catalog, &inputs, &request)?;
         }
     }
 }
@@ -413,12 +422,12 @@ proptest! {
         let made = Made::build(&plan);
         let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
         let snapshot = Snapshot::compile(&made.tenant, catalog, made.revision());
-        let world = World::build(catalog, profile, &history, Symbols::default());
-        let requests = seeds.map(|seed| world::request(catalog, &made.tenant, seed));
+        let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
+        let requests = seeds.map(|seed| inputs::request(catalog, &made.tenant, seed));
         let mut kernel = Kernel::default();
         let [warm, later] = [30, 3].map(|rounds| {
             for request in std::iter::repeat_n(&requests, rounds).flatten() {
-                kernel.decide(&snapshot, &world, request);
+                kernel.decide(&snapshot, &inputs, request);
             }
             kernel.scratch.buffers()
         });
@@ -443,15 +452,15 @@ proptest! {
             let touched = made.change(change);
             let catalog = made.catalog.tenant(&made.tenant).expect("a tenant is never removed");
             snapshot = snapshot.update(catalog, &touched, made.revision());
-            let world = World::build(catalog, profile ^ (seed % 3), &history, symbols);
+            let inputs = Inputs::build(catalog, profile ^ (seed % 3), &history, symbols);
             for seed in [seed, seed ^ 1, seed ^ 2] {
-                let request = world::request(catalog, &made.tenant, seed);
-                let expected = Kernel::default().decide(&compile(&made), &world, &request);
-                let found = kernel.decide(&snapshot, &world, &request);
+                let request = inputs::request(catalog, &made.tenant, seed);
+                let expected = Kernel::default().decide(&compile(&made), &inputs, &request);
+                let found = kernel.decide(&snapshot, &inputs, &request);
                 prop_assert_eq!(&found, &expected, "updated left, compiled right, for {:?}", request);
-                check_equal(&mut kernel, &snapshot, catalog, &world, &request)?;
+                check_equal(&mut kernel, &snapshot, catalog, &inputs, &request)?;
             }
-            symbols = world.symbols;
+            symbols = inputs.symbols;
         }
     }
 }
@@ -475,7 +484,7 @@ impl Seen {
         *self.0.entry(name).or_insert(0) += 1;
     }
 
-    fn look_at(&mut self, decision: &Decision) {
+    fn record(&mut self, decision: &Decision) {
         decision.propositions.iter().for_each(|proposition| {
             self.note(proposition.kind);
             proposition.takes.iter().for_each(|take| self.note(take.account));
@@ -484,7 +493,7 @@ impl Seen {
         decision.ghosts.iter().for_each(|ghost| self.note(ghost));
         let explained = || decision.explanation.iter();
         explained().flat_map(|explained| &explained.factors).for_each(|factors| self.note(factors.source));
-        for _ in explained().flat_map(|explained| &explained.factors).filter(|told| told.shadow.is_some()) {
+        for _ in explained().flat_map(|explained| &explained.factors).filter(|factors| factors.shadow.is_some()) {
             self.note(Shadowed);
         }
         if decision.remarks.degraded {
@@ -507,9 +516,9 @@ fn random_catalogues_are_rich() {
         accepted += made.accepted;
         refused += made.refused.len();
         let catalog = made.catalog.tenant(&made.tenant).expect("the plan makes the tenant");
-        let world = World::build(catalog, profile, &history, Symbols::default());
+        let inputs = Inputs::build(catalog, profile, &history, Symbols::default());
         for seed in 0..40 {
-            seen.look_at(&naive(catalog, &world, &world::request(catalog, &made.tenant, seed)));
+            seen.record(&naive(catalog, &inputs, &inputs::request(catalog, &made.tenant, seed)));
         }
     }
     assert!(accepted > 5 * refused, "{accepted} accepted, {refused} refused");

@@ -19,15 +19,15 @@ fn words(words: &[&str]) -> Value {
 }
 
 /// Something that a customer did some hours ago: type, number, offer, brand.
-type Deed<'d> = (i64, &'d str, f64, Option<&'d str>, &'d str);
+type Action<'d> = (i64, &'d str, f64, Option<&'d str>, &'d str);
 
 /// The scene's customer did this, in order of time.
-fn did(scene: &mut Scene, deeds: &[Deed<'_>]) {
+fn did(scene: &mut Scene, actions: &[Action<'_>]) {
     let id = ProfileId { tenant: scene.made.tenant.clone(), customer: CustomerId::new("ada") };
     let mut state = ShardState::new();
     state.intern(&id.tenant, scene.symbols.names());
     state.put_profile(&id, scene.profile.clone());
-    for (key, (hours, event_type, value, offer, brand)) in (0..).zip(deeds) {
+    for (key, (hours, event_type, value, offer, brand)) in (0..).zip(actions) {
         let now = scene.now.plus_ms(-hours * HOUR_MS);
         let request = EventRequest {
             tenant: id.tenant.clone(),
@@ -68,7 +68,7 @@ fn measure(scene: &mut Scene, metric: Members<'_>) {
 }
 
 /// It is Friday, 21:30 UTC. One purchase within each of day, two days, week, month and year.
-const PURCHASES: [Deed<'static>; 5] = [
+const PURCHASES: [Action<'static>; 5] = [
     (24 * 40, "buy", 100.0, Some("c"), "acme"),
     (24 * 6, "buy", 40.0, Some("a"), "other"),
     (30, "buy", -5.25, Some("a"), "acme"),

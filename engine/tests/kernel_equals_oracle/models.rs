@@ -32,14 +32,14 @@ impl Scene {
     }
 
     /// Returns the explained factors of the proposed offers, by id.
-    fn told(&self) -> Vec<(String, Factors)> {
+    fn explained_factors(&self) -> Vec<(String, Factors)> {
         let decision = self.decide(&self.request());
         let factors = decision.explanation.expect("it was asked for").factors;
         self.proposed(&self.request()).into_iter().zip(factors).collect()
     }
 
     fn p(&self, offer: &str) -> f64 {
-        self.told().into_iter().find(|(id, _)| id == offer).expect("it is proposed").1.propensity
+        self.explained_factors().into_iter().find(|(id, _)| id == offer).expect("it is proposed").1.propensity
     }
 }
 
@@ -65,14 +65,17 @@ fn a_regression_adds_up_what_customer_and_offer_are() {
     scene.model("age", "logistic_regression", &by_age_and_priority()).scores_by("age");
     scene.offer("a", &[("priority", number(50.0))]).offer("b", &[("priority", number(10.0))]);
     scene.has("age", number(40.0));
-    let told = scene.told();
+    let explained_factors = scene.explained_factors();
     assert_eq!(
-        told.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>(),
+        explained_factors.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>(),
         ["b", "a"],
         "the less priority the likelier"
     );
-    assert!(close(told[0].1.propensity, logistic(0.5 - 0.2)) && close(told[1].1.propensity, logistic(0.5 - 1.0)));
-    assert!(told.iter().all(|(_, factors)| factors.source == PropensitySource::Model));
+    assert!(
+        close(explained_factors[0].1.propensity, logistic(0.5 - 0.2))
+            && close(explained_factors[1].1.propensity, logistic(0.5 - 1.0))
+    );
+    assert!(explained_factors.iter().all(|(_, factors)| factors.source == PropensitySource::Model));
     assert!(!scene.decide(&scene.request()).remarks.degraded);
 }
 
@@ -82,7 +85,7 @@ fn a_model_that_misses_a_value_leaves_one_half_and_the_decision_says_so() {
     scene.model("age", "logistic_regression", &by_age_and_priority()).scores_by("age");
     scene.offer("a", &[]);
     let degraded = |scene: &Scene| scene.decide(&scene.request()).remarks.degraded;
-    assert_eq!((scene.p("a"), scene.told()[0].1.source), (0.5, PropensitySource::Default));
+    assert_eq!((scene.p("a"), scene.explained_factors()[0].1.source), (0.5, PropensitySource::Default));
     assert!(degraded(&scene), "nobody knows the age");
     scene.has("age", text("old"));
     assert!(degraded(&scene), "that is no number");
@@ -142,7 +145,7 @@ fn a_threshold_that_a_model_could_not_judge_is_told_of_also_where_it_leaves_noth
         let patch = map(&[("status", text(status))]);
         scene.made.apply(Op::Update { kind: EntityKind::Model, id: "age".to_owned(), patch, expected: None });
     };
-    let told =
+    let explained_factors =
         |scene: &Scene| (scene.proposed(&scene.request()).len(), scene.decide(&scene.request()).remarks.degraded);
     let score = map(&[("method", text("priority_weighted")), ("modelKey", text("age"))]);
     scene.model("age", "logistic_regression", &by_age_and_priority());
@@ -153,14 +156,14 @@ fn a_threshold_that_a_model_could_not_judge_is_told_of_also_where_it_leaves_noth
         [("ruleType", text("propensity_threshold")), ("stage", text("eligibility")), ("config", config)]
     };
     scene.rule("likely", ("global", ""), &threshold(0.6));
-    assert_eq!(told(&scene), (1, false), "P is 0.73");
+    assert_eq!(explained_factors(&scene), (1, false), "P is 0.73");
     status(&mut scene, "paused");
-    assert_eq!(told(&scene), (0, true), "0.5 stands in its place");
+    assert_eq!(explained_factors(&scene), (0, true), "0.5 stands in its place");
     status(&mut scene, "active");
     scene.has("age", number(20.0));
-    assert_eq!(told(&scene), (0, false), "P is 0.38: that was judged");
+    assert_eq!(explained_factors(&scene), (0, false), "P is 0.38: that was judged");
     scene.has("age", text("unknown"));
-    assert_eq!(told(&scene), (0, true));
+    assert_eq!(explained_factors(&scene), (0, true));
     scene.rule(
         "never",
         ("global", ""),
@@ -170,15 +173,15 @@ fn a_threshold_that_a_model_could_not_judge_is_told_of_also_where_it_leaves_noth
             ("config", map(&[("requiredSegments", Value::list([text("nobody")]))])),
         ],
     );
-    assert_eq!(told(&scene), (0, false), "something else removes the offer first");
+    assert_eq!(explained_factors(&scene), (0, false), "something else removes the offer first");
 
     let mut scene = Scene::new();
     scene.model("age", "logistic_regression", &by_age_and_priority());
     let gated = map(&[("propensityThreshold", number(0.6)), ("modelReference", text("age"))]);
     scene.offer("a", &[("eligibility", gated)]);
-    assert_eq!(told(&scene), (0, true), "its own threshold");
+    assert_eq!(explained_factors(&scene), (0, true), "its own threshold");
     scene.offer("b", &[]);
-    assert_eq!(told(&scene), (1, false), "what is proposed went by no model");
+    assert_eq!(explained_factors(&scene), (1, false), "what is proposed went by no model");
 }
 
 #[test]
@@ -274,7 +277,7 @@ fn outcomes_outweigh_a_model_as_they_come_in() {
     scene.tallies.all = tally(90, 9);
     let all = (9.0 + 10.0 * said) / 100.0;
     assert!(close(scene.p("b"), all) && close(scene.p("a"), (1.0 + 10.0 * all) / 15.0));
-    let sources: Vec<_> = scene.told().iter().map(|(_, factors)| factors.source).collect();
+    let sources: Vec<_> = scene.explained_factors().iter().map(|(_, factors)| factors.source).collect();
     assert_eq!(sources, [PropensitySource::Offer, PropensitySource::Global]);
 }
 
@@ -343,9 +346,9 @@ fn thompson_draws_anew_for_each_decision_around_what_outcomes_say() {
     let (mut sums, mut first) = (std::collections::BTreeMap::new(), std::collections::BTreeMap::new());
     for _ in 0..400 {
         scene.now = scene.now.plus_ms(1);
-        let told = scene.told();
-        *first.entry(told[0].0.clone()).or_insert(0) += 1;
-        for (id, factors) in told {
+        let explained_factors = scene.explained_factors();
+        *first.entry(explained_factors[0].0.clone()).or_insert(0) += 1;
+        for (id, factors) in explained_factors {
             assert_eq!(factors.source, PropensitySource::Model);
             *sums.entry(id).or_insert(0.0) += factors.propensity / 400.0;
         }
@@ -366,12 +369,13 @@ fn epsilon_greedy_explores_in_its_share_of_decisions() {
     let (mut explored, mut least) = (0, 1.0f64);
     for _ in 0..1_000 {
         scene.now = scene.now.plus_ms(1);
-        let told = scene.told();
-        let drawn: Vec<bool> = told.iter().map(|(_, told)| told.source == PropensitySource::Model).collect();
+        let explained_factors = scene.explained_factors();
+        let drawn: Vec<bool> =
+            explained_factors.iter().map(|(_, factors)| factors.source == PropensitySource::Model).collect();
         assert!(drawn.iter().all(|one| *one == drawn[0]), "a decision explores or does not");
         explored += usize::from(drawn[0]);
         if drawn[0] {
-            least = told.iter().fold(least, |least, (_, told)| least.min(told.propensity));
+            least = explained_factors.iter().fold(least, |least, (_, factors)| least.min(factors.propensity));
         }
     }
     assert!((200..300).contains(&explored), "{explored} of 1000");
@@ -421,8 +425,8 @@ fn what_a_feature_reads_of_an_edited_category_reaches_the_updated_snapshot() {
     let touched = scene.made.apply(edit);
     let snapshot = snapshot.update(scene.catalog(), &touched, scene.made.revision());
     let score = |made: &Made, snapshot: &Snapshot| {
-        let decision = Kernel::default().decide(snapshot, &scene.world(), &scene.request());
-        assert_eq!(decision, naive(scene.catalog(), &scene.world(), &scene.request()), "{:?}", made.revision());
+        let decision = Kernel::default().decide(snapshot, &scene.inputs(), &scene.request());
+        assert_eq!(decision, naive(scene.catalog(), &scene.inputs(), &scene.request()), "{:?}", made.revision());
         decision.propositions[0].score
     };
     assert!(close(score(&scene.made, &snapshot), logistic(5.0)));
@@ -441,22 +445,22 @@ fn a_challenger_scores_its_share_of_customers_and_tells_of_the_rest() {
         assert!(scene.made.refused.is_empty(), "{:?}", scene.made.refused);
     };
     let key = |scene: &Scene, key: &str| scene.catalog().model_by_key(key).map(|row| row.key);
-    let told = |scene: &Scene| scene.told()[0].1;
+    let explained_factors = |scene: &Scene| scene.explained_factors()[0].1;
     // 0 %: it only tells what it would say.
     let (old, new) = (key(&scene, "old"), key(&scene, "new"));
-    let shadow = told(&scene).shadow.expect("there is one that does not score");
-    assert!(close(told(&scene).propensity, logistic(-1.0)) && told(&scene).model == old);
+    let shadow = explained_factors(&scene).shadow.expect("there is one that does not score");
+    assert!(close(explained_factors(&scene).propensity, logistic(-1.0)) && explained_factors(&scene).model == old);
     assert!(Some(shadow.0) == new && close(shadow.1, logistic(1.0)));
     edit(&mut scene, &[("config", map(&both(100.0)))]);
-    assert!(close(told(&scene).propensity, logistic(1.0)) && told(&scene).model == new);
-    assert!(told(&scene).shadow.is_some_and(|(model, p)| Some(model) == old && close(p, logistic(-1.0))));
+    assert!(close(explained_factors(&scene).propensity, logistic(1.0)) && explained_factors(&scene).model == new);
+    assert!(explained_factors(&scene).shadow.is_some_and(|(model, p)| Some(model) == old && close(p, logistic(-1.0))));
 
     let challenged = |scene: &Scene| -> BTreeSet<u32> {
         let snapshot = Snapshot::compile(&scene.made.tenant, scene.catalog(), scene.made.revision());
-        let (world, mut kernel) = (scene.world(), Kernel::default());
+        let (inputs, mut kernel) = (scene.inputs(), Kernel::default());
         let is_challenged = |number: &u32| {
             let customer = proffer_engine::keys::CustomerId::new(format!("c{number}"));
-            let decision = kernel.decide(&snapshot, &world, &Request { customer, ..scene.request() });
+            let decision = kernel.decide(&snapshot, &inputs, &Request { customer, ..scene.request() });
             decision.explanation.expect("it was asked for").factors[0].model == new
         };
         (0..1_000).filter(is_challenged).collect()
@@ -480,6 +484,6 @@ fn a_challenger_scores_its_share_of_customers_and_tells_of_the_rest() {
 
     // What is not in force scores nobody, and there is nothing beside it.
     edit(&mut scene, &[("status", text("paused"))]);
-    assert!(told(&scene).propensity == 0.5 && told(&scene).shadow.is_none());
+    assert!(explained_factors(&scene).propensity == 0.5 && explained_factors(&scene).shadow.is_none());
     assert!(scene.decide(&scene.request()).remarks.degraded);
 }

@@ -53,13 +53,13 @@ fn only_named_fields_of_a_reference_row_are_loaded() {
 
 /// A trace of what is decided now.
 fn traced(scene: &Scene, snapshot: &Snapshot) -> (Trace, Decision) {
-    let (world, request) = (scene.world(), Request { explain: Explain::Off, ..scene.request() });
+    let (inputs, request) = (scene.inputs(), Request { explain: Explain::Off, ..scene.request() });
     let (mut binding, mut scratch) = (Binding::new(), Scratch::new());
-    let (seen, learned) = (Noting::new(&world.escrow), &world.learned);
+    let (seen, learned) = (Noting::new(&inputs.escrow), &inputs.learned);
     let decision =
-        decide(snapshot, subject(&world), &mut binding, &seen, learned, &request, &world.at, 7, &mut scratch);
+        decide(snapshot, subject(&inputs), &mut binding, &seen, learned, &request, &inputs.at, 7, &mut scratch);
     let read = Read {
-        at: world.at,
+        at: inputs.at,
         seed: 7,
         escrow: seen.into_seen(),
         refused: Vec::new(),
@@ -68,7 +68,7 @@ fn traced(scene: &Scene, snapshot: &Snapshot) -> (Trace, Decision) {
         rows: scratch.take_rows(),
         strata: scratch.strata(),
     };
-    (Trace::new(subject(&world), &request, read, &decision), decision)
+    (Trace::new(subject(&inputs), &request, read, &decision), decision)
 }
 
 #[test]

@@ -7,7 +7,7 @@ use proffer_engine::profile::view::Instant;
 use proffer_engine::value::Value;
 
 use super::catalogue::{Made, Plan, START};
-use super::world::{Escrow, World};
+use super::inputs::{Escrow, Inputs};
 use super::*;
 
 /// The ground of every random catalogue and nothing on it.
@@ -26,9 +26,9 @@ fn ground() -> Made {
     })
 }
 
-fn stranger(catalog: &TenantCatalog) -> World {
+fn stranger(catalog: &TenantCatalog) -> Inputs {
     let at = Instant { now: START, frame: Calendar::of(catalog.settings()).frame(START) };
-    World { profile: None, symbols: Symbols::default(), escrow: Escrow::default(), at, learned: Default::default() }
+    Inputs { profile: None, symbols: Symbols::default(), escrow: Escrow::default(), at, learned: Default::default() }
 }
 
 fn plain_request(made: &Made) -> Request {

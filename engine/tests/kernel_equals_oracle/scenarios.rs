@@ -1,4 +1,4 @@
-//! Small worlds with answers worked out by hand from the documents, so that both evaluations are not wrong alike.
+//! Small catalogues with answers worked out by hand from the documents, so that both evaluations are not wrong alike.
 
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
@@ -299,11 +299,11 @@ fn held_out_customers_are_no_evidence() {
         let patch = Value::map([("impressionMode", text("implicit"))]);
         scene.made.apply(Op::Update { kind: EntityKind::Channel, id: "web".to_owned(), patch, expected: None });
         scene.offer("a", &[]);
-        let (catalog, world) = (scene.catalog(), scene.world());
+        let (catalog, inputs) = (scene.catalog(), scene.inputs());
         let snapshot = Snapshot::compile(&scene.made.tenant, catalog, scene.made.revision());
         let (mut kernel, request) = (Kernel::default(), scene.request());
-        let decision = kernel.decide(&snapshot, &world, &request);
-        let take = kernel.take(&snapshot, &world, &request, &decision).expect("it is shown by being decided");
+        let decision = kernel.decide(&snapshot, &inputs, &request);
+        let take = kernel.take(&snapshot, &inputs, &request, &decision).expect("it is shown by being decided");
         assert_eq!(take.propositions[0].evidence, !held_out);
     }
 }

@@ -1,4 +1,4 @@
-//! A small world to work an answer out for by hand.
+//! A small catalogue to work an answer out for by hand.
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
@@ -12,7 +12,7 @@ use proffer_engine::time::{HOUR_MS, Timestamp};
 use proffer_engine::value::Value;
 
 use super::catalogue::{Made, START};
-use super::world::{Escrow, World};
+use super::inputs::{Escrow, Inputs};
 use super::*;
 
 pub type Members<'m> = &'m [(&'m str, Value)];
@@ -156,9 +156,9 @@ impl Scene {
         Request { slots: placements.iter().map(slot).collect(), ..self.request() }
     }
 
-    pub fn world(&self) -> World {
+    pub fn inputs(&self) -> Inputs {
         let at = Instant { now: self.now, frame: Calendar::of(self.catalog().settings()).frame(self.now) };
-        World {
+        Inputs {
             profile: Some(self.profile.clone()),
             symbols: self.symbols.clone(),
             escrow: Escrow::default(),
@@ -170,12 +170,12 @@ impl Scene {
     /// Decides, and takes what that proposes: the customer has it behind them.
     pub fn take(&mut self, request: &Request) -> Vec<String> {
         let proposed = self.proposed(request);
-        let (catalog, world) = (self.catalog(), self.world());
+        let (catalog, inputs) = (self.catalog(), self.inputs());
         let snapshot = Snapshot::compile(&self.made.tenant, catalog, self.made.revision());
         let mut kernel = Kernel::default();
-        let decision = kernel.decide(&snapshot, &world, request);
-        if let Some(take) = kernel.take(&snapshot, &world, request, &decision) {
-            let next = world.after(take).expect("what was decided can be taken");
+        let decision = kernel.decide(&snapshot, &inputs, request);
+        if let Some(take) = kernel.take(&snapshot, &inputs, request, &decision) {
+            let next = inputs.after(take).expect("what was decided can be taken");
             self.profile = next.profile.expect("a take leaves a profile");
         }
         proposed
@@ -183,10 +183,10 @@ impl Scene {
 
     /// Returns the decision on which both evaluations agree.
     pub fn decide(&self, request: &Request) -> Decision {
-        let (catalog, world) = (self.catalog(), self.world());
+        let (catalog, inputs) = (self.catalog(), self.inputs());
         let snapshot = Snapshot::compile(&self.made.tenant, catalog, self.made.revision());
-        let decision = Kernel::default().decide(&snapshot, &world, request);
-        assert_eq!(decision, naive(catalog, &world, request));
+        let decision = Kernel::default().decide(&snapshot, &inputs, request);
+        assert_eq!(decision, naive(catalog, &inputs, request));
         decision
     }
 

@@ -101,7 +101,7 @@ fn optimal_arbitration_pays_from_the_work_budget() {
             Request { arbitration: Some(arbitration), explain: Explain::Off, ..scene.placed(&vec![0; slots]) };
         let mut kernel = Kernel::default();
         kernel.scratch.steps = Some(20_000);
-        let decision = kernel.decide(&snapshot, &scene.world(), &request);
+        let decision = kernel.decide(&snapshot, &scene.inputs(), &request);
         (decision.propositions.len(), decision.remarks.over_budget)
     };
     assert_eq!(decide(10, Arbitration::Optimal), (10, None));

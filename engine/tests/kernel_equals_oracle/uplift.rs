@@ -79,8 +79,9 @@ fn without_a_model_an_offer_changes_the_same_for_everybody() {
     assert_scored(&scene, &[("b", 0.612_372), ("c", 0.5), ("a", 0.424_264)]);
     assert_eq!(scene.why(&scene.request(), "d"), Some(RemovalReason::ZeroFactor));
     let explained = scene.decide(&scene.request()).explanation.unwrap().factors;
-    let told: Vec<_> = explained.iter().map(|one| ((one.tau * 1e4).round(), (one.uplift * 1e3).round())).collect();
-    assert_eq!(told, [(500.0, 1_500.0), (0.0, 1_000.0), (-500.0, 500.0)]);
+    let explained_factors: Vec<_> =
+        explained.iter().map(|one| ((one.tau * 1e4).round(), (one.uplift * 1e3).round())).collect();
+    assert_eq!(explained_factors, [(500.0, 1_500.0), (0.0, 1_000.0), (-500.0, 500.0)]);
     // Fewer than 100 customers without an offer are no estimate of what it changes.
     scene.tallies.strata.iter_mut().for_each(|(_, cohorts)| cohorts.control = Cohort { customers: 99, converted: 0 });
     assert_scored(&scene, &[("a", 0.6), ("b", 0.5), ("c", 0.5), ("d", 0.5)]);

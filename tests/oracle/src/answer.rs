@@ -21,7 +21,7 @@ use proffer_engine::profile::decision::{
     Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, Proposition,
     PropositionKind, Remarks, RemovalReason, Removed, SlotOutcome,
 };
-use proffer_engine::profile::trials::ExperimentId;
+use proffer_engine::profile::experiments::ExperimentId;
 use proffer_engine::value::Value;
 
 /// One offer picked for one slot.

@@ -2,7 +2,7 @@
 
 use super::case::{Case, OfferRow};
 use super::models::{ModelRow, is_in};
-use proffer_engine::learn::{Propensity, Regression, lean};
+use proffer_engine::learn::{Propensity, Regression, shift_log_odds};
 use proffer_engine::limits::LEARNERS_PER_FLOW;
 use proffer_engine::model::Status;
 use proffer_engine::model::algorithm::{ModelConfig, StratumFeature};
@@ -18,8 +18,8 @@ impl Case<'_> {
         if counted.is_empty() {
             return None;
         }
-        let leaning = Regression::fit(self.without_category(offer.key), &counted).leaning(groups);
-        let value = lean(self.learned(offer, None).value, leaning).clamp(1e-9, 1.0 - 1e-9);
+        let offset = Regression::fit(self.without_category(offer.key), &counted).offset(groups);
+        let value = shift_log_odds(self.learned(offer, None).value, offset).clamp(1e-9, 1.0 - 1e-9);
         Some(Propensity { value, source: PropensitySource::Model })
     }
 

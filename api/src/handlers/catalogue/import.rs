@@ -423,7 +423,7 @@ struct Trial<'a> {
 impl<'a> Trial<'a> {
     fn of(ctx: &'a RequestContext, told: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
         let view = &ctx.view;
-        let catalog = Catalog::trial(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
+        let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
         Trial { ctx, catalog, revision: Revision(view.revision.0 + 1), told, replace, pace }
     }
 

@@ -17,7 +17,7 @@ use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::{Entity, Ref};
 use proffer_engine::primitives::challenge::Versus;
-use proffer_engine::profile::trials::{ExperimentId, Slice};
+use proffer_engine::profile::experiments::{ExperimentId, Slice};
 
 use crate::context::handler_error::HandlerResult;
 use crate::context::request::RequestContext;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_engine::keys::OfferKey;
-use proffer_engine::learn::{Regression, lean};
+use proffer_engine::learn::{Regression, shift_log_odds};
 use proffer_engine::limits::RECEPTIONS_PER_TENANT;
 use proffer_engine::model::algorithm::{ModelConfig, OnlineLearner};
 use proffer_engine::model::offer::Offer;
@@ -136,7 +136,7 @@ impl<'a> OfOffer<'a> {
                 .collect(),
             shown: tally.shown,
             positive: tally.positive,
-            propensity: number(lean(whole, fitted.leaning(reception.groups))),
+            propensity: number(shift_log_odds(whole, fitted.offset(reception.groups))),
         });
         let Tally { shown, positive } = sum(counted);
         OfOffer {

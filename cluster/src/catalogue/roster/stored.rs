@@ -54,7 +54,7 @@ impl Roster {
             while bytes < PIECE_BYTES
                 && let Some(part) = parts.next()
             {
-                bytes += codec::claims(&part);
+                bytes += codec::decoded_size(&part);
                 piece.push(part);
             }
             (!piece.is_empty()).then(|| codec::encode_stored("roster", &StoredParts::V1(piece)))

@@ -70,7 +70,7 @@ impl ReferenceTable {
     /// Adds a row, or puts it in the place of the one of its name. A row without a name is not added.
     pub(crate) fn put(&mut self, row: ReferenceRow) {
         let Some(name) = row.get(self.key).and_then(Value::as_text) else { return };
-        self.bytes += codec::claims(&row);
+        self.bytes += codec::decoded_size(&row);
         let number = self.chunk_of(name);
         let chunks = Arc::make_mut(&mut self.chunks);
         let Some(number) = number else {
@@ -87,7 +87,7 @@ impl ReferenceTable {
         match chunk.binary_search_by(|known| name_of(known, self.key).cmp(name)) {
             Ok(place) => {
                 let before = std::mem::replace(&mut chunk[place], row);
-                self.bytes -= codec::claims(&before);
+                self.bytes -= codec::decoded_size(&before);
             }
             Err(place) => {
                 chunk.insert(place, row);
@@ -106,7 +106,7 @@ impl ReferenceTable {
         if chunks[number].is_empty() {
             chunks.remove(number);
         }
-        self.bytes -= codec::claims(&row);
+        self.bytes -= codec::decoded_size(&row);
         self.len -= 1;
         true
     }
@@ -172,7 +172,7 @@ mod tests {
                 let rows: Vec<_> = map.iter().map(|(name, value)| row(*name, *value)).collect();
                 prop_assert!(table.iter().eq(rows.iter()));
                 prop_assert_eq!(table.len(), rows.len());
-                prop_assert_eq!(table.bytes(), rows.iter().map(codec::claims).sum::<usize>());
+                prop_assert_eq!(table.bytes(), rows.iter().map(codec::decoded_size).sum::<usize>());
                 prop_assert!(table.chunks.iter().all(|chunk| (1..=CHUNK_ROWS_MAX).contains(&chunk.len())));
             }
         }

@@ -1,11 +1,11 @@
 //! Tests of API keys in the catalogue.
 
-use super::{World, summary};
+use super::{Fixture, summary};
 use crate::catalog::{ApiKey, Catalog, NewApiKey, Op, Refusal, Role};
 use crate::limits::API_SECRETS_MAX;
 use crate::time::{HOUR_MS, Timestamp};
 
-/// Commands of a world come a millisecond after the other from here.
+/// Commands of a fixture come a millisecond after the other from here.
 const BEGIN: Timestamp = Timestamp(1_700_000_000_000);
 
 fn later(hours: i64) -> Timestamp {
@@ -17,7 +17,7 @@ fn new(id: &str, role: Role, expires_at: Timestamp) -> NewApiKey {
     NewApiKey { id, name, roles: vec![role], mac: [1; 32], expires_at, is_from_file: false }
 }
 
-impl World {
+impl Fixture {
     fn key(&self, id: &str) -> &ApiKey {
         self.tenant().api_key(id).unwrap()
     }
@@ -39,73 +39,73 @@ impl World {
 
 #[test]
 fn a_second_rotation_does_not_cut_off_those_who_never_saw_the_first() {
-    let mut world = World::empty();
-    world.apply(Op::CreateApiKey(new("k", Role::Channel, Timestamp::FOREVER))).unwrap();
-    world.rotate(2, None, later(24)).unwrap();
-    assert_eq!(world.secrets("k"), [(2, Timestamp::FOREVER), (1, later(24))]);
-    world.rotate(3, None, later(48)).unwrap();
-    assert_eq!(world.secrets("k"), [(3, Timestamp::FOREVER), (2, later(48)), (1, later(24))]);
-    world.rotate(4, None, BEGIN).unwrap();
-    assert_eq!(world.secrets("k"), [(4, Timestamp::FOREVER)], "without an overlap only the new one works");
+    let mut fixture = Fixture::empty();
+    fixture.apply(Op::CreateApiKey(new("k", Role::Channel, Timestamp::FOREVER))).unwrap();
+    fixture.rotate(2, None, later(24)).unwrap();
+    assert_eq!(fixture.secrets("k"), [(2, Timestamp::FOREVER), (1, later(24))]);
+    fixture.rotate(3, None, later(48)).unwrap();
+    assert_eq!(fixture.secrets("k"), [(3, Timestamp::FOREVER), (2, later(48)), (1, later(24))]);
+    fixture.rotate(4, None, BEGIN).unwrap();
+    assert_eq!(fixture.secrets("k"), [(4, Timestamp::FOREVER)], "without an overlap only the new one works");
 }
 
 #[test]
 fn as_many_earlier_secrets_work_as_there_is_room_for() {
-    let mut world = World::empty();
-    world.apply(Op::CreateApiKey(new("k", Role::Channel, Timestamp::FOREVER))).unwrap();
+    let mut fixture = Fixture::empty();
+    fixture.apply(Op::CreateApiKey(new("k", Role::Channel, Timestamp::FOREVER))).unwrap();
     let mut rotated = 0;
-    while world.rotate(2, None, later(1)).is_ok() {
+    while fixture.rotate(2, None, later(1)).is_ok() {
         rotated += 1;
     }
-    assert_eq!((rotated, world.key("k").earlier.len()), (API_SECRETS_MAX - 1, API_SECRETS_MAX - 1));
-    world.rotate(3, None, BEGIN).unwrap();
+    assert_eq!((rotated, fixture.key("k").earlier.len()), (API_SECRETS_MAX - 1, API_SECRETS_MAX - 1));
+    fixture.rotate(3, None, BEGIN).unwrap();
 }
 
 #[test]
 fn a_rotation_prolongs_a_key_only_if_told_to() {
-    let mut world = World::empty();
-    world.apply(Op::CreateApiKey(new("k", Role::Channel, later(2)))).unwrap();
-    world.rotate(2, None, later(1)).unwrap();
-    assert_eq!(world.secrets("k"), [(2, later(2)), (1, later(1))]);
-    world.rotate(3, Some(later(9)), later(5)).unwrap();
-    assert_eq!(world.secrets("k"), [(3, later(9)), (2, later(2)), (1, later(1))]);
-    assert_eq!(summary(&world.rotate(4, Some(BEGIN), later(5)).unwrap_err()).1, ["/expiresAt"]);
+    let mut fixture = Fixture::empty();
+    fixture.apply(Op::CreateApiKey(new("k", Role::Channel, later(2)))).unwrap();
+    fixture.rotate(2, None, later(1)).unwrap();
+    assert_eq!(fixture.secrets("k"), [(2, later(2)), (1, later(1))]);
+    fixture.rotate(3, Some(later(9)), later(5)).unwrap();
+    assert_eq!(fixture.secrets("k"), [(3, later(9)), (2, later(2)), (1, later(1))]);
+    assert_eq!(summary(&fixture.rotate(4, Some(BEGIN), later(5)).unwrap_err()).1, ["/expiresAt"]);
 }
 
 #[test]
 fn the_last_key_that_lets_an_administrator_in_stays() {
-    let mut world = World::empty();
-    world.apply(Op::CreateApiKey(new("first", Role::Admin, Timestamp::FOREVER))).unwrap();
-    world.apply(Op::CreateApiKey(new("editor", Role::Editor, Timestamp::FOREVER))).unwrap();
+    let mut fixture = Fixture::empty();
+    fixture.apply(Op::CreateApiKey(new("first", Role::Admin, Timestamp::FOREVER))).unwrap();
+    fixture.apply(Op::CreateApiKey(new("editor", Role::Editor, Timestamp::FOREVER))).unwrap();
     // It has expired by the time of the next command.
-    let brief = Timestamp(BEGIN.0 + world.history.len() as i64 + 2);
-    world.apply(Op::CreateApiKey(new("brief", Role::Admin, brief))).unwrap();
-    assert_eq!(summary(&world.revoke("first").unwrap_err()).0, "conflict");
-    world.revoke("editor").unwrap();
-    world.apply(Op::CreateApiKey(new("second", Role::Admin, Timestamp::FOREVER))).unwrap();
-    world.revoke("first").unwrap();
-    assert!(world.tenant().api_key("first").is_none());
-    assert_eq!(summary(&world.revoke("first").unwrap_err()).0, "not found");
+    let brief = Timestamp(BEGIN.0 + fixture.history.len() as i64 + 2);
+    fixture.apply(Op::CreateApiKey(new("brief", Role::Admin, brief))).unwrap();
+    assert_eq!(summary(&fixture.revoke("first").unwrap_err()).0, "conflict");
+    fixture.revoke("editor").unwrap();
+    fixture.apply(Op::CreateApiKey(new("second", Role::Admin, Timestamp::FOREVER))).unwrap();
+    fixture.revoke("first").unwrap();
+    assert!(fixture.tenant().api_key("first").is_none());
+    assert_eq!(summary(&fixture.revoke("first").unwrap_err()).0, "not found");
 }
 
 #[test]
 fn a_revoked_key_from_a_file_never_comes_back() {
-    let mut world = World::empty();
+    let mut fixture = Fixture::empty();
     let brought = || Op::CreateApiKey(NewApiKey { is_from_file: true, ..new("k", Role::Channel, Timestamp::FOREVER) });
-    world.apply(brought()).unwrap();
-    assert!(world.apply(brought()).unwrap_err().to_string().contains("exists"));
-    world.revoke("k").unwrap();
-    world.catalog = Catalog::from_records(world.catalog.records()).unwrap();
-    assert!(world.apply(brought()).unwrap_err().to_string().contains("was revoked"));
-    assert!(world.tenant().api_key("k").is_none());
+    fixture.apply(brought()).unwrap();
+    assert!(fixture.apply(brought()).unwrap_err().to_string().contains("exists"));
+    fixture.revoke("k").unwrap();
+    fixture.catalog = Catalog::from_records(fixture.catalog.records()).unwrap();
+    assert!(fixture.apply(brought()).unwrap_err().to_string().contains("was revoked"));
+    assert!(fixture.tenant().api_key("k").is_none());
 }
 
 #[test]
 fn a_wrong_key_is_refused_with_every_pointer() {
-    let mut world = World::empty();
+    let mut fixture = Fixture::empty();
     let wrong = NewApiKey { name: String::new(), roles: Vec::new(), ..new("k", Role::Admin, BEGIN) };
-    let refusal = world.apply(Op::CreateApiKey(wrong)).unwrap_err();
+    let refusal = fixture.apply(Op::CreateApiKey(wrong)).unwrap_err();
     assert_eq!(summary(&refusal), ("invalid", ["/expiresAt", "/name", "/roles"].map(str::to_owned).to_vec()));
     let twice = NewApiKey { roles: vec![Role::Admin; 2], ..new("k", Role::Admin, Timestamp::FOREVER) };
-    assert_eq!(summary(&world.apply(Op::CreateApiKey(twice)).unwrap_err()).0, "invalid");
+    assert_eq!(summary(&fixture.apply(Op::CreateApiKey(twice)).unwrap_err()).0, "invalid");
 }

@@ -1,23 +1,26 @@
 //! The quotas `flowBytes` and `compiledCells`.
 
-use super::{World, json};
+use super::{Fixture, json};
 use crate::catalog::{Changed, EntityKind, Op, Refusal};
 
 const INVENTORY: &str = r#"{"id":"inv","type":"inventory","phase":1,"position":0}"#;
 
-fn used(world: &World, table: &str) -> u64 {
-    world.tenant().usage().into_iter().find(|found| found.table == table).unwrap().used
+fn used(fixture: &Fixture, table: &str) -> u64 {
+    fixture.tenant().usage().into_iter().find(|found| found.table == table).unwrap().used
 }
 
-fn set_quota(world: &mut World, quota: &str, value: u64) {
-    world.apply(Op::UpdateQuotas { patch: json(&format!(r#"{{"{quota}":{value}}}"#)) }).unwrap();
+fn set_quota(fixture: &mut Fixture, quota: &str, value: u64) {
+    fixture.apply(Op::UpdateQuotas { patch: json(&format!(r#"{{"{quota}":{value}}}"#)) }).unwrap();
 }
 
-fn publish(world: &mut World, key: &str, nodes: &[String]) -> Result<Changed, Refusal> {
+fn publish(fixture: &mut Fixture, key: &str, nodes: &[String]) -> Result<Changed, Refusal> {
     let nodes = [&[INVENTORY.to_owned()], nodes].concat().join(",");
     let body = format!(r#"{{"key":"{key}","name":"{key}","draftConfig":{{"version":2,"nodes":[{nodes}]}}}}"#);
-    world.update(EntityKind::Flow, key, &body).or_else(|_| world.create(EntityKind::Flow, key, json(&body))).unwrap();
-    world.apply(Op::PublishFlow { id: key.to_owned() })
+    fixture
+        .update(EntityKind::Flow, key, &body)
+        .or_else(|_| fixture.create(EntityKind::Flow, key, json(&body)))
+        .unwrap();
+    fixture.apply(Op::PublishFlow { id: key.to_owned() })
 }
 
 fn node(position: usize, kind: &str, config: &str) -> String {
@@ -46,31 +49,31 @@ fn assert_names_quota(result: Result<Changed, Refusal>, quota: &str) {
 
 #[test]
 fn a_flow_pays_for_every_way_and_every_caller() {
-    let mut world = World::empty();
-    publish(&mut world, "base", &[filter("name", "neq", 0..1)]).unwrap();
+    let mut fixture = Fixture::empty();
+    publish(&mut fixture, "base", &[filter("name", "neq", 0..1)]).unwrap();
     for caller in 0..4 {
-        publish(&mut world, &format!("caller{caller}"), &[vec![call("base")], forks()].concat()).unwrap();
+        publish(&mut fixture, &format!("caller{caller}"), &[vec![call("base")], forks()].concat()).unwrap();
     }
-    let before = used(&world, "flowBytes");
+    let before = used(&fixture, "flowBytes");
     // These 10 KB would be compiled 257 times.
-    assert_names_quota(publish(&mut world, "base", &[filter("name", "neq", 0..200)]), "flowBytes");
-    assert_eq!(used(&world, "flowBytes"), before);
+    assert_names_quota(publish(&mut fixture, "base", &[filter("name", "neq", 0..200)]), "flowBytes");
+    assert_eq!(used(&fixture, "flowBytes"), before);
     for caller in 1..4 {
-        world.delete(EntityKind::Flow, &format!("caller{caller}"), false).unwrap();
+        fixture.delete(EntityKind::Flow, &format!("caller{caller}"), false).unwrap();
     }
-    assert!(used(&world, "flowBytes") < before / 3);
-    publish(&mut world, "base", &[filter("name", "neq", 0..200)]).unwrap();
+    assert!(used(&fixture, "flowBytes") < before / 3);
+    publish(&mut fixture, "base", &[filter("name", "neq", 0..200)]).unwrap();
 }
 
 #[test]
 fn a_regular_expression_is_paid_for_once() {
-    let mut world = World::empty();
+    let mut fixture = Fixture::empty();
     for flow in 0..10 {
-        publish(&mut world, &format!("same{flow}"), &[filter("name", "regex", 0..16)]).unwrap();
+        publish(&mut fixture, &format!("same{flow}"), &[filter("name", "regex", 0..16)]).unwrap();
     }
     let refused = (1..10).find_map(|flow| {
         let patterns = filter("name", "regex", 16 * flow..16 * flow + 16);
-        publish(&mut world, &format!("other{flow}"), &[patterns]).err().map(|refusal| (flow, refusal))
+        publish(&mut fixture, &format!("other{flow}"), &[patterns]).err().map(|refusal| (flow, refusal))
     });
     let (flow, refusal) = refused.unwrap();
     assert_eq!(flow, 7, "112 different ones fit, and 128 do not");
@@ -79,35 +82,35 @@ fn a_regular_expression_is_paid_for_once() {
 
 #[test]
 fn a_tenant_over_its_quotas_can_publish_a_smaller_flow() {
-    let mut world = World::empty();
-    world.create(EntityKind::Offer, "o", json(r#"{"name":"o"}"#)).unwrap();
-    publish(&mut world, "base", &[filter("name", "neq", 0..9)]).unwrap();
-    set_quota(&mut world, "flowBytes", 1);
-    set_quota(&mut world, "compiledCells", 1);
-    publish(&mut world, "base", &[filter("name", "neq", 0..8)]).unwrap();
-    assert_names_quota(publish(&mut world, "base", &[filter("name", "neq", 0..9)]), "flowBytes");
+    let mut fixture = Fixture::empty();
+    fixture.create(EntityKind::Offer, "o", json(r#"{"name":"o"}"#)).unwrap();
+    publish(&mut fixture, "base", &[filter("name", "neq", 0..9)]).unwrap();
+    set_quota(&mut fixture, "flowBytes", 1);
+    set_quota(&mut fixture, "compiledCells", 1);
+    publish(&mut fixture, "base", &[filter("name", "neq", 0..8)]).unwrap();
+    assert_names_quota(publish(&mut fixture, "base", &[filter("name", "neq", 0..9)]), "flowBytes");
 }
 
 #[test]
 fn offers_times_tests_of_offers_stay_within_the_quota() {
-    let mut world = World::empty();
+    let mut fixture = Fixture::empty();
     let offer =
-        |world: &mut World, id: &str| world.create(EntityKind::Offer, id, json(&format!(r#"{{"name":"{id}"}}"#)));
+        |fixture: &mut Fixture, id: &str| fixture.create(EntityKind::Offer, id, json(&format!(r#"{{"name":"{id}"}}"#)));
     let rule = |expression: &str| {
         format!(r#"{{"name":"r","ruleType":"expression","scope":"global","config":{{"expression":"{expression}"}}}}"#)
     };
-    (0..10).for_each(|number| drop(offer(&mut world, &format!("o{number}")).unwrap()));
-    world.create(EntityKind::Rule, "r", json(&rule("customer.age > 3"))).unwrap();
-    assert_eq!(used(&world, "compiledCells"), 0, "a test of customers is no column");
-    publish(&mut world, "base", &[filter("name", "neq", 0..3)]).unwrap();
-    assert_eq!(used(&world, "compiledCells"), 50, "the inventory, the field and three conditions");
+    (0..10).for_each(|number| drop(offer(&mut fixture, &format!("o{number}")).unwrap()));
+    fixture.create(EntityKind::Rule, "r", json(&rule("customer.age > 3"))).unwrap();
+    assert_eq!(used(&fixture, "compiledCells"), 0, "a test of customers is no column");
+    publish(&mut fixture, "base", &[filter("name", "neq", 0..3)]).unwrap();
+    assert_eq!(used(&fixture, "compiledCells"), 50, "the inventory, the field and three conditions");
 
-    set_quota(&mut world, "compiledCells", 65);
-    assert_names_quota(publish(&mut world, "base", &[filter("name", "neq", 0..5)]), "compiledCells");
-    assert_names_quota(world.update(EntityKind::Rule, "r", &rule("offer.priority > 3")), "compiledCells");
+    set_quota(&mut fixture, "compiledCells", 65);
+    assert_names_quota(publish(&mut fixture, "base", &[filter("name", "neq", 0..5)]), "compiledCells");
+    assert_names_quota(fixture.update(EntityKind::Rule, "r", &rule("offer.priority > 3")), "compiledCells");
     let guardrail = json(r#"{"name":"g","expression":"offer.priority > offer.businessValue"}"#);
-    assert_names_quota(world.create(EntityKind::Guardrail, "g", guardrail), "compiledCells");
-    (10..13).for_each(|number| drop(offer(&mut world, &format!("o{number}")).unwrap()));
-    assert_names_quota(offer(&mut world, "o13"), "compiledCells");
-    world.update(EntityKind::Offer, "o1", r#"{"emergencyExcluded":true}"#).unwrap();
+    assert_names_quota(fixture.create(EntityKind::Guardrail, "g", guardrail), "compiledCells");
+    (10..13).for_each(|number| drop(offer(&mut fixture, &format!("o{number}")).unwrap()));
+    assert_names_quota(offer(&mut fixture, "o13"), "compiledCells");
+    fixture.update(EntityKind::Offer, "o1", r#"{"emergencyExcluded":true}"#).unwrap();
 }

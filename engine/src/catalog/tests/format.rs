@@ -1,6 +1,6 @@
 //! The stored format, pinned: a change here needs a new format number.
 
-use super::{World, json};
+use super::{Fixture, json};
 use crate::catalog::{Actor, Command, CommandV1, EntityKind, Op};
 use crate::codec;
 use crate::keys::{Revision, TenantId};
@@ -33,5 +33,5 @@ fn commands_are_written_as_they_always_were() {
 // The state is that of the golden fixture: a new line there changes this number too.
 #[test]
 fn a_state_is_written_as_it_always_was() {
-    assert_eq!(World::furnished().catalog.hash(), 14_092_068_100_611_882_881);
+    assert_eq!(Fixture::furnished().catalog.hash(), 14_092_068_100_611_882_881);
 }

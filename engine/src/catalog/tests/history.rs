@@ -1,6 +1,6 @@
 //! The way back to what a catalogue was.
 
-use super::{World, json};
+use super::{Fixture, json};
 use crate::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog};
 use crate::keys::{Revision, TenantId};
 use crate::limits::{BODY_TEXT_BYTES_MAX, PAST_BYTES_MAX, PAST_REVISIONS_MAX, TEXT_CHARS_MAX, TRAIL_BYTES_MAX};
@@ -9,7 +9,7 @@ use crate::value::Value;
 
 /// The records of a whole catalogue with this tenant.
 pub(super) fn records(tenant: &TenantCatalog) -> Vec<Vec<u8>> {
-    Catalog::trial(TenantId::new("t"), tenant.clone()).records().collect()
+    Catalog::of_tenant(TenantId::new("t"), tenant.clone()).records().collect()
 }
 
 /// Returns `tenant` as it was at the revision of `then`. The history does not rewind state that no decision reads.
@@ -21,7 +21,7 @@ pub(super) fn past(tenant: &TenantCatalog, then: &TenantCatalog) -> Option<Tenan
     Some(past)
 }
 
-impl World {
+impl Fixture {
     /// Applies a command at the revision of the last one, as one entry of a log does.
     fn beside(&mut self, op: Op) {
         let actor = Actor::system("test");
@@ -36,93 +36,93 @@ impl World {
     }
 
     fn redraft(number: usize) -> Op {
-        let patch = World::draft(BODY_TEXT_BYTES_MAX / 2, number);
+        let patch = Fixture::draft(BODY_TEXT_BYTES_MAX / 2, number);
         Op::Update { kind: EntityKind::Flow, id: "flow_base".to_owned(), patch, expected: None }
     }
 }
 
 #[test]
 fn commands_of_one_revision_are_gone_back_over_together() {
-    let mut world = World::furnished();
-    let then = world.tenant().clone();
-    world.update(EntityKind::Offer, "o1", r#"{"priority":1}"#).unwrap();
-    world.beside(Op::Create { kind: EntityKind::Offer, id: "new".to_owned(), body: json(r#"{"name":"new"}"#) });
-    world.beside(Op::Update {
+    let mut fixture = Fixture::furnished();
+    let then = fixture.tenant().clone();
+    fixture.update(EntityKind::Offer, "o1", r#"{"priority":1}"#).unwrap();
+    fixture.beside(Op::Create { kind: EntityKind::Offer, id: "new".to_owned(), body: json(r#"{"name":"new"}"#) });
+    fixture.beside(Op::Update {
         kind: EntityKind::Offer,
         id: "new".to_owned(),
         patch: json(r#"{"name":"newer","category":"Fresh","tags":["new"]}"#),
         expected: None,
     });
-    world.beside(Op::Delete { kind: EntityKind::Offer, id: "new".to_owned(), force: true, has_history: false });
-    world.beside(Op::Delete { kind: EntityKind::Offer, id: "o1".to_owned(), force: true, has_history: false });
-    let past = past(world.tenant(), &then).unwrap();
+    fixture.beside(Op::Delete { kind: EntityKind::Offer, id: "new".to_owned(), force: true, has_history: false });
+    fixture.beside(Op::Delete { kind: EntityKind::Offer, id: "o1".to_owned(), force: true, has_history: false });
+    let past = past(fixture.tenant(), &then).unwrap();
     assert_eq!(records(&past), records(&then));
     assert_eq!(past.index, then.index);
-    assert!(world.tenant().at(Revision(world.revision + 1)).is_none(), "nothing was then yet");
+    assert!(fixture.tenant().at(Revision(fixture.revision + 1)).is_none(), "nothing was then yet");
 }
 
 #[test]
 fn a_deleted_flow_comes_back_with_its_versions() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     for _ in 0..3 {
-        world.apply(Op::PublishFlow { id: "flow_base".to_owned() }).unwrap();
+        fixture.apply(Op::PublishFlow { id: "flow_base".to_owned() }).unwrap();
     }
-    let then = world.tenant().clone();
-    world.delete(EntityKind::Activity, "act_hero", true).unwrap();
-    world.delete(EntityKind::Flow, "flow_base", true).unwrap();
-    let past = past(world.tenant(), &then).unwrap();
+    let then = fixture.tenant().clone();
+    fixture.delete(EntityKind::Activity, "act_hero", true).unwrap();
+    fixture.delete(EntityKind::Flow, "flow_base", true).unwrap();
+    let past = past(fixture.tenant(), &then).unwrap();
     assert_eq!(past.flow_versions(past.flow_by_key("base").unwrap().key).len(), 3);
     assert_eq!(records(&past), records(&then));
 }
 
 #[test]
 fn what_lies_too_far_back_is_forgotten_by_revisions_and_by_size() {
-    let mut world = World::furnished();
-    let mut revisions = vec![world.tenant().revision()];
+    let mut fixture = Fixture::furnished();
+    let mut revisions = vec![fixture.tenant().revision()];
     for number in 0..PAST_REVISIONS_MAX {
-        world.apply(Op::UpdateSettings { patch: json(&format!(r#"{{"mandatoryPerDay":{}}}"#, number % 5)) }).unwrap();
-        revisions.push(world.tenant().revision());
+        fixture.apply(Op::UpdateSettings { patch: json(&format!(r#"{{"mandatoryPerDay":{}}}"#, number % 5)) }).unwrap();
+        revisions.push(fixture.tenant().revision());
     }
-    let known = |world: &World, revision: &Revision| world.tenant().knows(*revision);
-    assert!(revisions.iter().all(|revision| known(&world, revision)));
-    world.apply(Op::UpdateSettings { patch: json("{}") }).unwrap();
-    assert!(!known(&world, &revisions[0]) && known(&world, &revisions[1]));
+    let known = |fixture: &Fixture, revision: &Revision| fixture.tenant().knows(*revision);
+    assert!(revisions.iter().all(|revision| known(&fixture, revision)));
+    fixture.apply(Op::UpdateSettings { patch: json("{}") }).unwrap();
+    assert!(!known(&fixture, &revisions[0]) && known(&fixture, &revisions[1]));
 
-    let stored = |world: &World| records(world.tenant()).iter().map(Vec::len).sum::<usize>();
-    let small = stored(&World::furnished());
+    let stored = |fixture: &Fixture| records(fixture.tenant()).iter().map(Vec::len).sum::<usize>();
+    let small = stored(&Fixture::furnished());
     for number in 0..100 {
-        world.apply(World::redraft(number)).unwrap();
+        fixture.apply(Fixture::redraft(number)).unwrap();
     }
-    let last = Revision(world.revision - 1);
-    assert!(known(&world, &last) && !known(&world, revisions.last().unwrap()));
+    let last = Revision(fixture.revision - 1);
+    assert!(known(&fixture, &last) && !known(&fixture, revisions.last().unwrap()));
     assert!(
-        stored(&world) < small + PAST_BYTES_MAX + TRAIL_BYTES_MAX + BODY_TEXT_BYTES_MAX,
+        stored(&fixture) < small + PAST_BYTES_MAX + TRAIL_BYTES_MAX + BODY_TEXT_BYTES_MAX,
         "{} bytes",
-        stored(&world)
+        stored(&fixture)
     );
 
     // One entry that replaces more than is kept leaves no way back, and the next one begins anew.
-    world.apply(World::redraft(0)).unwrap();
-    let before = Revision(world.revision - 1);
-    (1..100).for_each(|number| world.beside(World::redraft(number)));
-    assert!(!known(&world, &before));
-    let then = world.tenant().clone();
-    world.update(EntityKind::Offer, "o1", r#"{"priority":1}"#).unwrap();
-    assert_eq!(records(&past(world.tenant(), &then).unwrap()), records(&then));
+    fixture.apply(Fixture::redraft(0)).unwrap();
+    let before = Revision(fixture.revision - 1);
+    (1..100).for_each(|number| fixture.beside(Fixture::redraft(number)));
+    assert!(!known(&fixture, &before));
+    let then = fixture.tenant().clone();
+    fixture.update(EntityKind::Offer, "o1", r#"{"priority":1}"#).unwrap();
+    assert_eq!(records(&past(fixture.tenant(), &then).unwrap()), records(&then));
 }
 
 /// Checks the history records that a publish and a settings edit leave behind, each after its revision.
 #[test]
 fn what_was_replaced_is_written_as_it_always_was() {
-    let mut world = World::furnished();
-    world.apply(Op::PublishFlow { id: "flow_base".to_owned() }).unwrap();
-    world.apply(Op::UpdateSettings { patch: json(r#"{"mandatoryPerDay":3}"#) }).unwrap();
-    let stored = records(world.tenant());
+    let mut fixture = Fixture::furnished();
+    fixture.apply(Op::PublishFlow { id: "flow_base".to_owned() }).unwrap();
+    fixture.apply(Op::UpdateSettings { patch: json(r#"{"mandatoryPerDay":3}"#) }).unwrap();
+    let stored = records(fixture.tenant());
     let hex = |record: &Vec<u8>| record.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let last: Vec<String> = stored[stored.len() - 5..].iter().map(hex).collect();
     let [before_publish, versions, flow, before_edit, settings] = &last[..] else { panic!("five were asked for") };
     assert_eq!([before_publish, versions, before_edit, settings], GOLDEN);
-    let unpublished = world.tenant().at(Revision(world.revision - 2)).unwrap();
+    let unpublished = fixture.tenant().at(Revision(fixture.revision - 2)).unwrap();
     assert!(records(&unpublished).iter().any(|record| hex(record) == *flow), "the flow as it was");
     let restored = Catalog::from_records(&stored).unwrap();
     assert!(restored.records().eq(stored.iter().cloned()));

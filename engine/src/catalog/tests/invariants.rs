@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::history::{past, records};
-use super::{World, json};
+use super::{Fixture, json};
 use crate::catalog::stored::reindex_all;
 use crate::catalog::{Catalog, EntityKind, Op};
 use crate::fields::record::Record;
@@ -234,12 +234,12 @@ proptest! {
 
     #[test]
     fn any_input_is_answered_and_a_refusal_changes_nothing(ops in prop::collection::vec(any_op(), 1..12)) {
-        let mut world = World::furnished();
-        let mut hash = world.catalog.hash();
+        let mut fixture = Fixture::furnished();
+        let mut hash = fixture.catalog.hash();
         for op in ops {
-            match world.apply(op) {
-                Ok(_) => hash = world.catalog.hash(),
-                Err(_) => prop_assert_eq!(world.catalog.hash(), hash),
+            match fixture.apply(op) {
+                Ok(_) => hash = fixture.catalog.hash(),
+                Err(_) => prop_assert_eq!(fixture.catalog.hash(), hash),
             }
         }
     }
@@ -249,34 +249,34 @@ proptest! {
         ops in prop::collection::vec(plausible_op(), 1..16),
         cut in 0_usize..40,
     ) {
-        let mut world = World::furnished();
+        let mut fixture = Fixture::furnished();
         for op in ops {
-            let _ = world.apply(op);
+            let _ = fixture.apply(op);
         }
         let mut replica = Catalog::new();
-        for (index, (revision, command)) in world.history.iter().enumerate() {
+        for (index, (revision, command)) in fixture.history.iter().enumerate() {
             if index == cut {
                 replica = Catalog::from_records(replica.records()).unwrap();
             }
             let _ = replica.apply(*revision, command);
         }
-        prop_assert_eq!(replica.hash(), world.catalog.hash());
+        prop_assert_eq!(replica.hash(), fixture.catalog.hash());
     }
 
     #[test]
     fn the_way_back_leads_to_every_catalogue_that_was_also_from_records(
         ops in prop::collection::vec(plausible_op(), 1..16),
     ) {
-        let mut world = World::furnished();
-        let mut known = vec![world.tenant().clone()];
+        let mut fixture = Fixture::furnished();
+        let mut known = vec![fixture.tenant().clone()];
         for op in ops {
-            let _ = world.apply(op);
-            known.push(world.tenant().clone());
+            let _ = fixture.apply(op);
+            known.push(fixture.tenant().clone());
         }
-        let restored = Catalog::from_records(world.catalog.records()).unwrap();
+        let restored = Catalog::from_records(fixture.catalog.records()).unwrap();
         let restored = restored.tenants().next().unwrap().1;
         for then in known {
-            for tenant in [world.tenant(), restored] {
+            for tenant in [fixture.tenant(), restored] {
                 let past = past(tenant, &then).unwrap();
                 prop_assert_eq!(records(&past), records(&then));
                 prop_assert_eq!(&past.index, &then.index);
@@ -286,19 +286,19 @@ proptest! {
 
     #[test]
     fn indexes_kept_up_to_date_equal_indexes_built_anew(ops in prop::collection::vec(plausible_op(), 1..16)) {
-        let mut world = World::furnished();
+        let mut fixture = Fixture::furnished();
         for op in ops {
-            let _ = world.apply(op);
-            let mut rebuilt = world.tenant().clone();
+            let _ = fixture.apply(op);
+            let mut rebuilt = fixture.tenant().clone();
             reindex_all(&mut rebuilt);
-            prop_assert_eq!(&rebuilt.index, &world.tenant().index);
+            prop_assert_eq!(&rebuilt.index, &fixture.tenant().index);
         }
     }
 
     #[test]
     fn corrupt_records_are_errors_not_panics(at in 0_usize..20_000, byte in any::<u8>()) {
-        let world = World::furnished();
-        let mut records: Vec<Vec<u8>> = world.catalog.records().collect();
+        let fixture = Fixture::furnished();
+        let mut records: Vec<Vec<u8>> = fixture.catalog.records().collect();
         let count = records.len();
         let record = &mut records[at % count];
         let length = record.len();
@@ -311,12 +311,12 @@ proptest! {
 
 #[test]
 fn a_written_object_is_accepted_as_it_is_shown() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     for kind in EntityKind::ALL {
         for id in IDS {
-            let Some(shown) = world.tenant().get(*kind, id) else { continue };
+            let Some(shown) = fixture.tenant().get(*kind, id) else { continue };
             let op = Op::Update { kind: *kind, id: id.to_owned(), patch: shown, expected: None };
-            let changed = world.apply(op).unwrap_or_else(|refusal| panic!("{id}: {refusal}"));
+            let changed = fixture.apply(op).unwrap_or_else(|refusal| panic!("{id}: {refusal}"));
             assert_eq!(changed.effect, [], "{id}");
         }
     }

@@ -1,6 +1,6 @@
 //! Behavioural metrics as they are written, read by others, and stored.
 
-use super::{World, json, summary};
+use super::{Fixture, json, summary};
 use crate::catalog::{Catalog, EntityKind};
 use crate::keys::{MetricKey, Micros, TenantId};
 use crate::primitives::counting::Window;
@@ -9,8 +9,8 @@ use crate::profile::metrics::{Feed, Group, Trigger};
 use crate::profile::state::Profile;
 use crate::time::Timestamp;
 
-fn create(world: &mut World, kind: EntityKind, id: &str, body: &str) -> Vec<String> {
-    match world.create(kind, id, json(body)) {
+fn create(fixture: &mut Fixture, kind: EntityKind, id: &str, body: &str) -> Vec<String> {
+    match fixture.create(kind, id, json(body)) {
         Ok(_) => Vec::new(),
         Err(refusal) => summary(&refusal).1,
     }
@@ -18,11 +18,11 @@ fn create(world: &mut World, kind: EntityKind, id: &str, body: &str) -> Vec<Stri
 
 #[test]
 fn every_fault_of_a_metric_is_told_with_its_pointer() {
-    let mut world = World::furnished();
-    let mut metric = |body: &str| create(&mut world, EntityKind::Metric, "m", body);
+    let mut fixture = Fixture::furnished();
+    let mut metric = |body: &str| create(&mut fixture, EntityKind::Metric, "m", body);
     let faulty = r#"{"name":"a b","aggregation":"median","outcomes":["nope"],"events":["",""],"field":"cost","per":{"hours":0},
         "groupBy":["offer","offer","shop","properties.a b"],"x":1,"filters":{"conditions":[]}}"#;
-    let told = [
+    let expected = [
         "/aggregation",
         "/events/0",
         "/events/1",
@@ -37,7 +37,7 @@ fn every_fault_of_a_metric_is_told_with_its_pointer() {
     ];
     let mut found = metric(faulty);
     found.retain(|pointer| pointer != "/groupBy/1" && pointer != "/groupBy/3");
-    assert_eq!(found, told);
+    assert_eq!(found, expected);
     assert_eq!(metric(r#"{"name":"m"}"#), [""]);
     assert_eq!(metric(r#"{"name":"m","events":["a"],"field":"properties.x"}"#), ["/field"]);
     assert_eq!(metric(r#"{"name":"m","events":["a"],"window":"rolling"}"#), ["/window"]);
@@ -54,8 +54,8 @@ fn every_fault_of_a_metric_is_told_with_its_pointer() {
         "filters":{"combinator":"or","conditions":[{"field":"channel","operator":"in","value":["web"]},
         {"field":"properties.basket","operator":"is_not_null"}]}}"#;
     assert_eq!(metric(fine), [""; 0]);
-    assert_eq!(create(&mut world, EntityKind::Metric, "n", r#"{"name":"m","events":["a"]}"#), ["/name"]);
-    let stored = world.catalog.tenant(&TenantId::new("t")).unwrap().metrics().by_name("m").unwrap().clone();
+    assert_eq!(create(&mut fixture, EntityKind::Metric, "n", r#"{"name":"m","events":["a"]}"#), ["/name"]);
+    let stored = fixture.catalog.tenant(&TenantId::new("t")).unwrap().metrics().by_name("m").unwrap().clone();
     assert_eq!(stored.body.generation, 0, "nobody writes it");
 }
 
@@ -90,28 +90,28 @@ fn what_names_a_metric_names_one_that_is_there_and_keeps_it_there() {
         ),
     ];
     for (kind, body, pointer) in table {
-        let mut world = World::furnished();
-        assert_eq!(create(&mut world, kind, "x", &body.replace('N', "m")), [pointer], "{body}");
-        create(&mut world, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
-        create(&mut world, EntityKind::Metric, "g", r#"{"name":"g","events":["a"],"groupBy":["properties.shop"]}"#);
+        let mut fixture = Fixture::furnished();
+        assert_eq!(create(&mut fixture, kind, "x", &body.replace('N', "m")), [pointer], "{body}");
+        create(&mut fixture, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
+        create(&mut fixture, EntityKind::Metric, "g", r#"{"name":"g","events":["a"],"groupBy":["properties.shop"]}"#);
         let of_one = if pointer == "/config/metric" { "/config/group" } else { pointer };
-        assert_eq!(create(&mut world, kind, "x", &body.replace('N', "g")), [of_one], "which of its groups? {body}");
-        assert_eq!(create(&mut world, kind, "x", &body.replace('N', "m")), [""; 0], "{body}");
+        assert_eq!(create(&mut fixture, kind, "x", &body.replace('N', "g")), [of_one], "which of its groups? {body}");
+        assert_eq!(create(&mut fixture, kind, "x", &body.replace('N', "m")), [""; 0], "{body}");
         for force in [false, true] {
-            let refused = world.delete(EntityKind::Metric, "m", force).unwrap_err();
+            let refused = fixture.delete(EntityKind::Metric, "m", force).unwrap_err();
             assert_eq!(summary(&refused).0, "conflict", "{body}");
         }
         let made = if kind == EntityKind::Category { "cat_x" } else { "x" };
-        world.delete(kind, made, true).unwrap();
-        world.delete(EntityKind::Metric, "m", false).unwrap();
+        fixture.delete(kind, made, true).unwrap();
+        fixture.delete(EntityKind::Metric, "m", false).unwrap();
     }
 }
 
 #[test]
 fn a_flow_in_force_keeps_its_metrics_and_branches_take_none_that_differ_by_offer() {
-    let mut world = World::furnished();
-    create(&mut world, EntityKind::Metric, "m", r#"{"name":"m","outcomes":["click"]}"#);
-    create(&mut world, EntityKind::Metric, "o", r#"{"name":"o","outcomes":["click"],"groupBy":["offer"]}"#);
+    let mut fixture = Fixture::furnished();
+    create(&mut fixture, EntityKind::Metric, "m", r#"{"name":"m","outcomes":["click"]}"#);
+    create(&mut fixture, EntityKind::Metric, "o", r#"{"name":"o","outcomes":["click"],"groupBy":["offer"]}"#);
     let draft = |when: &str| {
         format!(
             r#"{{"key":"metered","name":"metered","draftConfig":{{"version":2,"nodes":[
@@ -121,45 +121,46 @@ fn a_flow_in_force_keeps_its_metrics_and_branches_take_none_that_differ_by_offer
                 {{"field":"metric.o","operator":"lt","value":3}}]}}}}]}}}}"#
         )
     };
-    create(&mut world, EntityKind::Flow, "flow_metered", &draft("metric.o > 2"));
-    let publish =
-        |world: &mut World| match world.apply(crate::catalog::Op::PublishFlow { id: "flow_metered".to_owned() }) {
-            Ok(_) => Vec::new(),
-            Err(refusal) => summary(&refusal).1,
-        };
-    assert_eq!(publish(&mut world), ["/draftConfig/nodes/1/config/branches/0/when"]);
-    world.update(EntityKind::Flow, "flow_metered", &draft("metric.m > 2")).unwrap();
-    assert_eq!(publish(&mut world), [""; 0]);
+    create(&mut fixture, EntityKind::Flow, "flow_metered", &draft("metric.o > 2"));
+    let publish = |fixture: &mut Fixture| match fixture
+        .apply(crate::catalog::Op::PublishFlow { id: "flow_metered".to_owned() })
+    {
+        Ok(_) => Vec::new(),
+        Err(refusal) => summary(&refusal).1,
+    };
+    assert_eq!(publish(&mut fixture), ["/draftConfig/nodes/1/config/branches/0/when"]);
+    fixture.update(EntityKind::Flow, "flow_metered", &draft("metric.m > 2")).unwrap();
+    assert_eq!(publish(&mut fixture), [""; 0]);
     for metric in ["m", "o"] {
-        assert_eq!(summary(&world.delete(EntityKind::Metric, metric, true).unwrap_err()).0, "conflict");
+        assert_eq!(summary(&fixture.delete(EntityKind::Metric, metric, true).unwrap_err()).0, "conflict");
     }
 }
 
 #[test]
 fn a_catalogue_with_metrics_reads_back_and_one_without_is_stored_as_ever() {
-    let mut world = World::furnished();
-    let without = world.catalog.records().count();
-    create(&mut world, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
+    let mut fixture = Fixture::furnished();
+    let without = fixture.catalog.records().count();
+    create(&mut fixture, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
     create(
-        &mut world,
+        &mut fixture,
         EntityKind::Rule,
         "r",
         r#"{"name":"r","ruleType":"expression","config":{"expression":"metric.m > 1"}}"#,
     );
-    let records: Vec<Vec<u8>> = world.catalog.records().collect();
+    let records: Vec<Vec<u8>> = fixture.catalog.records().collect();
     assert_eq!(records.len(), without + 7, "its table and itself, the rule, two revisions before, and who made them");
     let mut restored = Catalog::from_records(&records).unwrap();
     assert!(restored.records().eq(records));
     let shown = |catalog: &Catalog| catalog.tenant(&TenantId::new("t")).unwrap().get(EntityKind::Metric, "m");
-    assert_eq!(shown(&restored), shown(&world.catalog));
+    assert_eq!(shown(&restored), shown(&fixture.catalog));
     // Who reads it is known again.
-    std::mem::swap(&mut restored, &mut world.catalog);
-    assert_eq!(summary(&world.delete(EntityKind::Metric, "m", false).unwrap_err()).0, "conflict");
+    std::mem::swap(&mut restored, &mut fixture.catalog);
+    assert_eq!(summary(&fixture.delete(EntityKind::Metric, "m", false).unwrap_err()).0, "conflict");
 }
 
 #[test]
 fn a_metric_that_a_catalogue_has_not_heard_of_yet_was_not_deleted() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let counted = |metric: u32| {
         let feed = Feed {
             trigger: Trigger::Itself,
@@ -173,10 +174,10 @@ fn a_metric_that_a_catalogue_has_not_heard_of_yet_was_not_deleted() {
         profile.interactions.get_or_insert_default().metrics.feed(&feed, Timestamp(0));
         profile
     };
-    let gone = |world: &World| gone(world.catalog.tenant(&TenantId::new("t")).unwrap(), Some(&counted(0)));
-    assert_eq!(gone(&world), [], "the profile was fed by a leader that knew more");
-    create(&mut world, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
-    assert_eq!(gone(&world), []);
-    world.delete(EntityKind::Metric, "m", false).unwrap();
-    assert_eq!(gone(&world), [MetricKey(0)]);
+    let gone = |fixture: &Fixture| gone(fixture.catalog.tenant(&TenantId::new("t")).unwrap(), Some(&counted(0)));
+    assert_eq!(gone(&fixture), [], "the profile was fed by a leader that knew more");
+    create(&mut fixture, EntityKind::Metric, "m", r#"{"name":"m","events":["a"]}"#);
+    assert_eq!(gone(&fixture), []);
+    fixture.delete(EntityKind::Metric, "m", false).unwrap();
+    assert_eq!(gone(&fixture), [MetricKey(0)]);
 }

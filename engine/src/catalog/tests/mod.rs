@@ -1,4 +1,4 @@
-//! A small world to write to, and what must hold of every write.
+//! A small catalogue to write to, and what must hold of every write.
 
 mod api_keys;
 mod compile_cost;
@@ -41,32 +41,32 @@ pub(super) fn convert(value: serde_json::Value) -> Value {
 }
 
 /// A catalogue with the tenant `t`, and the commands that made it.
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(super) catalog: Catalog,
     pub(super) history: Vec<(Revision, Command)>,
     pub(super) admin: bool,
     revision: u64,
 }
 
-impl World {
+impl Fixture {
     pub(crate) fn empty() -> Self {
-        let mut world = World { catalog: Catalog::new(), history: Vec::new(), admin: false, revision: 0 };
-        world.apply(Op::CreateTenant).unwrap();
-        world
+        let mut fixture = Fixture { catalog: Catalog::new(), history: Vec::new(), admin: false, revision: 0 };
+        fixture.apply(Op::CreateTenant).unwrap();
+        fixture
     }
 
     /// One of everything, from the golden fixture.
     pub(crate) fn furnished() -> Self {
-        let mut world = World::empty();
+        let mut fixture = Fixture::empty();
         for line in include_str!("../../../tests/golden/catalog_fixture.ndjson").lines() {
             let case = json(line);
             let member = |name: &str| case.as_map().unwrap().get(name).cloned();
             let kind = EntityKind::parse(member("kind").unwrap().as_text().unwrap()).unwrap();
             let id = member("id").unwrap();
             let body = member("body").unwrap();
-            world.create(kind, id.as_text().unwrap(), body).unwrap_or_else(|refusal| panic!("{line}: {refusal}"));
+            fixture.create(kind, id.as_text().unwrap(), body).unwrap_or_else(|refusal| panic!("{line}: {refusal}"));
         }
-        world
+        fixture
     }
 
     pub(crate) fn apply(&mut self, op: Op) -> Result<Changed, Refusal> {

@@ -1,6 +1,6 @@
 //! Models as they are written, named and stored.
 
-use super::{World, json, summary};
+use super::{Fixture, json, summary};
 use crate::catalog::{Catalog, EntityKind, Op, Refusal};
 use crate::keys::{Revision, TenantId};
 use crate::snapshot::Snapshot;
@@ -19,10 +19,10 @@ fn faults(refusal: &Refusal) -> Vec<String> {
 
 #[test]
 fn every_fault_of_a_model_is_told_with_its_pointer() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let mut create = |kind: &str, config: &str| {
         let body = format!(r#"{{"name":"m","modelType":"{kind}","config":{config}}}"#);
-        world.create(EntityKind::Model, "m", json(&body)).map_or_else(|refusal| faults(&refusal), |_| Vec::new())
+        fixture.create(EntityKind::Model, "m", json(&body)).map_or_else(|refusal| faults(&refusal), |_| Vec::new())
     };
     let cases: &[(&str, &str, &[&str])] = &[
         ("neural", "{}", &["/modelType"]),
@@ -120,7 +120,7 @@ fn every_fault_of_a_model_is_told_with_its_pointer() {
 
 #[test]
 fn bins_have_so_many_values_and_no_more() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let body = |count: usize| {
         let values: Vec<String> = (0..count).map(|value| value.to_string()).collect();
         let bins = format!(r#"[{{"values":[{}],"points":1}}]"#, values.join(","));
@@ -128,39 +128,39 @@ fn bins_have_so_many_values_and_no_more() {
             r#"{{"name":"m","modelType":"scorecard","config":{{"characteristics":[{{"expression":"customer.age","bins":{bins}}}]}}}}"#
         ))
     };
-    let refusal = world.create(EntityKind::Model, "m", body(201)).unwrap_err();
+    let refusal = fixture.create(EntityKind::Model, "m", body(201)).unwrap_err();
     assert_eq!(faults(&refusal), ["/config/characteristics/0/bins"]);
-    world.create(EntityKind::Model, "m", body(200)).unwrap();
+    fixture.create(EntityKind::Model, "m", body(200)).unwrap();
 }
 
 #[test]
 fn a_model_is_named_by_its_key_which_is_unique_and_stays() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
-    assert_eq!(world.member(EntityKind::Model, "m", "key").as_text(), Some("churn-model"));
-    assert_eq!(world.tenant().model_by_key("churn-model").map(|row| row.id.as_str()), Some("m"));
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    assert_eq!(fixture.member(EntityKind::Model, "m", "key").as_text(), Some("churn-model"));
+    assert_eq!(fixture.tenant().model_by_key("churn-model").map(|row| row.id.as_str()), Some("m"));
     let other = r#"{"name":"Other","key":"churn-model","modelType":"thompson_bandit"}"#;
     assert_eq!(
-        summary(&world.create(EntityKind::Model, "n", json(other)).unwrap_err()),
+        summary(&fixture.create(EntityKind::Model, "n", json(other)).unwrap_err()),
         ("conflict", vec!["/key".into()])
     );
-    let renamed = world.update(EntityKind::Model, "m", r#"{"key":"churn"}"#).unwrap_err();
+    let renamed = fixture.update(EntityKind::Model, "m", r#"{"key":"churn"}"#).unwrap_err();
     assert_eq!(summary(&renamed), ("conflict", vec!["/key".into()]));
-    world.update(EntityKind::Model, "m", r#"{"name":"Churn, second"}"#).unwrap();
-    assert_eq!(world.member(EntityKind::Model, "m", "key").as_text(), Some("churn-model"));
+    fixture.update(EntityKind::Model, "m", r#"{"name":"Churn, second"}"#).unwrap();
+    assert_eq!(fixture.member(EntityKind::Model, "m", "key").as_text(), Some("churn-model"));
     // Another type needs its own config.
-    let other = world.update(EntityKind::Model, "m", r#"{"modelType":"scorecard"}"#).unwrap_err();
+    let other = fixture.update(EntityKind::Model, "m", r#"{"modelType":"scorecard"}"#).unwrap_err();
     assert_eq!(faults(&other), ["/config/characteristics", "/config/features", "/config/intercept"]);
-    world.delete(EntityKind::Model, "m", false).unwrap();
-    assert!(world.tenant().model_by_key("churn-model").is_none());
+    fixture.delete(EntityKind::Model, "m", false).unwrap();
+    assert!(fixture.tenant().model_by_key("churn-model").is_none());
 }
 
 #[test]
 fn what_is_named_exists_and_what_exists_and_is_named_stays() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
     let eligibility = |model: &str| format!(r#"{{"eligibility":{{"modelReference":{model}}}}}"#);
-    let unknown = world.update(EntityKind::Offer, "o1", &eligibility(r#""nobody""#)).unwrap_err();
+    let unknown = fixture.update(EntityKind::Offer, "o1", &eligibility(r#""nobody""#)).unwrap_err();
     assert_eq!(summary(&unknown), ("invalid", vec!["/eligibility/modelReference".into()]));
     let draft = |config: &str| {
         json(&format!(
@@ -183,45 +183,45 @@ fn what_is_named_exists_and_what_exists_and_is_named_stays() {
             }
             body
         };
-        world.create(EntityKind::Flow, &id, body(&unknown)).unwrap();
-        let refusal = world.apply(Op::PublishFlow { id: id.clone() }).unwrap_err();
+        fixture.create(EntityKind::Flow, &id, body(&unknown)).unwrap();
+        let refusal = fixture.apply(Op::PublishFlow { id: id.clone() }).unwrap_err();
         assert!(faults(&refusal).iter().any(|pointer| pointer.ends_with("/modelKey")), "{refusal}");
         let published = format!(r#"{{"draftConfig":{}}}"#, text_of(config));
-        world.update(EntityKind::Flow, &id, &published).unwrap();
-        world.apply(Op::PublishFlow { id: id.clone() }).unwrap();
-        let named = world.delete(EntityKind::Model, "m", true).unwrap_err();
+        fixture.update(EntityKind::Flow, &id, &published).unwrap();
+        fixture.apply(Op::PublishFlow { id: id.clone() }).unwrap();
+        let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err();
         assert!(named.to_string().contains(&format!("decision flow {id} scores by it")), "{named}");
-        world.delete(EntityKind::Flow, &id, true).unwrap();
+        fixture.delete(EntityKind::Flow, &id, true).unwrap();
     }
-    world.update(EntityKind::Offer, "o1", &eligibility(r#""churn-model""#)).unwrap();
-    let named = world.delete(EntityKind::Model, "m", true).unwrap_err();
+    fixture.update(EntityKind::Offer, "o1", &eligibility(r#""churn-model""#)).unwrap();
+    let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err();
     assert!(named.to_string().contains("the eligibility of offer o1 refers to it"), "{named}");
-    world.update(EntityKind::Offer, "o1", &eligibility("null")).unwrap();
-    world.delete(EntityKind::Model, "m", false).unwrap();
+    fixture.update(EntityKind::Offer, "o1", &eligibility("null")).unwrap();
+    fixture.delete(EntityKind::Model, "m", false).unwrap();
 }
 
 #[test]
 fn what_is_archived_keeps_no_model_and_does_not_come_back_without_it() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
     let draft = text_of(r#"{"method":"propensity","modelKey":"churn-model"}"#);
-    world.create(EntityKind::Flow, "k", json(&format!(r#"{{"key":"k","name":"k","draftConfig":{draft}}}"#))).unwrap();
-    world.apply(Op::PublishFlow { id: "k".to_owned() }).unwrap();
-    world.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
-    world.update(EntityKind::Flow, "k", r#"{"status":"paused"}"#).unwrap();
-    let named = world.delete(EntityKind::Model, "m", true).unwrap_err().to_string();
+    fixture.create(EntityKind::Flow, "k", json(&format!(r#"{{"key":"k","name":"k","draftConfig":{draft}}}"#))).unwrap();
+    fixture.apply(Op::PublishFlow { id: "k".to_owned() }).unwrap();
+    fixture.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
+    fixture.update(EntityKind::Flow, "k", r#"{"status":"paused"}"#).unwrap();
+    let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err().to_string();
     assert!(named.contains("flow k scores by it"), "{named}");
-    world.update(EntityKind::Flow, "k", r#"{"status":"archived"}"#).unwrap();
-    let named = world.delete(EntityKind::Model, "m", true).unwrap_err().to_string();
+    fixture.update(EntityKind::Flow, "k", r#"{"status":"archived"}"#).unwrap();
+    let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err().to_string();
     assert!(named.contains("offer o1 refers to it"), "{named}");
-    world.update(EntityKind::Offer, "o1", r#"{"status":"archived"}"#).unwrap();
-    world.delete(EntityKind::Model, "m", false).unwrap();
+    fixture.update(EntityKind::Offer, "o1", r#"{"status":"archived"}"#).unwrap();
+    fixture.delete(EntityKind::Model, "m", false).unwrap();
     for status in ["active", "paused"] {
-        let back = world.update(EntityKind::Flow, "k", &format!(r#"{{"status":"{status}"}}"#)).unwrap_err();
+        let back = fixture.update(EntityKind::Flow, "k", &format!(r#"{{"status":"{status}"}}"#)).unwrap_err();
         assert_eq!(summary(&back), ("conflict", vec!["/status".into()]), "{back}");
     }
-    world.create(EntityKind::Model, "n", json(REGRESSION)).unwrap();
-    world.update(EntityKind::Flow, "k", r#"{"status":"active"}"#).unwrap();
+    fixture.create(EntityKind::Model, "n", json(REGRESSION)).unwrap();
+    fixture.update(EntityKind::Flow, "k", r#"{"status":"active"}"#).unwrap();
 }
 
 fn text_of(config: &str) -> String {
@@ -233,76 +233,79 @@ fn text_of(config: &str) -> String {
 
 #[test]
 fn a_model_leaves_scoring_to_two_that_score_themselves_and_stay() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     for name in ["old", "new"] {
         let body = REGRESSION.replace("Churn model", name);
-        world.create(EntityKind::Model, name, json(&body)).unwrap();
+        fixture.create(EntityKind::Model, name, json(&body)).unwrap();
     }
     let both = |name: &str, champion: &str| {
         json(&format!(
             r#"{{"name":"{name}","modelType":"champion_challenger","config":{{"champion":"{champion}","challenger":"new"}}}}"#
         ))
     };
-    world.create(EntityKind::Model, "both", both("both", "old")).unwrap();
-    let nested = world.create(EntityKind::Model, "more", both("more", "both")).unwrap_err();
+    fixture.create(EntityKind::Model, "both", both("both", "old")).unwrap();
+    let nested = fixture.create(EntityKind::Model, "more", both("more", "both")).unwrap_err();
     assert_eq!(faults(&nested), ["/config/champion"]);
     let turned = r#"{"modelType":"champion_challenger","config":{"champion":"old","challenger":"both"}}"#;
-    assert_eq!(faults(&world.update(EntityKind::Model, "new", turned).unwrap_err()), ["/config", "/config/challenger"]);
+    assert_eq!(
+        faults(&fixture.update(EntityKind::Model, "new", turned).unwrap_err()),
+        ["/config", "/config/challenger"]
+    );
     let itself = r#"{"modelType":"champion_challenger","config":{"champion":"alone","challenger":"new"}}"#;
-    world.create(EntityKind::Model, "alone", json(&REGRESSION.replace("Churn model", "alone"))).unwrap();
-    assert_eq!(faults(&world.update(EntityKind::Model, "alone", itself).unwrap_err()), ["/config/champion"]);
+    fixture.create(EntityKind::Model, "alone", json(&REGRESSION.replace("Churn model", "alone"))).unwrap();
+    assert_eq!(faults(&fixture.update(EntityKind::Model, "alone", itself).unwrap_err()), ["/config/champion"]);
     let itself = itself.replace("\"new\"", "\"alone\"").replace("\"champion\":\"alone\"", "\"champion\":\"old\"");
-    assert_eq!(faults(&world.update(EntityKind::Model, "alone", &itself).unwrap_err()), ["/config/challenger"]);
+    assert_eq!(faults(&fixture.update(EntityKind::Model, "alone", &itself).unwrap_err()), ["/config/challenger"]);
     let itself = r#"{"config":{"champion":"both","challenger":"new"}}"#;
-    assert_eq!(faults(&world.update(EntityKind::Model, "both", itself).unwrap_err()), ["/config/champion"]);
-    let named = world.delete(EntityKind::Model, "old", true).unwrap_err();
+    assert_eq!(faults(&fixture.update(EntityKind::Model, "both", itself).unwrap_err()), ["/config/champion"]);
+    let named = fixture.delete(EntityKind::Model, "old", true).unwrap_err();
     assert!(named.to_string().contains("algorithm model both leaves scoring to it"), "{named}");
-    world.delete(EntityKind::Model, "both", false).unwrap();
-    world.delete(EntityKind::Model, "old", false).unwrap();
+    fixture.delete(EntityKind::Model, "both", false).unwrap();
+    fixture.delete(EntityKind::Model, "old", false).unwrap();
 }
 
 #[test]
 fn a_metric_that_a_feature_reads_stays() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Metric, "met", json(r#"{"name":"clicks","outcomes":["click"]}"#)).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Metric, "met", json(r#"{"name":"clicks","outcomes":["click"]}"#)).unwrap();
     let config = r#"{"features":[{"expression":"metric.clicks","coefficient":0.1}]}"#;
     let body = format!(r#"{{"name":"m","modelType":"logistic_regression","config":{config}}}"#);
-    world.create(EntityKind::Model, "m", json(&body)).unwrap();
-    assert_eq!(summary(&world.delete(EntityKind::Metric, "met", true).unwrap_err()).0, "conflict");
-    world.delete(EntityKind::Model, "m", false).unwrap();
-    world.delete(EntityKind::Metric, "met", true).unwrap();
+    fixture.create(EntityKind::Model, "m", json(&body)).unwrap();
+    assert_eq!(summary(&fixture.delete(EntityKind::Metric, "met", true).unwrap_err()).0, "conflict");
+    fixture.delete(EntityKind::Model, "m", false).unwrap();
+    fixture.delete(EntityKind::Metric, "met", true).unwrap();
 }
 
 #[test]
 fn what_names_a_model_from_when_none_had_to_exist_goes_on_without_one() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
-    world.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    fixture.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
     let draft = text_of(r#"{"method":"propensity","modelKey":"churn-model"}"#);
-    world.create(EntityKind::Flow, "k", json(&format!(r#"{{"key":"k","name":"k","draftConfig":{draft}}}"#))).unwrap();
-    world.apply(Op::PublishFlow { id: "k".to_owned() }).unwrap();
-    let plans_by_models = |world: &World| {
-        let snapshot = Snapshot::compile(&TenantId::new("t"), world.tenant(), Revision(99));
+    fixture.create(EntityKind::Flow, "k", json(&format!(r#"{{"key":"k","name":"k","draftConfig":{draft}}}"#))).unwrap();
+    fixture.apply(Op::PublishFlow { id: "k".to_owned() }).unwrap();
+    let plans_by_models = |fixture: &Fixture| {
+        let snapshot = Snapshot::compile(&TenantId::new("t"), fixture.tenant(), Revision(99));
         let plans = snapshot.shared.parts.plans.values();
         plans.iter().filter(|plan| plan.models().next().is_some()).count()
     };
-    assert_eq!(plans_by_models(&world), 1);
-    let tenant = world.catalog.tenants.get_mut(&TenantId::new("t")).unwrap();
+    assert_eq!(plans_by_models(&fixture), 1);
+    let tenant = fixture.catalog.tenants.get_mut(&TenantId::new("t")).unwrap();
     tenant.models = Default::default();
     tenant.index.model_keys.clear();
-    assert_eq!(plans_by_models(&world), 0);
-    world.update(EntityKind::Offer, "o1", r#"{"priority":7}"#).unwrap();
-    let other = world.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"other"}}"#).unwrap_err();
+    assert_eq!(plans_by_models(&fixture), 0);
+    fixture.update(EntityKind::Offer, "o1", r#"{"priority":7}"#).unwrap();
+    let other = fixture.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"other"}}"#).unwrap_err();
     assert_eq!(faults(&other), ["/eligibility/modelReference"]);
 }
 
 #[test]
 fn a_catalogue_with_models_reads_back_and_one_without_is_stored_as_ever() {
-    let mut world = World::furnished();
-    let without: Vec<Vec<u8>> = world.catalog.records().collect();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
-    world.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
-    let records: Vec<Vec<u8>> = world.catalog.records().collect();
+    let mut fixture = Fixture::furnished();
+    let without: Vec<Vec<u8>> = fixture.catalog.records().collect();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    fixture.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
+    let records: Vec<Vec<u8>> = fixture.catalog.records().collect();
     assert_eq!(
         records.len(),
         without.len() + 7,
@@ -313,50 +316,50 @@ fn a_catalogue_with_models_reads_back_and_one_without_is_stored_as_ever() {
     let restored = Catalog::from_records(&records).unwrap();
     assert!(restored.records().eq(records));
     let tenant = restored.tenant(&TenantId::new("t")).unwrap();
-    assert_eq!(tenant.get(EntityKind::Model, "m"), world.tenant().get(EntityKind::Model, "m"));
-    assert_eq!(tenant.index, world.tenant().index, "nothing that is looked up depends on the way here");
-    assert_eq!(without, World::furnished().catalog.records().collect::<Vec<_>>());
+    assert_eq!(tenant.get(EntityKind::Model, "m"), fixture.tenant().get(EntityKind::Model, "m"));
+    assert_eq!(tenant.index, fixture.tenant().index, "nothing that is looked up depends on the way here");
+    assert_eq!(without, Fixture::furnished().catalog.records().collect::<Vec<_>>());
 }
 
 const UPLIFT: &str = r#"{"name":"who","modelType":"uplift","config":{"features":[{"expression":"customer.tier","bins":[{"values":["gold"]}]}]}}"#;
 
 #[test]
 fn what_an_uplift_model_counted_by_never_changes() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Model, "u", json(UPLIFT)).unwrap();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Model, "u", json(UPLIFT)).unwrap();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
     let gold = r#"{"expression":"customer.tier","bins":[{"values":["gold"]}]}"#;
     let config = |more: &str| format!(r#"{{"config":{{"features":[{gold}]{more}}}}}"#);
-    world.update(EntityKind::Model, "u", &config(r#","learner":"t""#)).unwrap();
+    fixture.update(EntityKind::Model, "u", &config(r#","learner":"t""#)).unwrap();
     for change in [
         config(r#","outcome":"click""#),
         config("").replace("gold", "silver"),
         r#"{"modelType":"thompson_bandit","config":{}}"#.to_owned(),
     ] {
-        let refusal = world.update(EntityKind::Model, "u", &change).unwrap_err();
+        let refusal = fixture.update(EntityKind::Model, "u", &change).unwrap_err();
         assert_eq!(summary(&refusal), ("conflict", vec!["/config".into()]), "{change}");
     }
-    let refusal = world.update(EntityKind::Model, "m", r#"{"modelType":"uplift","config":{}}"#).unwrap_err();
+    let refusal = fixture.update(EntityKind::Model, "m", r#"{"modelType":"uplift","config":{}}"#).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/config".into()]), "what says a P never says none");
     // A fault is told as one.
-    let refusal = world.update(EntityKind::Model, "u", &config(r#","learner":"z""#)).unwrap_err();
+    let refusal = fixture.update(EntityKind::Model, "u", &config(r#","learner":"z""#)).unwrap_err();
     assert_eq!(summary(&refusal), ("invalid", vec!["/config/learner".into()]));
 }
 
 #[test]
 fn a_score_node_names_p_and_uplift_each_by_a_model_that_says_it() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Model, "u", json(UPLIFT)).unwrap();
-    world.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
-    world.create(EntityKind::Flow, "f", json(r#"{"key":"f","name":"f"}"#)).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Model, "u", json(UPLIFT)).unwrap();
+    fixture.create(EntityKind::Model, "m", json(REGRESSION)).unwrap();
+    fixture.create(EntityKind::Flow, "f", json(r#"{"key":"f","name":"f"}"#)).unwrap();
     for score in [
         r#"{"modelKey":"MODEL","upliftModelKey":"UPLIFT"}"#,
         r#"{"method":"expression","formula":"tau","modelKey":"MODEL","upliftModelKey":"UPLIFT"}"#,
     ] {
         let mut publish = |model: &str, uplift: &str| {
             let draft = text_of(&score.replace("MODEL", model).replace("UPLIFT", uplift));
-            world.update(EntityKind::Flow, "f", &format!(r#"{{"draftConfig":{draft}}}"#)).unwrap();
-            world.apply(Op::PublishFlow { id: "f".to_owned() }).map_err(|refusal| faults(&refusal))
+            fixture.update(EntityKind::Flow, "f", &format!(r#"{{"draftConfig":{draft}}}"#)).unwrap();
+            fixture.apply(Op::PublishFlow { id: "f".to_owned() }).map_err(|refusal| faults(&refusal))
         };
         let bad = publish("who", "churn-model").unwrap_err();
         let ends = |end: &str| bad.iter().any(|pointer| pointer.ends_with(end));
@@ -364,11 +367,11 @@ fn a_score_node_names_p_and_uplift_each_by_a_model_that_says_it() {
         assert!(publish("churn-model", "nobody").unwrap_err()[0].ends_with("/upliftModelKey"));
         publish("churn-model", "who").unwrap();
         for model in ["u", "m"] {
-            let refusal = world.delete(EntityKind::Model, model, true).unwrap_err();
+            let refusal = fixture.delete(EntityKind::Model, model, true).unwrap_err();
             assert!(refusal.to_string().contains("decision flow f scores by it"), "{refusal}");
         }
     }
     let reference = r#"{"eligibility":{"propensityThreshold":0.1,"modelReference":"who"}}"#;
-    let refusal = world.update(EntityKind::Offer, "o1", reference).unwrap_err();
+    let refusal = fixture.update(EntityKind::Offer, "o1", reference).unwrap_err();
     assert_eq!(summary(&refusal), ("invalid", vec!["/eligibility/modelReference".into()]));
 }

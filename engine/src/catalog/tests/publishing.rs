@@ -1,20 +1,20 @@
 //! Publishing and rolling back flows.
 
 use super::tutorial::FLOW;
-use super::{World, json, summary};
+use super::{Fixture, json, summary};
 use crate::catalog::{EntityKind, Op, Refusal};
 use crate::limits::PLANS_MAX;
 use crate::model::flow::Node;
 use crate::value::Value;
 
-fn publish(world: &mut World, id: &str) -> Result<crate::catalog::Changed, Refusal> {
-    world.apply(Op::PublishFlow { id: id.to_owned() })
+fn publish(fixture: &mut Fixture, id: &str) -> Result<crate::catalog::Changed, Refusal> {
+    fixture.apply(Op::PublishFlow { id: id.to_owned() })
 }
 
-fn draft(world: &mut World, nodes: &str) -> (&'static str, Vec<String>) {
+fn draft(fixture: &mut Fixture, nodes: &str) -> (&'static str, Vec<String>) {
     let patch = format!(r#"{{"draftConfig":{{"version":2,"nodes":[{nodes}]}}}}"#);
-    world.update(EntityKind::Flow, "flow_base", &patch).unwrap();
-    match publish(world, "flow_base") {
+    fixture.update(EntityKind::Flow, "flow_base", &patch).unwrap();
+    match publish(fixture, "flow_base") {
         Ok(_) => ("fine", Vec::new()),
         Err(refusal) => summary(&refusal),
     }
@@ -24,14 +24,14 @@ const INVENTORY: &str = r#"{"id":"inv","type":"inventory","phase":1,"position":0
 
 #[test]
 fn every_fault_of_a_draft_is_told_at_once() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let patch = r#"{"draftConfig":{"version":1,"flowConfig":{"experiment":{"holdoutPercent":101}},"nodes":[
       {"id":"a","type":"score","phase":1,"position":0,"config":{"method":"formula","formula":{"propensityWeight":0.5}}},
       {"id":"a","type":"extension_point","phase":1,"position":0},
       {"id":"c","type":"conditional","phase":1,"position":2},
       {"id":"d","type":"rank","phase":2,"position":3,"config":{"maxCandidates":0,"x":1}}]}}"#;
-    world.update(EntityKind::Flow, "flow_base", patch).unwrap();
-    let (what, pointers) = summary(&publish(&mut world, "flow_base").unwrap_err());
+    fixture.update(EntityKind::Flow, "flow_base", patch).unwrap();
+    let (what, pointers) = summary(&publish(&mut fixture, "flow_base").unwrap_err());
     assert_eq!(what, "invalid");
     assert_eq!(
         pointers,
@@ -50,26 +50,26 @@ fn every_fault_of_a_draft_is_told_at_once() {
             "/draftConfig/version",
         ]
     );
-    assert!(world.tenant().flow_versions(world.tenant().flows().key_of("flow_base").unwrap()).is_empty());
+    assert!(fixture.tenant().flow_versions(fixture.tenant().flows().key_of("flow_base").unwrap()).is_empty());
 }
 
 /// An offer that is named in a flow gets another name, and its name goes to another offer.
 #[test]
 fn a_flow_means_the_offers_that_it_named_when_it_was_published_whatever_they_are_called_since() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let offer = |name: &str| json(&format!(r#"{{"name":"{name}"}}"#));
-    world.create(EntityKind::Offer, "first", offer("Spring")).unwrap();
-    world.create(EntityKind::Offer, "second", offer("Summer")).unwrap();
+    fixture.create(EntityKind::Offer, "first", offer("Spring")).unwrap();
+    fixture.create(EntityKind::Offer, "second", offer("Summer")).unwrap();
     let named = r#"{"id":"later","type":"rank","phase":2,"position":9},
         {"id":"inv","type":"inventory","phase":1,"position":0,"config":{"scope":"manual","offerIds":["Spring"]}}"#;
-    assert_eq!(draft(&mut world, named).0, "fine");
-    world.update(EntityKind::Offer, "first", r#"{"name":"Spring sale"}"#).unwrap();
-    world.update(EntityKind::Offer, "second", r#"{"name":"Spring"}"#).unwrap();
-    let flow = world.tenant().flows().key_of("flow_base").unwrap();
-    world.update(EntityKind::Flow, "flow_base", r#"{"description":"the same"}"#).unwrap();
-    publish(&mut world, "flow_base").unwrap();
-    world.apply(Op::RollbackFlow { id: "flow_base".to_owned(), version: 1 }).unwrap();
-    let versions = world.tenant().flow_versions(flow);
+    assert_eq!(draft(&mut fixture, named).0, "fine");
+    fixture.update(EntityKind::Offer, "first", r#"{"name":"Spring sale"}"#).unwrap();
+    fixture.update(EntityKind::Offer, "second", r#"{"name":"Spring"}"#).unwrap();
+    let flow = fixture.tenant().flows().key_of("flow_base").unwrap();
+    fixture.update(EntityKind::Flow, "flow_base", r#"{"description":"the same"}"#).unwrap();
+    publish(&mut fixture, "flow_base").unwrap();
+    fixture.apply(Op::RollbackFlow { id: "flow_base".to_owned(), version: 1 }).unwrap();
+    let versions = fixture.tenant().flow_versions(flow);
     assert_eq!(versions.len(), 3);
     for version in versions {
         let Node::Inventory(inventory) = &version.config.nodes[0].node else { panic!("{version:?}") };
@@ -81,7 +81,7 @@ fn a_flow_means_the_offers_that_it_named_when_it_was_published_whatever_they_are
 
 #[test]
 fn node_configs_are_checked_against_the_catalogue() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let cases = [
         (r#""type":"enrich","phase":1,"config":{"sources":[{"schemaId":"customer","lookupKey":"customer_id"}]}"#, None),
         (
@@ -137,22 +137,22 @@ fn node_configs_are_checked_against_the_catalogue() {
     ];
     for (node, fault) in cases {
         let nodes = format!(r#"{INVENTORY},{{"id":"n","position":1,{node}}}"#);
-        let (what, pointers) = draft(&mut world, &nodes);
+        let (what, pointers) = draft(&mut fixture, &nodes);
         match fault {
             None => assert_eq!(what, "fine", "{node}: {pointers:?}"),
             Some(fault) => assert_eq!(pointers, [format!("/draftConfig/nodes/1/config/{fault}")], "{node}"),
         }
     }
     let inactive = r#"{"id":"inv","type":"inventory","phase":1,"position":0,"config":{"includeStatuses":["draft"]}}"#;
-    assert_eq!(draft(&mut world, inactive).1, ["/draftConfig/nodes/0/config/includeStatuses"]);
+    assert_eq!(draft(&mut fixture, inactive).1, ["/draftConfig/nodes/0/config/includeStatuses"]);
 }
 
 #[test]
 fn every_fault_of_a_filter_is_told_with_its_pointer() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let mut filter = |config: &str| {
         let node = format!(r#"{{"id":"f","type":"filter","phase":1,"position":1,"config":{config}}}"#);
-        draft(&mut world, &format!("{INVENTORY},{node}"))
+        draft(&mut fixture, &format!("{INVENTORY},{node}"))
     };
     let fine = r#"{"combinator":"or","conditions":[
         {"field":"priority","operator":"gte","value":50},{"field":"customer.tier","operator":"is_null"},
@@ -191,22 +191,22 @@ fn every_fault_of_a_filter_is_told_with_its_pointer() {
 
 #[test]
 fn arbitration_is_greedy_or_optimal() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     for (arbitration, pointers) in [("greedy", vec![]), ("optimal", vec![]), ("fair", vec!["arbitration"])] {
         let node =
             format!(r#"{{"id":"g","type":"group","phase":2,"position":1,"config":{{"arbitration":"{arbitration}"}}}}"#);
         let expected: Vec<String> =
             pointers.iter().map(|pointer| format!("/draftConfig/nodes/1/config/{pointer}")).collect();
-        assert_eq!(draft(&mut world, &format!("{INVENTORY},{node}")).1, expected, "{arbitration}");
+        assert_eq!(draft(&mut fixture, &format!("{INVENTORY},{node}")).1, expected, "{arbitration}");
     }
 }
 
 #[test]
 fn every_fault_in_a_branch_is_told_with_its_pointer() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let mut conditional = |config: &str| {
         let node = format!(r#"{{"id":"c","type":"conditional","phase":1,"position":1,"config":{config}}}"#);
-        draft(&mut world, &format!("{INVENTORY},{node}"))
+        draft(&mut fixture, &format!("{INVENTORY},{node}"))
     };
     let fine = r#"{"branches":[{"when":"customer.age > 30","nodes":[
         {"id":"f","type":"filter","phase":1,"position":0,"config":{"conditions":[{"field":"name","operator":"is_not_null"}]}},
@@ -243,10 +243,10 @@ fn every_fault_in_a_branch_is_told_with_its_pointer() {
 
 #[test]
 fn a_branch_that_is_never_taken_is_a_fault() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let mut conditional = |config: &str| {
         let node = format!(r#"{{"id":"c","type":"conditional","phase":1,"position":1,"config":{config}}}"#);
-        let (_, pointers) = draft(&mut world, &format!("{INVENTORY},{node}"));
+        let (_, pointers) = draft(&mut fixture, &format!("{INVENTORY},{node}"));
         pointers.iter().map(|pointer| pointer.replace("/draftConfig/nodes/1/config/", "")).collect::<Vec<_>>()
     };
     let filter = r#"{"id":"f","type":"filter","phase":1,"position":0,"config":{"conditions":[{"field":"name","operator":"is_not_null"}]}}"#;
@@ -261,7 +261,7 @@ fn a_branch_that_is_never_taken_is_a_fault() {
 }
 
 /// Creates (or changes) and publishes a flow of an inventory and calls of these flows.
-fn publish_caller(world: &mut World, key: &str, called: &[&str]) -> Result<(), String> {
+fn publish_caller(fixture: &mut Fixture, key: &str, called: &[&str]) -> Result<(), String> {
     let calls: Vec<String> = called
         .iter()
         .zip(1..)
@@ -275,49 +275,49 @@ fn publish_caller(world: &mut World, key: &str, called: &[&str]) -> Result<(), S
     let nodes = [&[INVENTORY.to_owned()], &calls[..]].concat().join(",");
     let draft = format!(r#""draftConfig":{{"version":2,"nodes":[{nodes}]}}"#);
     let id = format!("flow_{key}");
-    if world.tenant().flow_by_key(key).is_some() {
-        world.update(EntityKind::Flow, &id, &format!("{{{draft}}}")).unwrap();
+    if fixture.tenant().flow_by_key(key).is_some() {
+        fixture.update(EntityKind::Flow, &id, &format!("{{{draft}}}")).unwrap();
     } else {
-        world.create(EntityKind::Flow, &id, json(&format!(r#"{{"key":"{key}","name":"{key}",{draft}}}"#))).unwrap();
+        fixture.create(EntityKind::Flow, &id, json(&format!(r#"{{"key":"{key}","name":"{key}",{draft}}}"#))).unwrap();
     }
-    publish(world, &id).map(drop).map_err(|refusal| format!("{refusal:?}"))
+    publish(fixture, &id).map(drop).map_err(|refusal| format!("{refusal:?}"))
 }
 
 #[test]
 fn cycles_of_calls_are_refused_by_name_and_calls_go_four_deep() {
-    let mut world = World::furnished();
-    publish_caller(&mut world, "e", &[]).unwrap();
+    let mut fixture = Fixture::furnished();
+    publish_caller(&mut fixture, "e", &[]).unwrap();
     for (key, called) in [("d", "e"), ("c", "d"), ("b", "c"), ("a", "b")] {
-        publish_caller(&mut world, key, &[called]).unwrap();
+        publish_caller(&mut fixture, key, &[called]).unwrap();
     }
-    let cycle = publish_caller(&mut world, "e", &["c"]).unwrap_err();
+    let cycle = publish_caller(&mut fixture, "e", &["c"]).unwrap_err();
     assert!(cycle.contains("e -> c -> d -> e"), "{cycle}");
-    let itself = publish_caller(&mut world, "e", &["e"]).unwrap_err();
+    let itself = publish_caller(&mut fixture, "e", &["e"]).unwrap_err();
     assert!(itself.contains("e -> e"), "{itself}");
-    let deep = publish_caller(&mut world, "top", &["a"]).unwrap_err();
+    let deep = publish_caller(&mut fixture, "top", &["a"]).unwrap_err();
     assert!(deep.contains("top -> a -> b -> c -> d -> e"), "{deep}");
     // A called flow cannot make its callers' calls too deep either.
-    publish_caller(&mut world, "z", &[]).unwrap();
-    let below = publish_caller(&mut world, "e", &["z"]).unwrap_err();
+    publish_caller(&mut fixture, "z", &[]).unwrap();
+    let below = publish_caller(&mut fixture, "e", &["z"]).unwrap_err();
     assert!(below.contains("a -> b -> c -> d -> e -> z"), "{below}");
-    publish_caller(&mut world, "e", &[]).unwrap();
+    publish_caller(&mut fixture, "e", &[]).unwrap();
 }
 
 #[test]
 fn a_called_flow_stays_and_must_have_been_published() {
-    let mut world = World::furnished();
-    world.create(EntityKind::Flow, "flow_x", json(r#"{"key":"x","name":"x"}"#)).unwrap();
-    assert!(publish_caller(&mut world, "y", &["x"]).unwrap_err().contains("was never published"));
-    publish_caller(&mut world, "x", &[]).unwrap();
-    publish_caller(&mut world, "y", &["x"]).unwrap();
-    assert_eq!(summary(&world.delete(EntityKind::Flow, "flow_x", true).unwrap_err()).0, "conflict");
-    world.delete(EntityKind::Flow, "flow_y", false).unwrap();
-    world.delete(EntityKind::Flow, "flow_x", false).unwrap();
+    let mut fixture = Fixture::furnished();
+    fixture.create(EntityKind::Flow, "flow_x", json(r#"{"key":"x","name":"x"}"#)).unwrap();
+    assert!(publish_caller(&mut fixture, "y", &["x"]).unwrap_err().contains("was never published"));
+    publish_caller(&mut fixture, "x", &[]).unwrap();
+    publish_caller(&mut fixture, "y", &["x"]).unwrap();
+    assert_eq!(summary(&fixture.delete(EntityKind::Flow, "flow_x", true).unwrap_err()).0, "conflict");
+    fixture.delete(EntityKind::Flow, "flow_y", false).unwrap();
+    fixture.delete(EntityKind::Flow, "flow_x", false).unwrap();
 }
 
 #[test]
 fn a_flow_has_so_many_ways_and_no_more() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let fork = |position: usize| {
         format!(
             r#"{{"id":"c{position}","type":"conditional","phase":1,"position":{position},
@@ -325,18 +325,18 @@ fn a_flow_has_so_many_ways_and_no_more() {
         )
     };
     let forks = |count: usize| (1..=count).map(fork).collect::<Vec<_>>().join(",");
-    assert_eq!(draft(&mut world, &format!("{INVENTORY},{}", forks(6))).0, "fine");
-    assert_eq!(draft(&mut world, &format!("{INVENTORY},{}", forks(7))).1, ["/draftConfig/nodes"]);
+    assert_eq!(draft(&mut fixture, &format!("{INVENTORY},{}", forks(6))).0, "fine");
+    assert_eq!(draft(&mut fixture, &format!("{INVENTORY},{}", forks(7))).1, ["/draftConfig/nodes"]);
 }
 
 #[test]
 fn versions_are_immutable_and_a_roll_back_appends() {
-    let mut world = World::furnished();
-    publish(&mut world, "base").unwrap();
+    let mut fixture = Fixture::furnished();
+    publish(&mut fixture, "base").unwrap();
     let rank = r#"{"id":"rank","type":"rank","phase":2,"position":5,"config":{"maxCandidates":7}}"#;
-    assert_eq!(draft(&mut world, &format!("{INVENTORY},{rank}")).0, "fine");
-    world.apply(Op::RollbackFlow { id: "flow_base".to_owned(), version: 1 }).unwrap();
-    let tenant = world.tenant();
+    assert_eq!(draft(&mut fixture, &format!("{INVENTORY},{rank}")).0, "fine");
+    fixture.apply(Op::RollbackFlow { id: "flow_base".to_owned(), version: 1 }).unwrap();
+    let tenant = fixture.tenant();
     let key = tenant.flow_by_key("base").unwrap().key;
     let versions = tenant.flow_versions(key);
     assert_eq!(versions.iter().map(|version| version.number).collect::<Vec<_>>(), [1, 2, 3]);
@@ -344,34 +344,34 @@ fn versions_are_immutable_and_a_roll_back_appends() {
     assert!(matches!(&versions[1].config.nodes[1].node, Node::Rank(rank) if rank.max_candidates == 7));
     assert_eq!(tenant.current_version(key).unwrap().number, 3);
     let missing = Op::RollbackFlow { id: "base".to_owned(), version: 9 };
-    assert_eq!(summary(&world.apply(missing).unwrap_err()).0, "not found");
-    world.update(EntityKind::Flow, "flow_base", r#"{"status":"archived"}"#).unwrap();
-    assert_eq!(summary(&publish(&mut world, "base").unwrap_err()).0, "conflict");
+    assert_eq!(summary(&fixture.apply(missing).unwrap_err()).0, "not found");
+    fixture.update(EntityKind::Flow, "flow_base", r#"{"status":"archived"}"#).unwrap();
+    assert_eq!(summary(&publish(&mut fixture, "base").unwrap_err()).0, "conflict");
 }
 
 #[test]
 fn what_a_published_flow_reads_stays() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let body = FLOW.replace("sch_1", "customer").replace(
         r#""fields": ["tier", "tenureMonths", "hasChecking", "hasCreditCard", "avgMonthlyBalance"]"#,
         r#""fields": ["tier"]"#,
     );
-    world.create(EntityKind::Flow, "flow_x", json(&body)).unwrap();
-    publish(&mut world, "flow_x").unwrap();
-    assert_eq!(summary(&world.delete(EntityKind::Schema, "sch_customer", true).unwrap_err()).0, "conflict");
+    fixture.create(EntityKind::Flow, "flow_x", json(&body)).unwrap();
+    publish(&mut fixture, "flow_x").unwrap();
+    assert_eq!(summary(&fixture.delete(EntityKind::Schema, "sch_customer", true).unwrap_err()).0, "conflict");
     let without_tier = r#"{"fields":[{"name":"customer_id","dataType":"varchar","isUnique":true}]}"#;
-    let refusal = world.update(EntityKind::Schema, "sch_customer", without_tier).unwrap_err();
+    let refusal = fixture.update(EntityKind::Schema, "sch_customer", without_tier).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/fields".to_owned()]));
-    world.delete(EntityKind::Flow, "flow_x", false).unwrap();
-    world.update(EntityKind::Schema, "sch_customer", without_tier).unwrap();
-    assert_eq!(world.tenant().get(EntityKind::Flow, "flow_x"), None::<Value>);
+    fixture.delete(EntityKind::Flow, "flow_x", false).unwrap();
+    fixture.update(EntityKind::Schema, "sch_customer", without_tier).unwrap();
+    assert_eq!(fixture.tenant().get(EntityKind::Flow, "flow_x"), None::<Value>);
 }
 
 #[test]
 fn flows_in_force_score_in_so_many_ways_and_no_more() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let mut ways = 0;
-    let mut flow = |world: &mut World, number: usize| {
+    let mut flow = |fixture: &mut Fixture, number: usize| {
         let id = format!("flow_{number}");
         let half_life = number + 1;
         let nodes = format!(
@@ -379,14 +379,14 @@ fn flows_in_force_score_in_so_many_ways_and_no_more() {
               "relevance":{{"halfLifeDays":{half_life}}},"overrides":[{{"channel":"web","method":"propensity"}}]}}}}"#
         );
         let body = format!(r#"{{"key":"{id}","name":"{id}","draftConfig":{{"version":2,"nodes":[{nodes}]}}}}"#);
-        world.create(EntityKind::Flow, &id, json(&body)).unwrap();
+        fixture.create(EntityKind::Flow, &id, json(&body)).unwrap();
         ways += 2;
-        publish(world, &id)
+        publish(fixture, &id)
     };
     for number in 0..PLANS_MAX / 2 {
-        flow(&mut world, number).unwrap();
+        flow(&mut fixture, number).unwrap();
     }
-    let refusal = flow(&mut world, PLANS_MAX).unwrap_err();
+    let refusal = flow(&mut fixture, PLANS_MAX).unwrap_err();
     assert_eq!(summary(&refusal), ("invalid", vec!["/draftConfig/nodes".to_owned()]));
     assert_eq!(ways, PLANS_MAX + 2);
 }

@@ -1,64 +1,64 @@
 //! Lists, rows, settings.
 
-use super::{World, json, summary};
+use super::{Fixture, json, summary};
 use crate::catalog::{EntityKind, Filter, Op};
 use crate::keys::OutcomeKey;
 use crate::model::Status;
 use crate::model::settings::Sentiment;
 use crate::value::Value;
 
-fn ids(world: &World, kind: EntityKind, filter: &Filter) -> Vec<String> {
-    let page = world.tenant().list(kind, filter).unwrap();
+fn ids(fixture: &Fixture, kind: EntityKind, filter: &Filter) -> Vec<String> {
+    let page = fixture.tenant().list(kind, filter).unwrap();
     let id = |item: &Value| item.as_map().unwrap().get("id").unwrap().as_text().unwrap().to_owned();
     page.items.iter().map(id).collect()
 }
 
 #[test]
 fn lists_filter_and_page() {
-    let world = World::furnished();
+    let fixture = Fixture::furnished();
     let all = Filter::default();
-    assert_eq!(ids(&world, EntityKind::Offer, &all), ["o1", "o2", "o3", "fb"]);
+    assert_eq!(ids(&fixture, EntityKind::Offer, &all), ["o1", "o2", "o3", "fb"]);
     let active = Filter { status: Some(Status::Active), ..all.clone() };
-    assert_eq!(ids(&world, EntityKind::Offer, &active), ["o1", "o3", "fb"]);
+    assert_eq!(ids(&fixture, EntityKind::Offer, &active), ["o1", "o3", "fb"]);
     let tagged = Filter { tags: vec!["b".to_owned(), "z".to_owned()], ..all.clone() };
-    assert_eq!(ids(&world, EntityKind::Offer, &tagged), ["o1", "o2"]);
+    assert_eq!(ids(&fixture, EntityKind::Offer, &tagged), ["o1", "o2"]);
     let loans = Filter { category_id: Some("Loans".to_owned()), ..all.clone() };
-    assert_eq!(ids(&world, EntityKind::Offer, &loans), ["o1"]);
-    assert_eq!(ids(&world, EntityKind::SubCategory, &loans), ["sub_house"]);
+    assert_eq!(ids(&fixture, EntityKind::Offer, &loans), ["o1"]);
+    assert_eq!(ids(&fixture, EntityKind::SubCategory, &loans), ["sub_house"]);
     let first = Filter { limit: Some(3), ..all.clone() };
-    let page = world.tenant().list(EntityKind::Offer, &first).unwrap();
+    let page = fixture.tenant().list(EntityKind::Offer, &first).unwrap();
     assert_eq!(page.items.len(), 3);
     let rest = Filter { cursor: page.next_cursor, ..first };
-    assert_eq!(ids(&world, EntityKind::Offer, &rest), ["fb"]);
-    assert_eq!(world.tenant().list(EntityKind::Offer, &rest).unwrap().next_cursor, None);
+    assert_eq!(ids(&fixture, EntityKind::Offer, &rest), ["fb"]);
+    assert_eq!(fixture.tenant().list(EntityKind::Offer, &rest).unwrap().next_cursor, None);
     let bad = Filter { cursor: Some("x".to_owned()), ..all };
-    assert!(world.tenant().list(EntityKind::Offer, &bad).is_err());
+    assert!(fixture.tenant().list(EntityKind::Offer, &bad).is_err());
 }
 
 #[test]
 fn objects_are_shown_whole() {
-    let world = World::furnished();
-    let category = world.tenant().get(EntityKind::Category, "cat_loans").unwrap();
+    let fixture = Fixture::furnished();
+    let category = fixture.tenant().get(EntityKind::Category, "cat_loans").unwrap();
     let nested = category.as_map().unwrap().get("subCategories").unwrap().as_list().unwrap();
     assert_eq!(nested[0].as_map().unwrap().get("id"), Some(&Value::text("sub_house")));
-    assert_eq!(world.member(EntityKind::Offer, "o1", "createdAt"), Value::text("2023-11-14T22:13:20.01Z"));
-    assert_eq!(world.member(EntityKind::Offer, "o1", "category"), Value::text("Loans"));
-    assert_eq!(world.member(EntityKind::Placement, "plc_hero", "key"), Value::text("hero"));
-    assert_eq!(world.member(EntityKind::Creative, "c1", "offerId"), Value::text("o1"));
-    assert_eq!(world.tenant().find(EntityKind::Flow, "base"), Some("flow_base".to_owned()));
-    assert_eq!(world.tenant().tags().collect::<Vec<_>>(), [("a", 1), ("b", 2)]);
+    assert_eq!(fixture.member(EntityKind::Offer, "o1", "createdAt"), Value::text("2023-11-14T22:13:20.01Z"));
+    assert_eq!(fixture.member(EntityKind::Offer, "o1", "category"), Value::text("Loans"));
+    assert_eq!(fixture.member(EntityKind::Placement, "plc_hero", "key"), Value::text("hero"));
+    assert_eq!(fixture.member(EntityKind::Creative, "c1", "offerId"), Value::text("o1"));
+    assert_eq!(fixture.tenant().find(EntityKind::Flow, "base"), Some("flow_base".to_owned()));
+    assert_eq!(fixture.tenant().tags().collect::<Vec<_>>(), [("a", 1), ("b", 2)]);
 }
 
 #[test]
 fn rows_are_checked_against_their_schema() {
-    let world = World::furnished();
-    let schema = world.tenant().schemas().key_of("sch_customer").unwrap();
-    let row = world.tenant().check_row(schema, &json(r#"{"customer_id":"c","age":36,"member":null}"#)).unwrap();
+    let fixture = Fixture::furnished();
+    let schema = fixture.tenant().schemas().key_of("sch_customer").unwrap();
+    let row = fixture.tenant().check_row(schema, &json(r#"{"customer_id":"c","age":36,"member":null}"#)).unwrap();
     assert_eq!(row.key, "c");
     assert_eq!(row.columns.len(), 5);
     assert_eq!(row.columns[1], ("age".to_owned(), Value::Number(36.0)));
     let bad = json(r#"{"age":3.5,"member":"yes","joined":"soon","tier":1,"other":2}"#);
-    let faults = world.tenant().check_row(schema, &bad).unwrap_err();
+    let faults = fixture.tenant().check_row(schema, &bad).unwrap_err();
     let mut pointers: Vec<_> = faults.into_iter().map(|fault| fault.pointer).collect();
     pointers.sort();
     assert_eq!(pointers, ["/age", "/customer_id", "/joined", "/member", "/other", "/tier"]);
@@ -66,7 +66,7 @@ fn rows_are_checked_against_their_schema() {
 
 #[test]
 fn each_data_type_takes_its_values_and_no_others() {
-    let mut world = World::furnished();
+    let mut fixture = Fixture::furnished();
     let (whole, any, moment) = (["7", "7.5"], ["7.5", "\"7\""], ["\"2026-12-22T10:00:00Z\"", "\"soon\""]);
     let types = [
         ("varchar", ["\"x\"", "7"]),
@@ -83,9 +83,9 @@ fn each_data_type_takes_its_values_and_no_others() {
         let id = format!("typed_{number}");
         let fields = r#"[{"name":"id","dataType":"varchar","isUnique":true},{"name":"it","dataType":"NAME"}]"#;
         let body = format!(r#"{{"name":"{id}","fields":{}}}"#, fields.replace("NAME", name));
-        world.create(EntityKind::Schema, &id, json(&body)).unwrap();
-        let schema = world.tenant().schemas().key_of(&id).unwrap();
-        let check = |value: &str| world.tenant().check_row(schema, &json(&format!(r#"{{"id":"a","it":{value}}}"#)));
+        fixture.create(EntityKind::Schema, &id, json(&body)).unwrap();
+        let schema = fixture.tenant().schemas().key_of(&id).unwrap();
+        let check = |value: &str| fixture.tenant().check_row(schema, &json(&format!(r#"{{"id":"a","it":{value}}}"#)));
         assert!(check(good).is_ok() && check("null").is_ok(), "{name} takes {good} and null");
         let faults = check(bad).unwrap_err();
         assert_eq!(
@@ -98,8 +98,8 @@ fn each_data_type_takes_its_values_and_no_others() {
 
 #[test]
 fn settings_are_checked_and_outcomes_keep_their_keys() {
-    let mut world = World::furnished();
-    let mut set = |patch: &str| world.apply(Op::UpdateSettings { patch: json(patch) });
+    let mut fixture = Fixture::furnished();
+    let mut set = |patch: &str| fixture.apply(Op::UpdateSettings { patch: json(patch) });
     let bad = r#"{"timeZone":"Mars","maxSlots":0,"routes":[{"channelId":"x","decisionFlowKey":"y"}],"outcomes":[{"key":"click"}],"z":1}"#;
     let (_, pointers) = summary(&set(bad).unwrap_err());
     assert_eq!(
@@ -108,7 +108,7 @@ fn settings_are_checked_and_outcomes_keep_their_keys() {
     );
     set(r#"{"outcomes":[{"key":"applause","sentiment":"positive"},{"key":"boo"}]}"#).unwrap();
     set(r#"{"outcomes":[{"key":"boo","sentiment":"negative"},{"key":"yawn"}]}"#).unwrap();
-    let outcomes = world.tenant().outcomes();
+    let outcomes = fixture.tenant().outcomes();
     assert_eq!(outcomes.get("applause"), None);
     assert_eq!(
         outcomes.get("boo").map(|outcome| (outcome.key, outcome.sentiment)),
@@ -116,7 +116,7 @@ fn settings_are_checked_and_outcomes_keep_their_keys() {
     );
     assert_eq!(outcomes.get("yawn").map(|outcome| outcome.key), Some(OutcomeKey(12)));
     assert_eq!(outcomes.get("complaint").map(|outcome| outcome.key), Some(OutcomeKey(9)));
-    world.update(EntityKind::Offer, "o1", r#"{"caps":[{"scope":"profile","limit":1,"countOn":"yawn"}]}"#).unwrap();
-    let refusal = world.apply(Op::UpdateSettings { patch: json(r#"{"outcomes":null}"#) }).unwrap_err();
+    fixture.update(EntityKind::Offer, "o1", r#"{"caps":[{"scope":"profile","limit":1,"countOn":"yawn"}]}"#).unwrap();
+    let refusal = fixture.apply(Op::UpdateSettings { patch: json(r#"{"outcomes":null}"#) }).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/outcomes".to_owned()]));
 }

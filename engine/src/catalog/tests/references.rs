@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{World, json, summary};
+use super::{Fixture, json, summary};
 use crate::catalog::{Catalog, EntityKind, Op, ReferenceRow, Refusal, Touched};
 use crate::codec;
 use crate::limits::{ATTRIBUTE_BYTES, REFERENCE_BYTES_MAX};
 use crate::value::Value;
 
-fn world() -> World {
-    let mut world = World::empty();
+fn fixture() -> Fixture {
+    let mut fixture = Fixture::empty();
     let fields = r#"[{"name":"city","dataType":"varchar","isUnique":true},{"name":"income","dataType":"integer","isNullable":false},
         {"name":"note","dataType":"json"}]"#;
     let schema = format!(r#"{{"name":"cities","entityType":"reference","fields":{fields}}}"#);
-    world.create(EntityKind::Schema, "cities", json(&schema)).unwrap();
-    world
+    fixture.create(EntityKind::Schema, "cities", json(&schema)).unwrap();
+    fixture
 }
 
 fn put(rows: &[&str]) -> Op {
@@ -23,9 +23,9 @@ fn put(rows: &[&str]) -> Op {
     Op::PutRows { schema: "cities".to_owned(), columns, rows }
 }
 
-fn names(world: &World) -> Vec<String> {
-    let schema = world.tenant().schemas().key_of("cities").unwrap();
-    let rows = world.tenant().reference_rows(schema).into_iter().flat_map(|rows| rows.iter());
+fn names(fixture: &Fixture) -> Vec<String> {
+    let schema = fixture.tenant().schemas().key_of("cities").unwrap();
+    let rows = fixture.tenant().reference_rows(schema).into_iter().flat_map(|rows| rows.iter());
     rows.map(|row| row[0].as_text().unwrap().to_owned()).collect()
 }
 
@@ -44,11 +44,11 @@ fn commands_of_reference_rows_are_written_as_they_always_were() {
 
 #[test]
 fn stored_rows_are_read_again() {
-    let mut world = world();
-    let before: Vec<_> = world.catalog.records().collect();
-    let changed = world.apply(put(&[r#"["bonn",3,{"a":[1]}]"#, r#"["ulm",1,null]"#, r#"["bonn",4,null]"#])).unwrap();
-    assert_eq!((changed.effect, names(&world)), (vec![Touched::Rows], vec!["bonn".to_owned(), "ulm".to_owned()]));
-    let records: Vec<_> = world.catalog.records().collect();
+    let mut fixture = fixture();
+    let before: Vec<_> = fixture.catalog.records().collect();
+    let changed = fixture.apply(put(&[r#"["bonn",3,{"a":[1]}]"#, r#"["ulm",1,null]"#, r#"["bonn",4,null]"#])).unwrap();
+    assert_eq!((changed.effect, names(&fixture)), (vec![Touched::Rows], vec!["bonn".to_owned(), "ulm".to_owned()]));
+    let records: Vec<_> = fixture.catalog.records().collect();
     assert_eq!(records.len(), before.len() + 3, "one of rows, one of the trail, one of the way back");
     let hex: String =
         records.iter().find(|record| record[1] == 0x18).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -56,35 +56,35 @@ fn stored_rows_are_read_again() {
     let restored = Catalog::from_records(&records).unwrap();
     assert!(restored.records().eq(records));
     let restored = restored.tenant(&crate::keys::TenantId::new("t")).unwrap();
-    assert_eq!(restored.reference, world.tenant().reference);
+    assert_eq!(restored.reference, fixture.tenant().reference);
 }
 
 #[test]
 fn rows_that_do_not_fit_change_nothing() {
-    let mut world = world();
-    world.apply(put(&[r#"["bonn",3,null]"#])).unwrap();
-    let hash = world.catalog.hash();
-    let refused = |world: &mut World, op: Op| {
-        let refusal = world.apply(op).unwrap_err();
-        assert_eq!(world.catalog.hash(), hash, "{refusal}");
+    let mut fixture = fixture();
+    fixture.apply(put(&[r#"["bonn",3,null]"#])).unwrap();
+    let hash = fixture.catalog.hash();
+    let refused = |fixture: &mut Fixture, op: Op| {
+        let refusal = fixture.apply(op).unwrap_err();
+        assert_eq!(fixture.catalog.hash(), hash, "{refusal}");
         refusal
     };
     let bad = put(&[r#"["jena",3,null]"#, r#"["ulm",null,null]"#, r#"[null,1,null]"#, r#"["",1.5,null]"#]);
     let pointers = ["/1/income", "/2/city", "/3/city", "/3/income"].map(str::to_owned).to_vec();
-    assert_eq!(summary(&refused(&mut world, bad)), ("invalid", pointers));
+    assert_eq!(summary(&refused(&mut fixture, bad)), ("invalid", pointers));
     let large = format!(r#"["jena",3,["{}"]]"#, "x".repeat(ATTRIBUTE_BYTES));
-    assert_eq!(summary(&refused(&mut world, put(&[&large]))).0, "invalid");
+    assert_eq!(summary(&refused(&mut fixture, put(&[&large]))).0, "invalid");
     let Op::PutRows { schema, mut columns, rows } = put(&[r#"["jena",3,null]"#]) else { unreachable!() };
     columns.swap(1, 2);
-    assert_eq!(summary(&refused(&mut world, Op::PutRows { schema, columns, rows })).0, "conflict");
+    assert_eq!(summary(&refused(&mut fixture, Op::PutRows { schema, columns, rows })).0, "conflict");
     let delete = |schema: &str, name: &str| Op::DeleteRows { schema: schema.to_owned(), name: Some(name.to_owned()) };
-    assert_eq!(summary(&refused(&mut world, delete("cities", "jena"))).0, "not found");
-    assert_eq!(summary(&refused(&mut world, delete("towns", "jena"))).0, "not found");
+    assert_eq!(summary(&refused(&mut fixture, delete("cities", "jena"))).0, "not found");
+    assert_eq!(summary(&refused(&mut fixture, delete("towns", "jena"))).0, "not found");
 }
 
 #[test]
 fn a_tenant_has_room_for_so_many_bytes_of_rows() {
-    let mut world = world();
+    let mut fixture = fixture();
     let note = "x".repeat(ATTRIBUTE_BYTES - 100);
     let row = |number: usize| -> ReferenceRow {
         Arc::from([Value::text(format!("c{number}")), Value::Number(1.0), Value::text(&note)])
@@ -92,7 +92,7 @@ fn a_tenant_has_room_for_so_many_bytes_of_rows() {
     let columns = ["city", "income", "note"].map(str::to_owned).to_vec();
     let mut put = |from: usize, count: usize| {
         let rows = (from..from + count).map(row).collect();
-        world.apply(Op::PutRows { schema: "cities".to_owned(), columns: columns.clone(), rows })
+        fixture.apply(Op::PutRows { schema: "cities".to_owned(), columns: columns.clone(), rows })
     };
     let room = REFERENCE_BYTES_MAX / ATTRIBUTE_BYTES;
     put(0, room).unwrap();
@@ -104,22 +104,22 @@ fn a_tenant_has_room_for_so_many_bytes_of_rows() {
 
 #[test]
 fn rows_go_with_their_schema() {
-    let mut world = world();
-    world.apply(put(&[r#"["bonn",3,null]"#, r#"["ulm",3,null]"#])).unwrap();
-    world.apply(Op::DeleteRows { schema: "cities".to_owned(), name: Some("ulm".to_owned()) }).unwrap();
-    assert_eq!(names(&world), ["bonn"]);
-    world.delete(EntityKind::Schema, "cities", false).unwrap();
-    assert!(world.tenant().reference.is_empty());
+    let mut fixture = fixture();
+    fixture.apply(put(&[r#"["bonn",3,null]"#, r#"["ulm",3,null]"#])).unwrap();
+    fixture.apply(Op::DeleteRows { schema: "cities".to_owned(), name: Some("ulm".to_owned()) }).unwrap();
+    assert_eq!(names(&fixture), ["bonn"]);
+    fixture.delete(EntityKind::Schema, "cities", false).unwrap();
+    assert!(fixture.tenant().reference.is_empty());
 }
 
 #[test]
 fn whose_rows_a_schema_has_never_changes_and_that_is_all_that_is_said() {
-    let mut world = world();
+    let mut fixture = fixture();
     let nodes = r#"[{"id":"i","type":"inventory","phase":1,"position":0,"config":{}},
         {"id":"e","type":"enrich","phase":1,"position":1,"config":{"sources":[{"schemaId":"cities","lookupKey":"home"}]}}]"#;
     let flow = format!(r#"{{"key":"f","name":"f","draftConfig":{{"version":2,"nodes":{nodes}}}}}"#);
-    world.create(EntityKind::Flow, "f", json(&flow)).unwrap();
-    world.apply(Op::PublishFlow { id: "f".to_owned() }).unwrap();
-    let refusal = world.update(EntityKind::Schema, "cities", r#"{"entityType":"customer"}"#).unwrap_err();
+    fixture.create(EntityKind::Flow, "f", json(&flow)).unwrap();
+    fixture.apply(Op::PublishFlow { id: "f".to_owned() }).unwrap();
+    let refusal = fixture.update(EntityKind::Schema, "cities", r#"{"entityType":"customer"}"#).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/entityType".to_owned()]));
 }

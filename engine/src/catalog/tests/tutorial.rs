@@ -1,12 +1,12 @@
 //! The cross-sell tutorial's bodies, as a client sends them.
 
-use super::{World, json};
+use super::{Fixture, json};
 use crate::catalog::{EntityKind, Op, Touched};
 use crate::value::Value;
 
 #[test]
 fn the_tutorial_is_accepted_as_written() {
-    let mut world = World::empty();
+    let mut fixture = Fixture::empty();
     let schema = r#"{ "name": "customer", "displayName": "Customer", "fields": [
       { "name": "customer_id",       "dataType": "varchar", "isUnique": true },
       { "name": "tenureMonths",      "dataType": "integer" },
@@ -14,18 +14,18 @@ fn the_tutorial_is_accepted_as_written() {
       { "name": "hasChecking",       "dataType": "boolean" },
       { "name": "hasCreditCard",     "dataType": "boolean" },
       { "name": "avgMonthlyBalance", "dataType": "decimal" } ] }"#;
-    world.create(EntityKind::Schema, "sch_1", json(schema)).unwrap();
+    fixture.create(EntityKind::Schema, "sch_1", json(schema)).unwrap();
     let offers = [("offer_card", "Rewards credit card", 80), ("offer_wealth", "Wealth-management account", 95)];
     for (id, name, priority) in offers {
         let body = format!(
             r#"{{ "name": "{name}", "status": "active", "category": "cross-sell",
                  "priority": {priority}, "businessValue": 80, "revenueValue": 90 }}"#
         );
-        let changed = world.create(EntityKind::Offer, id, json(&body)).unwrap();
+        let changed = fixture.create(EntityKind::Offer, id, json(&body)).unwrap();
         let made = if id == "offer_card" { vec![(EntityKind::Category, "cat_cross_sell".to_owned())] } else { vec![] };
         assert_eq!(changed.also, made);
     }
-    assert_eq!(world.member(EntityKind::Offer, "offer_wealth", "categoryId"), Value::text("cat_cross_sell"));
+    assert_eq!(fixture.member(EntityKind::Offer, "offer_wealth", "categoryId"), Value::text("cat_cross_sell"));
     let rules = [
         r#""attribute": "customer.hasCreditCard", "operator": "eq", "value": false"#,
         r#""attribute": "customer.tenureMonths", "operator": "gte", "value": 6"#,
@@ -37,21 +37,21 @@ fn the_tutorial_is_accepted_as_written() {
             r#"{{ "name": "Card — {index}", "ruleType": "attribute_condition", "scope": "offer",
                  "scopeId": "offer_card", "stage": "eligibility", "config": {{ {config} }} }}"#
         );
-        let changed = world.create(EntityKind::Rule, &format!("rule_{index}"), json(&body)).unwrap();
-        let offer = world.tenant().offers().key_of("offer_card").unwrap();
+        let changed = fixture.create(EntityKind::Rule, &format!("rule_{index}"), json(&body)).unwrap();
+        let offer = fixture.tenant().offers().key_of("offer_card").unwrap();
         assert_eq!(changed.effect, [Touched::Offer(offer)]);
     }
-    let offer = world.tenant().offers().key_of("offer_card").unwrap();
-    assert_eq!(world.tenant().rules_of(offer).count(), 4);
+    let offer = fixture.tenant().offers().key_of("offer_card").unwrap();
+    assert_eq!(fixture.tenant().rules_of(offer).count(), 4);
     for name in ["email", "in_app", "branch"] {
         let body = format!(r#"{{ "name": "{name}", "status": "active", "couplingMode": "partial" }}"#);
-        world.create(EntityKind::Channel, &format!("chn_{name}"), json(&body)).unwrap();
+        fixture.create(EntityKind::Channel, &format!("chn_{name}"), json(&body)).unwrap();
     }
-    world.create(EntityKind::Flow, "flow_1", json(FLOW)).unwrap();
-    let changed = world.apply(Op::PublishFlow { id: "flow_1".to_owned() }).unwrap();
+    fixture.create(EntityKind::Flow, "flow_1", json(FLOW)).unwrap();
+    let changed = fixture.apply(Op::PublishFlow { id: "flow_1".to_owned() }).unwrap();
     assert_eq!(changed.effect, [Touched::Shared]);
-    assert_eq!(world.member(EntityKind::Flow, "flow_1", "status"), Value::text("active"));
-    assert_eq!(world.member(EntityKind::Flow, "flow_1", "decisionFlowVersion"), Value::Number(1.0));
+    assert_eq!(fixture.member(EntityKind::Flow, "flow_1", "status"), Value::text("active"));
+    assert_eq!(fixture.member(EntityKind::Flow, "flow_1", "decisionFlowVersion"), Value::Number(1.0));
 }
 
 pub(super) const FLOW: &str = r#"{ "key": "cross-sell", "name": "Cross-Sell", "draftConfig": { "version": 2,

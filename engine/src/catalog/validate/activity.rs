@@ -2,7 +2,7 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
@@ -57,13 +57,13 @@ impl Authored for Activity {
         }
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let flow = self.decision_flow_key.as_deref().and_then(|key| tenant.flow_by_key(key));
         [
             thing_of::<Collection>(tenant, &self.collection_id),
             thing_of::<Placement>(tenant, &self.placement_id),
             thing_of::<Offer>(tenant, &self.fallback_offer_id),
-            flow.map(|row| Thing::new(EntityKind::Flow, row.key)),
+            flow.map(|row| EntityRef::new(EntityKind::Flow, row.key)),
         ]
         .into_iter()
         .flatten()

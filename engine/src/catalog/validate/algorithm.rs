@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::calendar::UTC;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
@@ -79,7 +79,7 @@ impl Authored for AlgorithmModel {
         }
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
         Vec::new()
     }
 
@@ -138,7 +138,7 @@ fn model_type(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &
 }
 
 /// Returns true if a stored model can be read, and those exist that it names. O(models).
-pub(crate) fn can_be_asked(tenant: &TenantCatalog, model: &AlgorithmModel) -> bool {
+pub(crate) fn is_usable(tenant: &TenantCatalog, model: &AlgorithmModel) -> bool {
     let exists = |key: &str| tenant.models.iter().any(|row| row.body.key.as_deref() == Some(key));
     model.typed().is_some_and(|config| config.members().is_none_or(|members| members.into_iter().all(exists)))
 }

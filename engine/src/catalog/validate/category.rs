@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::condition::Kind;
@@ -37,7 +37,7 @@ impl Authored for Category {
         faults.within("customFields", |faults| formula::check_reads(context.tenant, &names_read(self), faults));
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
         Vec::new()
     }
 
@@ -90,13 +90,13 @@ impl Authored for SubCategory {
         }
         if let Some(before) = context.before
             && before.body.category_id != self.category_id
-            && tenant.index.users(Thing::new(Self::KIND, before.key)).next().is_some()
+            && tenant.index.users(EntityRef::new(Self::KIND, before.key)).next().is_some()
         {
             findings.conflicts.add_at("categoryId", "cannot change while something refers to the sub-category");
         }
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         thing_of::<Category>(tenant, &self.category_id).into_iter().collect()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
@@ -37,7 +37,7 @@ impl Authored for Collection {
         }
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         self.offer_ids.iter().filter_map(|offer| thing_of::<Offer>(tenant, offer)).collect()
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{fallback, formula, text};
@@ -72,7 +72,7 @@ impl Authored for Creative {
         }
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let placement = self.placement_id.as_ref();
         [
             thing_of::<Offer>(tenant, &self.offer_id),

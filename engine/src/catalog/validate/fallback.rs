@@ -1,7 +1,7 @@
 //! Fallback offers promise to fill the slots that name them: no write may take away what that needs.
 
 use crate::catalog::command::EntityKind;
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CreativeKey, OfferKey, PlacementKey};
 use crate::model::Status;
@@ -44,7 +44,7 @@ pub(crate) fn is_served(
 pub(crate) fn activities_of(tenant: &TenantCatalog, offer: OfferKey) -> impl Iterator<Item = (&str, &Activity)> {
     tenant
         .index
-        .users_of_kind(Thing::new(EntityKind::Offer, offer), EntityKind::Activity)
+        .users_of_kind(EntityRef::new(EntityKind::Offer, offer), EntityKind::Activity)
         .filter_map(|user| tenant.activities.get(user.key()))
         .map(|row| (row.id.as_str(), &row.body))
 }

@@ -2,7 +2,7 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{algorithm, text};
@@ -58,7 +58,7 @@ impl Authored for DecisionFlow {
     }
 
     /// Returns the references of the version in force. References in drafts may dangle.
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let key = tenant.index.flow_keys.get(&self.key);
         let version = key.and_then(|key| tenant.current_version(*key));
         version.map(|version| references_of(tenant, &version.config)).unwrap_or_default()
@@ -94,7 +94,7 @@ impl Authored for DecisionFlow {
 }
 
 /// Everything that a config with resolved references names.
-pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<Thing> {
+pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<EntityRef> {
     let mut things = Vec::new();
     for node in config.all_nodes() {
         match &node.node {
@@ -120,7 +120,7 @@ pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<
             }
             Node::CallFlow(call) => {
                 let called = tenant.flow_by_key(&call.flow_key);
-                things.extend(called.map(|row| Thing::new(EntityKind::Flow, row.key)));
+                things.extend(called.map(|row| EntityRef::new(EntityKind::Flow, row.key)));
             }
             Node::MatchCreatives(_)
             | Node::Filter(_)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{formula, text};
@@ -34,7 +34,7 @@ impl Authored for Guardrail {
         faults.within("expression", |faults| formula::check_reads(context.tenant, &names_read(self), faults));
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
         Vec::new()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::publish;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
@@ -74,7 +74,7 @@ impl Authored for BehavioralMetric {
         self.generation = before.generation + u32::from(resumes || !paused.means_the_same(before));
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
         Vec::new()
     }
 

@@ -7,7 +7,7 @@ use crate::catalog::apply::derive_category_id;
 use crate::catalog::caps;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory, resolve, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
@@ -75,7 +75,7 @@ impl Authored for Offer {
         self.check_hierarchy(context, findings);
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let category = self.category_id.as_ref().and_then(|id| thing_of::<Category>(tenant, id));
         let sub_category = self.sub_category_id.as_ref().and_then(|id| thing_of::<SubCategory>(tenant, id));
         let placements = self.caps.iter().filter_map(|cap| cap.placement_id.as_ref());

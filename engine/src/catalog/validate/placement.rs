@@ -2,7 +2,7 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
@@ -41,7 +41,7 @@ impl Authored for Placement {
         }
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         thing_of::<Channel>(tenant, &self.channel_id).into_iter().collect()
     }
 
@@ -76,7 +76,7 @@ impl Placement {
     /// Checks that the contents of a placement still fit after it changes.
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
-        let this = Thing::new(EntityKind::Placement, key);
+        let this = EntityRef::new(EntityKind::Placement, key);
         if before.channel_id != self.channel_id && tenant.index.users(this).next().is_some() {
             findings.conflicts.add_at("channelId", "cannot change while something refers to the placement");
         }

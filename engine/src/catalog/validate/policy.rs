@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve_all, stored_in, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
@@ -51,7 +51,7 @@ impl Authored for ContactPolicy {
         });
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let mut things = scope::references(tenant, &self.all_scopes());
         if let Some(PolicyConfig::MutualExclusion(config)) = self.config() {
             things.extend(config.offer_ids.iter().filter_map(|offer| thing_of::<Offer>(tenant, offer)));

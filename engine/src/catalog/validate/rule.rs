@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::catalog::command::EntityKind;
 use crate::catalog::compile_cost::is_offer_name;
 use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::{condition, formula, metric, scope, text};
@@ -54,7 +54,7 @@ impl Authored for QualificationRule {
         });
     }
 
-    fn references(&self, tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         scope::references(tenant, &self.all_scopes())
     }
 

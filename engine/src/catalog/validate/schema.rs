@@ -2,7 +2,7 @@
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, stored_in};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
@@ -61,7 +61,7 @@ impl Authored for Schema {
         }
     }
 
-    fn references(&self, _tenant: &TenantCatalog) -> Vec<Thing> {
+    fn references(&self, _tenant: &TenantCatalog) -> Vec<EntityRef> {
         Vec::new()
     }
 
@@ -107,7 +107,7 @@ impl Schema {
         use crate::model::flow::Node;
         let Some(before) = context.before else { return };
         let tenant = context.tenant;
-        for user in tenant.index.users_of_kind(Thing::new(Self::KIND, before.key), EntityKind::Flow) {
+        for user in tenant.index.users_of_kind(EntityRef::new(Self::KIND, before.key), EntityKind::Flow) {
             let Some(version) = tenant.current_version(user.key()) else { continue };
             let sources = version.config.all_nodes().into_iter().filter_map(|node| match &node.node {
                 Node::Enrich(enrich) => Some(&enrich.sources),

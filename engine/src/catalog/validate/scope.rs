@@ -1,7 +1,7 @@
 //! Scopes of rules and policies.
 
 use crate::catalog::entity::{Authored, resolve, thing_of};
-use crate::catalog::index::Thing;
+use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::text;
@@ -68,12 +68,12 @@ fn check_one(tenant: &TenantCatalog, kind: ScopeKind, id: &mut Option<Ref>, faul
 }
 
 /// The things that stored scopes name.
-pub(crate) fn references(tenant: &TenantCatalog, scopes: &[Scope]) -> Vec<Thing> {
+pub(crate) fn references(tenant: &TenantCatalog, scopes: &[Scope]) -> Vec<EntityRef> {
     scopes.iter().filter_map(|scope| target(tenant, scope)).collect()
 }
 
 /// The thing that a stored scope names.
-pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<Thing> {
+pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef> {
     let id = scope.scope_id.as_ref()?;
     match scope.scope {
         ScopeKind::Global | ScopeKind::Segment => None,

@@ -61,7 +61,7 @@ fn newly_blocks(
         | Restraint::Segments(_)
         | Restraint::Hours(_)
         | Restraint::Override(_)
-        | Restraint::Asked(_) => false,
+        | Restraint::Question(_) => false,
     };
     concerned && blocks(case, evaluation, policy, candidate, chosen)
 }

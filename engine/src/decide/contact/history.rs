@@ -2,9 +2,9 @@
 
 use super::{Candidate, blocks, is_any_reached, lifts, recent_outcomes, shown_of};
 use crate::catalog::CapOrigin;
-use crate::decide::candidates::Spotting;
+use crate::decide::candidates::SlotContext;
 use crate::decide::case::{Case, LazyBitset, Scratch, SlotScope};
-use crate::decide::qualify::{FlowEvaluation, is_of_spot};
+use crate::decide::qualify::{FlowEvaluation, covers_slot};
 use crate::decide::suppress;
 use crate::expr::Spender;
 use crate::keys::{CategoryKey, CreativeKey, OfferKey};
@@ -16,23 +16,23 @@ use crate::snapshot::rules::{Question, Scopes};
 use crate::snapshot::segment::Segment;
 
 /// Returns true if no policy bars anything in a slot.
-pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, spot: SlotScope) -> bool {
-    let concerns = |policy: &&Policy| is_of_spot(&policy.scopes, spot) || !policy.scopes.creatives.is_empty();
-    evaluation.contact.blocked.is_blank() && !evaluation.contact.by_spot.iter().any(concerns)
+pub(crate) fn is_idle(evaluation: &FlowEvaluation<'_>, slot_scope: SlotScope) -> bool {
+    let concerns = |policy: &&Policy| covers_slot(&policy.scopes, slot_scope) || !policy.scopes.creatives.is_empty();
+    evaluation.contact.blocked.is_blank() && !evaluation.contact.by_slot.iter().any(concerns)
 }
 
 /// `left &= !(blocked here & !lifted here)`.
 pub(crate) fn restrain(
     case: &Case<'_>,
     evaluation: &FlowEvaluation<'_>,
-    spotting: &Spotting<'_, '_>,
+    context: &SlotContext<'_, '_>,
     left: &mut [u64],
     scratch: &mut Scratch,
 ) {
     let contact = &evaluation.contact;
-    let spot = spotting.spot;
-    let concerns = |policy: &&&Policy| is_of_spot(&policy.scopes, spot) || !policy.scopes.creatives.is_empty();
-    if !contact.by_spot.iter().any(|policy| concerns(&policy)) {
+    let slot_scope = context.slot_scope;
+    let concerns = |policy: &&&Policy| covers_slot(&policy.scopes, slot_scope) || !policy.scopes.creatives.is_empty();
+    if !contact.by_slot.iter().any(|policy| concerns(&policy)) {
         return clear(left, &contact.blocked, &contact.lifted);
     }
     let words = left.len();
@@ -45,11 +45,11 @@ pub(crate) fn restrain(
     };
     let (mut blocked, mut lifted) = (copy(&contact.blocked, scratch), copy(&contact.lifted, scratch));
     let mut set = LazyBitset::new(scratch, words);
-    for policy in contact.by_spot.iter().filter(concerns) {
-        bar_in_spot(case, evaluation, policy, spotting, left, (&mut blocked, &mut lifted), &mut set);
+    for policy in contact.by_slot.iter().filter(concerns) {
+        bar_in_slot(case, evaluation, policy, context, left, (&mut blocked, &mut lifted), &mut set);
     }
     clear(left, &blocked, &lifted);
-    [blocked, lifted, set].into_iter().for_each(|sheet| scratch.give(sheet.into_buffer()));
+    [blocked, lifted, set].into_iter().for_each(|bitset| scratch.give(bitset.into_buffer()));
 }
 
 /// `left &= !(blocked & !lifted)`.
@@ -61,34 +61,35 @@ fn clear(left: &mut [u64], blocked: &LazyBitset, lifted: &LazyBitset) {
     bitset::and_not_except(left, blocked.read(), lifted.read());
 }
 
-fn bar_in_spot(
+fn bar_in_slot(
     case: &Case<'_>,
     evaluation: &FlowEvaluation<'_>,
     policy: &Policy,
-    spotting: &Spotting<'_, '_>,
+    context: &SlotContext<'_, '_>,
     left: &[u64],
     (blocked, lifted): (&mut LazyBitset, &mut LazyBitset),
     set: &mut LazyBitset,
 ) {
     let scopes = &policy.scopes;
-    let spot = spotting.spot;
+    let slot_scope = context.slot_scope;
     if let Restraint::Override(_) = &policy.restraint {
         if lifts(evaluation, policy) {
-            if is_of_spot(scopes, spot) {
+            if covers_slot(scopes, slot_scope) {
                 lifted.write().fill(u64::MAX);
             }
-            for (global, _) in shown_here(case, scopes, spotting, left) {
+            for (global, _) in shown_here(case, scopes, context, left) {
                 bitset::set(lifted.write(), global);
             }
         }
         return;
     }
-    if is_of_spot(scopes, spot) {
+    if covers_slot(scopes, slot_scope) {
         match limits_by_scope(&policy.restraint) {
             Some(limits) => {
                 let reached = |counted| is_any_reached(case, limits, counted);
-                if scopes.channels.contains(&spot.channel) && reached(Counted::Channel(spot.channel))
-                    || scopes.placements.contains(&spot.placement) && reached(Counted::Placement(spot.placement))
+                if scopes.channels.contains(&slot_scope.channel) && reached(Counted::Channel(slot_scope.channel))
+                    || scopes.placements.contains(&slot_scope.placement)
+                        && reached(Counted::Placement(slot_scope.placement))
                 {
                     blocked.write().fill(u64::MAX);
                 }
@@ -99,8 +100,8 @@ fn bar_in_spot(
             }
         }
     }
-    for (global, creative) in shown_here(case, scopes, spotting, left) {
-        let candidate = Candidate { global, offer: case.offer(global), creative, spot };
+    for (global, creative) in shown_here(case, scopes, context, left) {
+        let candidate = Candidate { global, offer: case.offer(global), creative, slot_scope };
         if blocks(case, evaluation, policy, &candidate, &[]) {
             bitset::set(blocked.write(), global);
         }
@@ -111,7 +112,7 @@ fn bar_in_spot(
 fn shown_here<'b>(
     case: &'b Case<'_>,
     scopes: &'b Scopes,
-    spotting: &'b Spotting<'_, '_>,
+    context: &'b SlotContext<'_, '_>,
     left: &'b [u64],
 ) -> impl Iterator<Item = (u32, CreativeKey)> + 'b {
     scopes.creatives.iter().filter_map(move |creative| {
@@ -122,7 +123,7 @@ fn shown_here<'b>(
             .filter_map(|part| Some((part, part.segment.content(*creative)?)))
             .find(|(part, (position, _))| part.present.has(*position))?;
         let global = part.first() + position;
-        (bitset::has(left, global) && spotting.creative(global) == *creative).then_some((global, *creative))
+        (bitset::has(left, global) && context.creative(global) == *creative).then_some((global, *creative))
     })
 }
 
@@ -260,12 +261,12 @@ fn gather(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, policy: &Policy, set
             }
         }
         Restraint::Segments(segments) => {
-            return Gathered::all_if(segments.iter().any(|segment| evaluation.world.is_in(*segment)));
+            return Gathered::all_if(segments.iter().any(|segment| evaluation.facts.is_in(*segment)));
         }
         Restraint::Hours(hours) => return Gathered::all_if(!hours.are_open(&case.at.frame)),
-        Restraint::Asked(Question::Request(check)) => return Gathered::all_if(check.holds(&evaluation.world)),
-        Restraint::Asked(_) if evaluation.world.meter.is_exceeded() => {}
-        Restraint::Asked(question) => {
+        Restraint::Question(Question::Request(check)) => return Gathered::all_if(check.holds(&evaluation.facts)),
+        Restraint::Question(_) if evaluation.facts.meter.is_exceeded() => {}
+        Restraint::Question(question) => {
             for part in &case.snapshot.parts {
                 for position in bitset::ones(&part.present.0) {
                     let global = part.first() + position;

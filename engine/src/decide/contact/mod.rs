@@ -28,7 +28,7 @@ pub(crate) struct Contact<'a> {
     blocked: LazyBitset,
     lifted: LazyBitset,
     /// The policies whose scope depends on the slot.
-    by_spot: SmallVec<[&'a Policy; 8]>,
+    by_slot: SmallVec<[&'a Policy; 8]>,
     /// The policies that consider earlier choices of the same response.
     counting: SmallVec<[&'a Policy; 8]>,
     /// True if anything lifts.
@@ -41,7 +41,7 @@ pub(crate) struct Candidate {
     pub(crate) global: u32,
     pub(crate) offer: OfferKey,
     pub(crate) creative: CreativeKey,
-    pub(crate) spot: SlotScope,
+    pub(crate) slot_scope: SlotScope,
 }
 
 impl Contact<'_> {
@@ -57,13 +57,18 @@ impl Contact<'_> {
 }
 
 /// Finds what the policies of the evaluation's flow bar in every slot of an answer of `most` propositions or fewer.
-pub(crate) fn look<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>, most: usize, scratch: &mut Scratch) {
+pub(crate) fn evaluate_policies<'a>(
+    case: &Case<'a>,
+    evaluation: &mut FlowEvaluation<'a>,
+    most: usize,
+    scratch: &mut Scratch,
+) {
     let Some(number) = evaluation.flow.policies else { return };
     let words = case.snapshot.words();
     let selector = &case.shared.parts.policies.values()[number];
-    let sheet = |scratch: &mut Scratch| LazyBitset::new(scratch, words);
-    let mut contact = Contact { blocked: sheet(scratch), lifted: sheet(scratch), ..Contact::default() };
-    let mut set = sheet(scratch);
+    let bitset = |scratch: &mut Scratch| LazyBitset::new(scratch, words);
+    let mut contact = Contact { blocked: bitset(scratch), lifted: bitset(scratch), ..Contact::default() };
+    let mut set = bitset(scratch);
     for policy in case.snapshot.policies.policies.iter().filter(|policy| selector.selects(&policy.key)) {
         // Most limits are far from what a history holds: their policies need no further look.
         if !case.history.may_hold(policy.least, most as u64) {
@@ -72,7 +77,7 @@ pub(crate) fn look<'a>(case: &Case<'a>, evaluation: &mut FlowEvaluation<'a>, mos
         contact.policies.push(policy);
         let scopes = &policy.scopes;
         if !scopes.channels.is_empty() || !scopes.placements.is_empty() || !scopes.creatives.is_empty() {
-            contact.by_spot.push(policy);
+            contact.by_slot.push(policy);
         }
         if policy.restraint.counts_choices() {
             contact.counting.push(policy);
@@ -99,7 +104,7 @@ pub(crate) fn blocker(
     chosen: &[Chosen],
     mandatory: bool,
 ) -> Option<PolicyKey> {
-    if !evaluation.world.meter.spend(evaluation.contact.policies.len() as u64) {
+    if !evaluation.facts.meter.spend(evaluation.contact.policies.len() as u64) {
         return None;
     }
     let mut policies = evaluation.contact.policies.iter().filter(|policy| !(mandatory && policy.bypassable));
@@ -116,7 +121,7 @@ fn is_lifted(case: &Case<'_>, evaluation: &FlowEvaluation<'_>, candidate: &Candi
 /// Returns true if a policy lets through what others block, for this customer.
 pub(crate) fn lifts(evaluation: &FlowEvaluation<'_>, policy: &Policy) -> bool {
     let Restraint::Override(segments) = &policy.restraint else { return false };
-    segments.iter().all(|segment| evaluation.world.is_in(*segment))
+    segments.iter().all(|segment| evaluation.facts.is_in(*segment))
 }
 
 /// Returns true if the scopes bind a candidate, its creative included.
@@ -126,7 +131,8 @@ pub(crate) fn is_bound(
     scopes: &Scopes,
     candidate: &Candidate,
 ) -> bool {
-    evaluation.binds(case, scopes, candidate.global, candidate.spot) || scopes.creatives.contains(&candidate.creative)
+    evaluation.binds(case, scopes, candidate.global, candidate.slot_scope)
+        || scopes.creatives.contains(&candidate.creative)
 }
 
 /// Returns true if one policy bars one candidate.
@@ -156,7 +162,7 @@ fn blocks(
                 OutcomeAction::SuppressAll => true,
             })
         }
-        Restraint::Segments(segments) => segments.iter().any(|segment| evaluation.world.is_in(*segment)),
+        Restraint::Segments(segments) => segments.iter().any(|segment| evaluation.facts.is_in(*segment)),
         Restraint::Hours(hours) => !hours.are_open(&case.at.frame),
         Restraint::Mutual { offers, lookback_ms } => {
             let inside = |offer: &OfferKey| offers.binary_search(offer).is_ok();
@@ -172,7 +178,9 @@ fn blocks(
             chosen.iter().any(|other| another(other) && other.category == Some(category))
                 || shown_of(case, *lookback_ms, seen_there).0.is_some()
         }),
-        Restraint::Asked(question) => evaluation.holds(case, Spender::Policy(policy.key), question, candidate.global),
+        Restraint::Question(question) => {
+            evaluation.holds(case, Spender::Policy(policy.key), question, candidate.global)
+        }
     }
 }
 
@@ -200,13 +208,15 @@ fn counts(
     if !counting.limits.iter().any(|limit| case.could_reach(limit, Counted::All, chosen.len() as u64)) {
         return false;
     }
-    let (spot, category) = (candidate.spot, case.category(candidate.global));
+    let (slot_scope, category) = (candidate.slot_scope, case.category(candidate.global));
     let sub_category = case.sub_category(candidate.global);
     evaluation.binds_everything(scopes) && reached(Counted::All, &|_| true)
-        || scopes.channels.contains(&spot.channel)
-            && reached(Counted::Channel(spot.channel), &|other| other.spot.channel == spot.channel)
-        || scopes.placements.contains(&spot.placement)
-            && reached(Counted::Placement(spot.placement), &|other| other.spot.placement == spot.placement)
+        || scopes.channels.contains(&slot_scope.channel)
+            && reached(Counted::Channel(slot_scope.channel), &|other| other.slot_scope.channel == slot_scope.channel)
+        || scopes.placements.contains(&slot_scope.placement)
+            && reached(Counted::Placement(slot_scope.placement), &|other| {
+                other.slot_scope.placement == slot_scope.placement
+            })
         || category.is_some_and(|category| {
             scopes.categories.contains(&category)
                 && reached(Counted::Category(category), &|other| other.category == Some(category))

@@ -86,8 +86,8 @@ impl Three {
             Event3::Show(who) => {
                 let who = CUSTOMERS[*who];
                 let key = u128::from(self.shown) + 1;
-                let told = responding(who, key, None, 1, IMPRESSION, START);
-                let outcome = run(&mut self.shards[shard_of(who)], START, ShardOp::Respond(Box::new(told)));
+                let respond = responding(who, key, None, 1, IMPRESSION, START);
+                let outcome = run(&mut self.shards[shard_of(who)], START, ShardOp::Respond(Box::new(respond)));
                 self.shown += u64::from(outcome == Outcome::Responded(Responded::default()));
             }
             Event3::Drive(which) => {
@@ -137,11 +137,11 @@ proptest! {
         let mut count = 0;
         for customer in CUSTOMERS {
             let Some(profile) = three.shards[shard_of(customer)].profile(&id(customer)) else { continue };
-            match profile.is_home(START) {
+            match profile.check_active(START) {
                 Ok(()) => count += profile.impressions(Counted::All, Window::Lifetime, START),
                 Err(Refusal::Moved { into }) => {
                     let leads_to = three.shards[shard_of(&into.0)].profile(&id(&into.0));
-                    prop_assert!(leads_to.is_some_and(|profile| profile.is_home(START).is_ok()));
+                    prop_assert!(leads_to.is_some_and(|profile| profile.check_active(START).is_ok()));
                     prop_assert!(profile.exposures.is_empty());
                 }
                 Err(refusal) => prop_assert!(false, "{}", refusal),

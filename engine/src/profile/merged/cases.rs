@@ -47,32 +47,32 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
 #[test]
 fn a_retry_of_the_old_id_counts_once_and_a_new_call_under_the_same_key_counts() {
     let mut state = ShardState::new();
-    let told = |who: &str, key| ShardOp::Respond(Box::new(responding(who, key, None, 1, IMPRESSION, START)));
-    run(&mut state, START, told("anonymous", 5));
+    let respond = |who: &str, key| ShardOp::Respond(Box::new(responding(who, key, None, 1, IMPRESSION, START)));
+    run(&mut state, START, respond("anonymous", 5));
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
     let duplicate = Outcome::Responded(Responded { duplicate: true, ..Responded::default() });
-    assert_eq!(run(&mut state, START, told("anonymous", 5)), duplicate);
-    assert_eq!(run(&mut state, START, told("ann", 5)), Outcome::Responded(Responded::default()));
+    assert_eq!(run(&mut state, START, respond("anonymous", 5)), duplicate);
+    assert_eq!(run(&mut state, START, respond("ann", 5)), Outcome::Responded(Responded::default()));
 }
 
 #[test]
 fn a_retry_counts_once_also_when_the_merged_profile_was_deleted_and_the_old_id_leads_nowhere() {
     let mut state = ShardState::new();
-    let told = |key| ShardOp::Respond(Box::new(responding("anonymous", key, None, 1, IMPRESSION, START)));
+    let respond = |key| ShardOp::Respond(Box::new(responding("anonymous", key, None, 1, IMPRESSION, START)));
     let duplicate = Outcome::Responded(Responded { duplicate: true, ..Responded::default() });
-    run(&mut state, START, told(5));
+    run(&mut state, START, respond(5));
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
     run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Forget));
     let ProfileId { tenant, customer } = id("ann");
     run(&mut state, START, ShardOp::DeleteProfile { tenant, customer });
     assert!(state.profile(&id("anonymous")).is_none());
-    assert_eq!(run(&mut state, START, told(5)), duplicate);
-    assert_eq!(run(&mut state, START, told(6)), Outcome::Responded(Responded::default()));
+    assert_eq!(run(&mut state, START, respond(5)), duplicate);
+    assert_eq!(run(&mut state, START, respond(6)), Outcome::Responded(Responded::default()));
 
     merge_within(&mut state, START, 2, "anonymous", "ann").unwrap();
     run(&mut state, START, step("anonymous", MergeId(2), MergeStep::Forget));
     merge_within(&mut state, START, 3, "anonymous", "ann").unwrap();
-    assert_eq!([5, 6].map(|key| run(&mut state, START, told(key))), [duplicate.clone(), duplicate]);
+    assert_eq!([5, 6].map(|key| run(&mut state, START, respond(key))), [duplicate.clone(), duplicate]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 
 #[derive(Clone, Debug)]
-enum Deed {
+enum Action {
     Take { offer: u32, global: bool },
     Respond { which: Index, click: bool },
     OptOut(u32),
@@ -11,20 +11,20 @@ enum Deed {
     Wait(i64),
 }
 
-fn deed() -> impl Strategy<Value = (bool, Deed)> {
-    let deed = prop_oneof![
-        4 => (1..5_u32, any::<bool>()).prop_map(|(offer, global)| Deed::Take { offer, global }),
-        5 => (any::<Index>(), any::<bool>()).prop_map(|(which, click)| Deed::Respond { which, click }),
-        1 => (1..5_u32).prop_map(Deed::OptOut),
-        2 => (-9..9_i64).prop_map(Deed::View),
-        3 => prop_oneof![0..HOUR_MS, 0..2 * DAY_MS].prop_map(Deed::Wait),
+fn action() -> impl Strategy<Value = (bool, Action)> {
+    let action = prop_oneof![
+        4 => (1..5_u32, any::<bool>()).prop_map(|(offer, global)| Action::Take { offer, global }),
+        5 => (any::<Index>(), any::<bool>()).prop_map(|(which, click)| Action::Respond { which, click }),
+        1 => (1..5_u32).prop_map(Action::OptOut),
+        2 => (-9..9_i64).prop_map(Action::View),
+        3 => prop_oneof![0..HOUR_MS, 0..2 * DAY_MS].prop_map(Action::Wait),
     ];
-    (any::<bool>(), deed)
+    (any::<bool>(), action)
 }
 
 /// The anonymous profile, the known profile, and a reference profile that receives all events.
 #[derive(Default)]
-struct World {
+struct Fixture {
     source: ShardState,
     target: ShardState,
     both: ShardState,
@@ -34,7 +34,7 @@ struct World {
     count: u64,
 }
 
-impl World {
+impl Fixture {
     fn tell(&mut self, anonymous: bool, op: impl Fn(&str) -> ShardOp) -> (Outcome, Outcome) {
         let now = self.now;
         let apart = if anonymous && !self.merged {
@@ -45,50 +45,50 @@ impl World {
         (apart, run(&mut self.both, now, op("ann")))
     }
 
-    fn run(&mut self, anonymous: bool, deed: &Deed) {
+    fn run(&mut self, anonymous: bool, action: &Action) {
         self.count += 1;
         let (count, key, now) = (self.count, u128::from(self.count), self.now);
-        let (apart, both) = match *deed {
-            Deed::Wait(ms) => {
+        let (apart, both) = match *action {
+            Action::Wait(ms) => {
                 self.now = self.now.plus_ms(ms);
                 return;
             }
-            Deed::Take { offer, global } => {
+            Action::Take { offer, global } => {
                 self.taken.push((anonymous, count, offer));
                 self.tell(anonymous, |who| taking(who, count, offer, now, units(now, global, 1_000)))
             }
-            Deed::Respond { which, click } => {
+            Action::Respond { which, click } => {
                 if self.taken.is_empty() {
                     return;
                 }
                 let (anonymous, decision, offer) = self.taken[which.index(self.taken.len())];
                 let outcome = if click { CLICK } else { IMPRESSION };
-                let told = |who: &str| responding(who, key, Some(decision), offer, outcome, now);
-                self.tell(anonymous, |who| ShardOp::Respond(Box::new(told(who))))
+                let respond = |who: &str| responding(who, key, Some(decision), offer, outcome, now);
+                self.tell(anonymous, |who| ShardOp::Respond(Box::new(respond(who))))
             }
-            Deed::OptOut(offer) => self.tell(anonymous, |who| {
-                let told = responding(who, key, None, offer, OutcomeKey(4), now);
+            Action::OptOut(offer) => self.tell(anonymous, |who| {
+                let respond = responding(who, key, None, offer, OutcomeKey(4), now);
                 let counts = Vec::new();
                 ShardOp::Respond(Box::new(Respond {
                     opt_out: Some(OptOut::Offer(OfferKey(offer))),
                     withheld: true,
                     counts,
-                    ..told
+                    ..respond
                 }))
             }),
-            Deed::View(number) => self.tell(anonymous, |who| viewing(who, key, number, now)),
+            Action::View(number) => self.tell(anonymous, |who| viewing(who, key, number, now)),
         };
-        assert_eq!(apart, both, "{deed:?}");
+        assert_eq!(apart, both, "{action:?}");
     }
 
     fn merge(&mut self, twice: bool) {
         let now = self.now;
         let mut said: Vec<(bool, ShardOp)> = Vec::new();
-        let mut say = |world: &mut World, at_source: bool, op: ShardOp| {
+        let mut say = |fixture: &mut Fixture, at_source: bool, op: ShardOp| {
             said.push((at_source, op));
             let again = if twice { 0 } else { said.len() - 1 };
             for (at_source, op) in &said[again..] {
-                let state = if *at_source { &mut world.source } else { &mut world.target };
+                let state = if *at_source { &mut fixture.source } else { &mut fixture.target };
                 run(state, now, op.clone());
             }
         };
@@ -140,32 +140,32 @@ proptest! {
 
     #[test]
     fn a_merged_profile_is_what_one_would_be_to_which_everything_happened(
-        before in prop::collection::vec(deed(), 0..40), twice: bool, after in prop::collection::vec(deed(), 0..15),
+        before in prop::collection::vec(action(), 0..40), twice: bool, after in prop::collection::vec(action(), 0..15),
         free in 0..8_u64, later in 0..3 * DAY_MS,
     ) {
-        let mut world = World { now: START, ..World::default() };
-        grant(&mut world.source, START, 100);
-        grant(&mut world.target, START, 100);
-        grant(&mut world.both, START, 1_000);
-        for (anonymous, deed) in &before {
-            world.run(*anonymous, deed);
+        let mut fixture = Fixture { now: START, ..Fixture::default() };
+        grant(&mut fixture.source, START, 100);
+        grant(&mut fixture.target, START, 100);
+        grant(&mut fixture.both, START, 1_000);
+        for (anonymous, action) in &before {
+            fixture.run(*anonymous, action);
         }
         // The target's shard has so many left: what the source held beyond that has lapsed.
-        let most = account(&world.target).free().min(free);
-        let others = account(&world.target).free() - most;
-        let now = world.now;
-        run(&mut world.target, now, taking("other", u64::MAX, 1, now, {
+        let most = account(&fixture.target).free().min(free);
+        let others = account(&fixture.target).free() - most;
+        let now = fixture.now;
+        run(&mut fixture.target, now, taking("other", u64::MAX, 1, now, {
             let mut units = units(now, true, 1_000);
             units.retain(|unit| unit.cap == ACCOUNT.cap);
             vec![CapTake { account: TakeAccount::Global { account: ACCOUNT, amount: others }, ..units[0] }]
         }));
-        world.merge(twice);
-        world.compare(0)?;
-        let held = world.target.profile(&id("ann")).into_iter().flat_map(|of| of.interactions.iter().flat_map(|of| of.reservations.iter()));
+        fixture.merge(twice);
+        fixture.compare(0)?;
+        let held = fixture.target.profile(&id("ann")).into_iter().flat_map(|of| of.interactions.iter().flat_map(|of| of.reservations.iter()));
         let global = held.filter(|held| matches!(held.account, TakeAccount::Global { .. })).count() as u64;
-        prop_assert_eq!(account(&world.target).reserved(), global + others, "each hold has a unit, and each unit a hold");
-        prop_assert_eq!(account(&world.source).reserved(), 0);
-        for state in [&world.source, &world.target] {
+        prop_assert_eq!(account(&fixture.target).reserved(), global + others, "each hold has a unit, and each unit a hold");
+        prop_assert_eq!(account(&fixture.source).reserved(), 0);
+        for state in [&fixture.source, &fixture.target] {
             let held = account(state);
             prop_assert_eq!(held.free() + held.reserved() + held.spent(), 100);
             let restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
@@ -174,12 +174,12 @@ proptest! {
         }
         let asked = responding("anonymous", u128::MAX, None, 1, IMPRESSION, now);
         let moved = Refusal::Moved { into: CustomerId::new("ann") };
-        prop_assert_eq!(run(&mut world.source, now, ShardOp::Respond(Box::new(asked))), Outcome::Refused(moved));
-        for (anonymous, deed) in &after {
-            if !matches!(deed, Deed::Take { global: true, .. }) {
-                world.run(*anonymous, deed);
+        prop_assert_eq!(run(&mut fixture.source, now, ShardOp::Respond(Box::new(asked))), Outcome::Refused(moved));
+        for (anonymous, action) in &after {
+            if !matches!(action, Action::Take { global: true, .. }) {
+                fixture.run(*anonymous, action);
             }
         }
-        world.compare(later)?;
+        fixture.compare(later)?;
     }
 }

@@ -113,15 +113,15 @@ impl Term {
     }
 
     /// Returns the contribution of a term that reads no offer.
-    pub(super) fn in_world(&self, world: &RequestFacts<'_>) -> Option<f64> {
-        self.add(&self.program.eval(world), world)
+    pub(super) fn for_request(&self, facts: &RequestFacts<'_>) -> Option<f64> {
+        self.add(&self.program.eval(facts), facts)
     }
 
-    fn add(&self, value: &Value, world: &RequestFacts<'_>) -> Option<f64> {
-        if !world.meter.spend(self.steps) {
+    fn add(&self, value: &Value, facts: &RequestFacts<'_>) -> Option<f64> {
+        if !facts.meter.spend(self.steps) {
             return None;
         }
-        self.measure.of(value, world.calendar).or(self.missing)
+        self.measure.of(value, facts.calendar).or(self.missing)
     }
 }
 
@@ -212,13 +212,13 @@ pub(super) fn bayesian(catalog: &TenantCatalog, names: &mut Names, config: &Baye
 
 impl Estimator {
     /// The sum of what is the same for all offers; `None` if a value is missing.
-    pub(super) fn head(&self, world: &RequestFacts<'_>) -> Option<f64> {
-        self.of_request.iter().try_fold(self.constant, |sum, term| Some(sum + term.in_world(world)?))
+    pub(super) fn head(&self, facts: &RequestFacts<'_>) -> Option<f64> {
+        self.of_request.iter().try_fold(self.constant, |sum, term| Some(sum + term.for_request(facts)?))
     }
 
     /// The sum of what the offer adds.
     pub(super) fn tail(&self, at: &OfferFacts<'_, '_>) -> Option<f64> {
-        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.world)?))
+        self.of_offer.iter().try_fold(0.0, |sum, term| Some(sum + term.add(&term.program.eval(at), at.facts)?))
     }
 
     /// P of a whole sum; `None` if it is not finite.

@@ -1,6 +1,6 @@
-//! Online learners as decisions ask them (docs/adr/0026): in which groups a customer is, and what those lean towards.
+//! Online learners as decisions ask them (docs/adr/0026): a customer's groups, and their effects on each offer.
 
-use super::asked::Models;
+use super::scoring::Models;
 use super::{Model, ModelKind};
 use crate::keys::ModelKey;
 use crate::learn::FeatureEffects;
@@ -11,7 +11,7 @@ use crate::snapshot::facts::RequestFacts;
 #[derive(Clone, Debug)]
 pub(super) struct Known<'a> {
     groups: Groups,
-    leaning: FeatureEffects<'a>,
+    effects: FeatureEffects<'a>,
 }
 
 impl<'a> RequestFacts<'a> {
@@ -22,14 +22,14 @@ impl<'a> RequestFacts<'a> {
         };
         let known = self.models.found(place).known.get_or_init(|| {
             let groups = Groups::of(parting.groups(self).map(|(group, _)| group));
-            Box::new(Known { groups, leaning: self.learned.regressions().of(*key, groups) })
+            Box::new(Known { groups, effects: self.learned.regressions().of(*key, groups) })
         });
         Some(known)
     }
 
     /// Returns the customer's feature effects according to the learner at `place`.
-    pub(super) fn leaning(&self, place: usize) -> Option<&FeatureEffects<'a>> {
-        self.known(place).map(|known| &known.leaning)
+    pub(super) fn feature_effects(&self, place: usize) -> Option<&FeatureEffects<'a>> {
+        self.known(place).map(|known| &known.effects)
     }
 
     /// The customer as these learners see them, as far as they are in force.
@@ -44,7 +44,7 @@ impl<'a> RequestFacts<'a> {
 
 impl Models<'_> {
     /// The learners that said something, ascending.
-    pub(crate) fn learners_asked(&self) -> Vec<ModelKey> {
+    pub(crate) fn learners_used(&self) -> Vec<ModelKey> {
         let found = self.found.get().into_iter().flatten().zip(self.all);
         found.filter(|(found, _)| found.known.get().is_some()).map(|(_, model)| model.key).collect()
     }

@@ -2,10 +2,10 @@
 //! alone in `tails`, what a decision makes of it in `asked`; models that part customers (`parting`) to learn from them: for P in `learner`, for uplift
 //! in `strata`.
 
-mod asked;
 mod estimator;
 mod learner;
 mod parting;
+mod scoring;
 mod strata;
 pub(super) mod tails;
 
@@ -18,9 +18,9 @@ use crate::keys::ModelKey;
 use crate::model::Status;
 use crate::model::algorithm::ModelConfig;
 
-pub use asked::Models;
 pub use estimator::Estimator;
 pub use parting::Parting;
+pub use scoring::Models;
 pub use strata::Strata;
 pub use tails::Tails;
 pub(crate) use tails::tails;

@@ -28,7 +28,7 @@ impl Parting {
     }
 
     /// By feature: in which group the customer is, of how many.
-    pub(super) fn groups(&self, world: &RequestFacts<'_>) -> impl Iterator<Item = (u8, u8)> {
-        self.0.iter().map(|(term, ways)| (term.in_world(world).unwrap_or_default() as u8, *ways))
+    pub(super) fn groups(&self, facts: &RequestFacts<'_>) -> impl Iterator<Item = (u8, u8)> {
+        self.0.iter().map(|(term, ways)| (term.for_request(facts).unwrap_or_default() as u8, *ways))
     }
 }

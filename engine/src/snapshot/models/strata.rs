@@ -27,8 +27,8 @@ pub(super) fn strata(catalog: &TenantCatalog, names: &mut Names, config: &Uplift
 
 impl Strata {
     /// A sum: each feature adds the customer's group, times how many strata the features before it make. O(features).
-    fn number(&self, world: &RequestFacts<'_>) -> u8 {
-        let parted = self.parting.groups(world);
+    fn number(&self, facts: &RequestFacts<'_>) -> u8 {
+        let parted = self.parting.groups(facts);
         let (number, _) = parted.fold((0_u32, 1_u32), |(number, before), (group, ways)| {
             (number + u32::from(group) * before, before * u32::from(ways))
         });

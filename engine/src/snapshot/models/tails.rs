@@ -21,15 +21,15 @@ pub struct Tails {
 
 impl Tails {
     fn new(segment: &Segment, shared: &Shared, estimator: &Estimator) -> Self {
-        let world = RequestFacts::of_column(shared, segment);
+        let facts = RequestFacts::of_column(shared, segment);
         let (mut sums, mut open) = (vec![0.0; segment.len], Bits::none(segment.len));
         let is_timeless = estimator.is_timeless();
         for position in 0..segment.len as u32 {
             let is_stored = |field: u16| segment.fields[usize::from(field)].is_stored(position);
-            let tail = || estimator.tail(&OfferFacts::new(&world, shared, segment, position));
+            let tail = || estimator.tail(&OfferFacts::new(&facts, shared, segment, position));
             if is_timeless
                 && estimator.offer_fields().all(is_stored)
-                && let Some(sum) = world.meter.lend(CELL_STEPS_MAX, tail)
+                && let Some(sum) = facts.meter.lend(CELL_STEPS_MAX, tail)
             {
                 sums[position as usize] = sum.unwrap_or(f64::NAN);
             } else {

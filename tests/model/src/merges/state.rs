@@ -161,7 +161,7 @@ impl State {
 
     pub(super) fn has_left(&self) -> bool {
         (0..CUSTOMERS).any(|customer| {
-            let home = self.profile(customer).map_or(Ok(()), |profile| profile.is_home(NOW));
+            let home = self.profile(customer).map_or(Ok(()), |profile| profile.check_active(NOW));
             matches!(home, Err(Refusal::Moved { .. }))
         })
     }

@@ -17,11 +17,11 @@ use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros,
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
+use proffer_engine::profile::experiments::{ExperimentId, Participation};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::profile::merging::Merges;
 use proffer_engine::profile::metrics::{Kept, Series, Tally};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
-use proffer_engine::profile::trials::{ExperimentId, Participation};
 use proffer_engine::time::{Span, Timestamp};
 
 use self::document::{
@@ -79,7 +79,7 @@ impl<'a> Names<'a> {
             });
             names.caps = caps.collect();
         }
-        if !interactions.trials.participations().is_empty() {
+        if !interactions.experiments.participations().is_empty() {
             names.experiments.insert(ExperimentId::of(GLOBAL_HOLDOUT), GLOBAL_HOLDOUT);
             for flow in catalog.flows().iter() {
                 let run = catalog.flow_versions(flow.key).iter().filter_map(|version| {
@@ -214,12 +214,12 @@ impl<'a> Names<'a> {
     }
 
     fn experiment(&self, part: &Participation) -> Experiment<'a> {
-        let opened = |window: &proffer_engine::profile::trials::Opened| Opened {
+        let opened = |window: &proffer_engine::profile::experiments::Opened| Opened {
             offer_id: self.offer(window.offer),
             at: iso(window.at),
             window_days: window.days,
         };
-        let reaction = |heard: &proffer_engine::profile::trials::Reaction| Reaction {
+        let reaction = |heard: &proffer_engine::profile::experiments::Reaction| Reaction {
             offer_id: heard.offer.and_then(|offer| self.offer(offer)),
             outcome: self.outcome(heard.outcome),
             times: heard.times,
@@ -376,7 +376,7 @@ fn describe<'a>(
         idempotency_keys: interactions.keyed.iter().map(|keyed| names.key(keyed)).collect(),
         metrics: Metrics { catalog: names.catalog, counted: Some(&interactions.metrics), now },
         metric_series: interactions.metrics.series().iter().map(|series| names.series(series)).collect(),
-        experiments: interactions.trials.participations().iter().map(|part| names.experiment(part)).collect(),
+        experiments: interactions.experiments.participations().iter().map(|part| names.experiment(part)).collect(),
         page_offers: interactions
             .pages
             .iter()

@@ -30,7 +30,7 @@ impl Trial {
     /// As the writes would be refused; or there is no such flow then, or it decides nothing.
     pub(super) fn new(ctx: &RequestContext, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
         let view = Arc::clone(&ctx.view);
-        let mut trial = Catalog::trial(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
+        let mut trial = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
         let actor = Actor { key: None, ..ctx.actor() };
         let revision = Revision(view.revision.0 + 1);
         for op in ops {

@@ -7,7 +7,7 @@ use super::learner::Known;
 use super::{Model, ModelKind};
 use crate::expr::Spender;
 use crate::keys::{CustomerId, ModelKey, TenantId};
-use crate::learn::{Draws, Propensity, Purpose, lean};
+use crate::learn::{Draws, Propensity, Purpose, shift_log_odds};
 use crate::primitives::challenge::is_challenged;
 use crate::profile::decision::PropensitySource;
 use crate::snapshot::facts::OfferFacts;
@@ -49,7 +49,7 @@ impl<'a> Models<'a> {
 
     /// Returns, for an active model that delegates to two others, the one that scores this customer and the one that does not.
     #[inline]
-    fn turn(&self, place: usize) -> Option<(usize, usize)> {
+    fn scorer_and_shadow(&self, place: usize) -> Option<(usize, usize)> {
         let ModelKind::Versus { champion, challenger, percent } = self.all[place].kind else { return None };
         Some(if self.is_challenged(place, percent)? { (challenger, champion) } else { (champion, challenger) })
     }
@@ -70,7 +70,7 @@ impl<'a> Models<'a> {
     /// Returns the index of the model that scores this customer when `model` is named.
     fn place(&self, model: ModelKey) -> Option<usize> {
         let place = self.named_place(model)?;
-        Some(self.turn(place).map_or(place, |(scores, _)| scores))
+        Some(self.scorer_and_shadow(place).map_or(place, |(scores, _)| scores))
     }
 
     /// The model that scores this customer where `model` is named.
@@ -80,7 +80,7 @@ impl<'a> Models<'a> {
 
     /// The one that only tells what it would say.
     pub(crate) fn shadow(&self, model: ModelKey) -> Option<ModelKey> {
-        let (_, shadow) = self.turn(self.named_place(model)?)?;
+        let (_, shadow) = self.scorer_and_shadow(self.named_place(model)?)?;
         Some(self.all[shadow].key)
     }
 
@@ -100,15 +100,15 @@ impl<'a> Models<'a> {
 impl OfferFacts<'_, '_> {
     /// Returns an estimator's own estimate for the offer; `None` if the model cannot score or is not an estimator.
     pub(crate) fn estimate(&self, model: ModelKey) -> Option<f64> {
-        let models = &self.world.models;
+        let models = &self.facts.models;
         let place = models.place(model)?;
         let model = &models.all[place];
         let ModelKind::Estimator(estimator) = &model.kind else { return None };
         if !model.active {
             return None;
         }
-        let (meter, spender) = (&self.world.meter, Spender::Model(model.key));
-        let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.world))))?;
+        let (meter, spender) = (&self.facts.meter, Spender::Model(model.key));
+        let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.facts))))?;
         let tail = match &self.segment.tails[place] {
             Some(tails) if tails.open.as_ref().is_none_or(|open| !open.has(self.position)) => {
                 Some(tails.sums[self.position as usize]).filter(|sum| !sum.is_nan())
@@ -120,7 +120,7 @@ impl OfferFacts<'_, '_> {
 
     /// P of the offer by a model as it ranks: bandits draw it.
     pub(crate) fn propensity_by(&self, model: Option<ModelKey>) -> Propensity {
-        let models = &self.world.models;
+        let models = &self.facts.models;
         let found = model.and_then(|model| models.place(model)).map(|place| &models.all[place]);
         let Some(model) = found.filter(|model| model.active) else { return self.expected_by(None) };
         let (offer, category) = self.who();
@@ -130,7 +130,7 @@ impl OfferFacts<'_, '_> {
                 self.expected_by(Some(model.key))
             }
             ModelKind::Thompson { prior_weight } => {
-                modelled(self.world.learned.draw(prior_weight, offer, category, models.seed))
+                modelled(self.facts.learned.draw(prior_weight, offer, category, models.seed))
             }
             ModelKind::EpsilonGreedy { epsilon } => {
                 let explores =
@@ -146,11 +146,11 @@ impl OfferFacts<'_, '_> {
     /// P of the offer by a model as it admits: what is expected, whatever a bandit draws.
     pub(crate) fn expected_by(&self, model: Option<ModelKey>) -> Propensity {
         let (offer, category) = self.who();
-        let learned = self.world.learned;
-        let place = model.and_then(|model| self.world.models.place(model));
-        let leaning = place.and_then(|place| self.world.leaning(place));
-        if let Some(leaning) = leaning.and_then(|leaning| leaning.towards(offer)) {
-            return modelled(lean(learned.propensity(offer, category).value, leaning));
+        let learned = self.facts.learned;
+        let place = model.and_then(|model| self.facts.models.place(model));
+        let effects = place.and_then(|place| self.facts.feature_effects(place));
+        if let Some(offset) = effects.and_then(|effects| effects.towards(offer)) {
+            return modelled(shift_log_odds(learned.propensity(offer, category).value, offset));
         }
         match model.and_then(|model| self.estimate(model)) {
             Some(said) => learned.propensity_over(said, offer, category),
@@ -163,7 +163,7 @@ impl OfferFacts<'_, '_> {
     pub(crate) fn is_likely_enough(&self) -> bool {
         let eligibility = &self.segment.offers[self.position as usize].body.eligibility;
         let Some(least) = eligibility.propensity_threshold else { return true };
-        let named = eligibility.model_reference.as_deref().and_then(|name| self.world.models.named(name));
+        let named = eligibility.model_reference.as_deref().and_then(|name| self.facts.models.named(name));
         let likely = match named.map(|model| (model, &model.kind)) {
             Some((model, ModelKind::Estimator(_) | ModelKind::Versus { .. })) => {
                 self.estimate(model.key).unwrap_or(UNKNOWN)
@@ -193,14 +193,14 @@ impl OfferFacts<'_, '_> {
 
     /// Returns true if `model` is one that could not score the offer.
     pub(crate) fn is_unscored(&self, model: Option<ModelKey>) -> bool {
-        let models = &self.world.models;
+        let models = &self.facts.models;
         let found = model.and_then(|model| models.place(model)).map(|place| &models.all[place]);
         found.is_some_and(|model| !model.active || self.is_silent(model))
     }
 
     /// Returns true if rules look at a P that a model should have given, and could not.
     pub(crate) fn is_expected_blindly(&self) -> bool {
-        let models = &self.world.models;
+        let models = &self.facts.models;
         let found = self.rules_model().and_then(|model| models.place(model)).map(|place| &models.all[place]);
         found.is_some_and(|model| self.is_silent(model))
     }
@@ -209,7 +209,7 @@ impl OfferFacts<'_, '_> {
     pub(crate) fn is_gated_blindly(&self) -> bool {
         let eligibility = &self.segment.offers[self.position as usize].body.eligibility;
         let asks = eligibility.propensity_threshold.is_some_and(|least| least > 0.0);
-        let named = || eligibility.model_reference.as_deref().and_then(|name| self.world.models.named(name));
+        let named = || eligibility.model_reference.as_deref().and_then(|name| self.facts.models.named(name));
         asks && named().map_or_else(|| self.is_expected_blindly(), |model| self.is_silent(model))
     }
 }

@@ -86,7 +86,7 @@ impl Escrow {
 }
 
 /// Everything beside the catalogue that a decision reads, but the request.
-pub struct World {
+pub struct Inputs {
     pub profile: Option<Profile>,
     pub symbols: Symbols,
     pub escrow: Escrow,
@@ -94,8 +94,8 @@ pub struct World {
     pub learned: Arc<Learned>,
 }
 
-impl World {
-    /// A world whose shard knows the names in `symbols` already, and maybe learns more.
+impl Inputs {
+    /// Inputs whose shard knows the names in `symbols` already, and maybe learns more.
     pub fn build(catalog: &TenantCatalog, seed: u64, history: &[u64], mut symbols: Symbols) -> Self {
         let mut dice = Dice(seed);
         let hours = dice.pick(&[0, 0, 1, 5, 24, 30, 24 * 8, 24 * 31]);
@@ -104,11 +104,11 @@ impl World {
         let escrow = escrow(catalog, at.now, &mut dice);
         let profile = (!dice.chance(8)).then(|| profile(catalog, &mut symbols, &at, &mut dice, history));
         let learned = Arc::new(Learned::new(tallies(catalog, &mut dice)));
-        World { profile, symbols, escrow, at, learned }
+        Inputs { profile, symbols, escrow, at, learned }
     }
 
-    /// The world after `take` was applied to it, or why that was refused.
-    pub fn after(&self, take: Take) -> Result<World, Refusal> {
+    /// The inputs after `take` was applied to them, or why that was refused.
+    pub fn after(&self, take: Take) -> Result<Inputs, Refusal> {
         let id = ProfileId { tenant: take.tenant.clone(), customer: take.customer.clone() };
         let mut state = ShardState::new();
         state.intern(&id.tenant, self.symbols.names());
@@ -121,7 +121,7 @@ impl World {
         let command = ShardCommand::V1(ShardCommandV1 { now: self.at.now, leader, revision: Revision(1), op });
         match apply(&mut state, Position { leader, index: 1 }, &command) {
             Outcome::Refused(refusal) => Err(refusal),
-            Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => Ok(World {
+            Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => Ok(Inputs {
                 profile: state.profile(&id).cloned(),
                 symbols: self.symbols.clone(),
                 escrow: Escrow::left(&state),

@@ -19,7 +19,7 @@ use crate::primitives::challenge::Versus;
 use crate::profile::access::StateReader;
 use crate::profile::experiment_tally::ExperimentTally;
 use crate::profile::shard::ShardState;
-use crate::profile::strata::{Stratum, StratumKey, Trialled};
+use crate::profile::strata::{Contribution, Stratum, StratumKey};
 use crate::time::{DAY_MS, Timestamp};
 
 /// Names an experiment within its tenant: XXH3-64 of its key, so that a profile holds 8 bytes of it.
@@ -106,7 +106,7 @@ pub struct Slice {
 
 /// A profile's experiments, by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trials(Vec<Participation>);
+pub struct Experiments(Vec<Participation>);
 
 impl Opened {
     /// Returns true if an outcome at `now` counts.
@@ -140,9 +140,9 @@ impl Participation {
     }
 
     /// Returns the customer's contribution to their uplift stratum.
-    fn trialled(&self, offer: OfferKey, converted: bool) -> Option<Trialled> {
+    fn contribution(&self, offer: OfferKey, converted: bool) -> Option<Contribution> {
         let Stratum { model, number, .. } = self.stratum?;
-        Some(Trialled { place: StratumKey { model, offer, stratum: number }, control: self.control, converted })
+        Some(Contribution { place: StratumKey { model, offer, stratum: number }, control: self.control, converted })
     }
 
     fn hear(&mut self, heard: Reaction) {
@@ -190,7 +190,7 @@ fn key(reaction: &Reaction) -> (Option<OfferKey>, OutcomeKey) {
     (reaction.offer, reaction.outcome)
 }
 
-impl Trials {
+impl Experiments {
     /// Restores stored participations; `None` if they are inconsistent.
     pub(crate) fn restored(participations: Vec<Participation>) -> Option<Self> {
         let windows: usize = participations.iter().map(|of| of.windows.len()).sum();
@@ -199,7 +199,7 @@ impl Trials {
             && windows <= INTERACTIONS_PER_PROFILE
             && participations.iter().all(Participation::is_sound)
             && participations.windows(2).all(|pair| pair[0].experiment < pair[1].experiment);
-        is_sound.then_some(Trials(participations))
+        is_sound.then_some(Experiments(participations))
     }
 
     /// By experiment.
@@ -245,7 +245,7 @@ impl Trials {
 
     /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
     /// (log windows + experiments)).
-    pub(crate) fn enrol(&mut self, enrolment: &Enrolment, now: Timestamp) -> Vec<Trialled> {
+    pub(crate) fn enrol(&mut self, enrolment: &Enrolment, now: Timestamp) -> Vec<Contribution> {
         let Enrolment { experiment, control, window_days: days, ref offers, stratum } = *enrolment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
         let place = match self.0.binary_search_by_key(&experiment, |of| of.experiment) {
@@ -269,7 +269,7 @@ impl Trials {
             match part.windows.binary_search_by_key(offer, |window| window.offer) {
                 Err(place) if room > 0 => {
                     part.windows.insert(place, Opened { offer: *offer, days, first, awaited, at: now });
-                    joined.extend(part.trialled(*offer, false).filter(|_| awaited));
+                    joined.extend(part.contribution(*offer, false).filter(|_| awaited));
                     room -= 1;
                 }
                 Ok(_) | Err(_) => {}
@@ -286,7 +286,7 @@ impl Trials {
         (outcome, positive): (OutcomeKey, bool),
         mut value_in: impl FnMut(ExperimentId) -> Option<Micros>,
         now: Timestamp,
-    ) -> Vec<Trialled> {
+    ) -> Vec<Contribution> {
         let mut converted = Vec::new();
         for part in &mut self.0 {
             let place = part
@@ -307,7 +307,7 @@ impl Trials {
                 && part.stratum.is_some_and(|stratum| stratum.outcome == outcome)
             {
                 part.windows[place].awaited = false;
-                converted.extend(part.trialled(offer, true));
+                converted.extend(part.contribution(offer, true));
             }
             let value = value_in(part.experiment).unwrap_or_default();
             part.hear(Reaction { offer: Some(offer), outcome, positive, times: 1, value });
@@ -316,7 +316,7 @@ impl Trials {
     }
 
     /// Adds the part that another profile of the same person takes, as far as there is room.
-    pub(crate) fn take_in(&mut self, other: Trials) {
+    pub(crate) fn take_in(&mut self, other: Experiments) {
         for mut part in other.0 {
             let windows = self.0.iter().map(|of| of.windows.len()).sum();
             part.windows.truncate(INTERACTIONS_PER_PROFILE.saturating_sub(windows));
@@ -368,7 +368,7 @@ impl ShardState {
         let now = self.log_time();
         for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
             let interactions = entry.profile.interactions.as_ref();
-            let part = interactions.and_then(|interactions| interactions.trials.participation(experiment, now));
+            let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
             match (part, versus) {
                 (Some(part), None) => tally.count(part, slice, now),
                 (Some(part), Some(versus)) if !part.control => {
@@ -384,15 +384,15 @@ impl ShardState {
 }
 
 // Kept out of the bytes of interactions, which are as they were before there were results.
-impl Encode for Trials {
+impl Encode for Experiments {
     fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
         Ok(())
     }
 }
 
-impl<C> Decode<C> for Trials {
+impl<C> Decode<C> for Experiments {
     fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Trials::default())
+        Ok(Experiments::default())
     }
 }
-bincode::impl_borrow_decode!(Trials);
+bincode::impl_borrow_decode!(Experiments);

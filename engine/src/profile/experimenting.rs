@@ -12,11 +12,11 @@ use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
 use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
+use crate::profile::experiments::{Enrolment, ExperimentId, Experiments, Slice};
 use crate::profile::overlay::Overlay;
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
 use crate::profile::strata::{Cohort, Cohorts, Stratum, StratumKey};
-use crate::profile::trials::{Enrolment, ExperimentId, Slice, Trials};
 use crate::time::{DAY_MS, HOUR_MS, Timestamp};
 
 const START: Timestamp = Timestamp(500 * DAY_MS);
@@ -259,8 +259,8 @@ proptest! {
                     let control = is_control(customer, asked) != moved;
                     let keys = offers.iter().map(|offer| OfferKey(*offer)).collect();
                     let enrolment = Enrolment { experiment: experiment(asked), control, window_days: days, offers: keys, stratum: stratum(customer) };
-                    let nothing = Trials::default();
-                    let known = shard.profile(&id(customer)).and_then(Profile::trials).unwrap_or(&nothing);
+                    let nothing = Experiments::default();
+                    let known = shard.profile(&id(customer)).and_then(Profile::experiments).unwrap_or(&nothing);
                     let before = shard.hash();
                     match known.news(enrolment.clone(), now) {
                         Some(news) => {
@@ -269,9 +269,9 @@ proptest! {
                             let mut overlay = Overlay::new();
                             let (_, foreseen) = overlay.apply(shard, at(), &command);
                             prop_assert!(matches!(foreseen, Outcome::Took(_)));
-                            let seen = overlay.view(shard).profile(&id(customer)).and_then(Profile::trials).cloned();
+                            let seen = overlay.view(shard).profile(&id(customer)).and_then(Profile::experiments).cloned();
                             prop_assert_eq!(apply(shard, at(), &command), foreseen);
-                            prop_assert_eq!(shard.profile(&id(customer)).and_then(Profile::trials), seen.as_ref());
+                            prop_assert_eq!(shard.profile(&id(customer)).and_then(Profile::experiments), seen.as_ref());
                             prop_assert_eq!(seen.unwrap_or_default().news(enrolment, now), None);
                         }
                         None => prop_assert_eq!(shard.hash(), before),
@@ -376,13 +376,13 @@ fn a_customer_counts_until_the_last_window_is_forgotten_whether_or_not_anybody_l
         segments: Some(vec!["s".to_owned()]),
     };
     apply(&mut state, at(), &command(later, ShardOp::PutProfile(put)));
-    assert!(state.profile(&id(0)).and_then(Profile::trials).is_some());
+    assert!(state.profile(&id(0)).and_then(Profile::experiments).is_some());
     assert_eq!(counted(&state), 0);
     // And a decision begins anew.
     let again =
         Enrolment { experiment: spring, control: true, window_days: 7, offers: vec![OfferKey(1)], stratum: None };
-    let trials = state.profile(&id(0)).and_then(Profile::trials).unwrap();
-    assert_eq!(trials.news(again.clone(), later).as_ref(), Some(&again));
+    let experiments = state.profile(&id(0)).and_then(Profile::experiments).unwrap();
+    assert_eq!(experiments.news(again.clone(), later).as_ref(), Some(&again));
     apply(&mut state, at(), &command(later, taking(0, 99, later, again)));
     let tally = state.experiment(&id(0).tenant, spring, Slice::default(), None);
     assert_eq!((tally.treatment.customers, tally.control.customers, tally.control.converted), (0, 1, 0));
@@ -446,21 +446,21 @@ proptest! {
             offers: offers.iter().map(|offer| OfferKey(*offer)).collect(),
             stratum: None,
         };
-        let mut trials = Trials::default();
+        let mut experiments = Experiments::default();
         for (day, experiment, control, offers) in &earlier {
-            trials.enrol(&enrolment((*experiment).into(), *control, offers), Timestamp(day * DAY_MS));
+            experiments.enrol(&enrolment((*experiment).into(), *control, offers), Timestamp(day * DAY_MS));
         }
         let now = Timestamp(days * DAY_MS);
         let wanted = enrolment(asked, control, &offers);
-        let mut kept = trials.clone();
+        let mut kept = experiments.clone();
         kept.lapse(now);
         let (mut after, mut by_news) = (kept.clone(), kept.clone());
         after.enrol(&wanted, now);
-        let news = trials.news(wanted, now);
+        let news = experiments.news(wanted, now);
         prop_assert_eq!(news.is_some(), after != kept);
         if let Some(news) = news {
             by_news.enrol(&news, now);
-            let windows = |trials: &Trials| trials.participations().iter().map(|part| part.windows.len()).sum::<usize>();
+            let windows = |experiments: &Experiments| experiments.participations().iter().map(|part| part.windows.len()).sum::<usize>();
             prop_assert_eq!(news.offers.len(), windows(&after) - windows(&kept), "nothing but what is new");
         }
         prop_assert_eq!(by_news, after);
@@ -477,9 +477,9 @@ fn a_profile_at_its_limits_takes_part_in_no_more_and_what_it_takes_part_in_goes_
     decisions.push((many(EXPERIMENTS_PER_PROFILE), vec![1], 30));
     decisions.push((many(0), vec![9_999], 30));
     let mut state = enrolled(&decisions);
-    let trials = state.profile(&id(0)).and_then(Profile::trials).unwrap();
-    assert_eq!(trials.participations().len(), EXPERIMENTS_PER_PROFILE);
-    assert!(trials.participations().iter().all(|part| part.windows.len() == each));
+    let experiments = state.profile(&id(0)).and_then(Profile::experiments).unwrap();
+    assert_eq!(experiments.participations().len(), EXPERIMENTS_PER_PROFILE);
+    assert!(experiments.participations().iter().all(|part| part.windows.len() == each));
     let wanted = |number: usize| Enrolment {
         experiment: many(number),
         control: false,
@@ -488,13 +488,13 @@ fn a_profile_at_its_limits_takes_part_in_no_more_and_what_it_takes_part_in_goes_
         stratum: None,
     };
     assert_eq!(
-        (trials.news(wanted(0), START), trials.news(wanted(EXPERIMENTS_PER_PROFILE), START)),
+        (experiments.news(wanted(0), START), experiments.news(wanted(EXPERIMENTS_PER_PROFILE), START)),
         (None, None),
         "writes nothing"
     );
     let later = START.plus_ms(RETENTION_MS);
     let another = wanted(EXPERIMENTS_PER_PROFILE);
-    assert_eq!(trials.news(another.clone(), later), Some(another), "what is forgotten takes no room");
+    assert_eq!(experiments.news(another.clone(), later), Some(another), "what is forgotten takes no room");
     respond(&mut state, 1, START, 1);
     respond(&mut state, 2, START, 9_999);
     assert!((0..EXPERIMENTS_PER_PROFILE).all(|number| revenue(&state, many(number)) == 1));
@@ -517,7 +517,7 @@ fn what_is_not_kept_by_offer_any_more_counts_in_the_whole() {
         state.experiment(&id(0).tenant, spring, slice, None).treatment.revenue
     };
     assert_eq!((of(0), of(3), of(many + 39)), (2, 1, 0));
-    let parts = state.profile(&id(0)).and_then(Profile::trials).unwrap().participations();
+    let parts = state.profile(&id(0)).and_then(Profile::experiments).unwrap().participations();
     assert_eq!(
         (parts[0].reactions.len(), parts[0].reactions[0].offer, parts[0].reactions[0].times),
         (REACTIONS_PER_EXPERIMENT + 1, None, 40)
