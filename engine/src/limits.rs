@@ -123,6 +123,8 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 pub const TAGS_MAX: usize = 100;
 /// Caps of one offer.
 pub const CAPS_MAX: usize = 50;
+/// Entities that one deletion changes or deletes. The catalogue's leader does that in one piece, and grants no lease meanwhile.
+pub const CASCADE_MAX: usize = 4_000;
 /// Scopes of one rule or policy.
 pub const SCOPES_MAX: usize = 100;
 /// Custom fields of one category.

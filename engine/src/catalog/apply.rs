@@ -167,6 +167,9 @@ fn update<T: Authored>(
     if decoded_size(&body) > decoded_size(&before.body) {
         tenant.check_room()?;
     }
+    if body.bindings() > before.body.bindings() {
+        tenant.check_cells(T::KIND)?;
+    }
     let row = Entity {
         key: before.key,
         id: before.id.clone(),
@@ -277,6 +280,7 @@ pub(crate) fn put<T: Authored>(
     let body = row.body.clone();
     T::table_mut(tenant).put(row, &name, before.map(T::name));
     tenant.index.bytes = tenant.index.bytes + decoded_size(&body) - before.map_or(0, decoded_size);
+    tenant.index.bindings = tenant.index.bindings + body.bindings() - before.map_or(0, T::bindings);
     let new_references = body.references(tenant);
     tenant.index.repoint(EntityRef::new(T::KIND, key), &old_references, &new_references);
     T::reindex(tenant, key, before, Some(&body));

@@ -32,7 +32,7 @@ pub(crate) struct FlowCost {
     pub(crate) bytes: u64,
     /// Columns: fields that flows read, conditions on offers, and different inventories and ways to score.
     columns: u64,
-    /// Different selections of rules. Each is a column over offers, creatives and rules.
+    /// Different selections of rules. Each is a column over offers and creatives, and has a predicate index.
     selections: u64,
 }
 
@@ -146,10 +146,15 @@ impl TenantCatalog {
 
     /// Returns the use of `compiledCells` with other flows, and with more columns.
     pub(crate) fn cells_with(&self, flows: &FlowCost, more_columns: usize) -> u64 {
-        let columns = self.index.field_count() + self.index.offer_rules.len() + self.guardrails.len() + more_columns;
+        let columns = self.index.field_count()
+            + self.index.offer_rules.len()
+            + self.guardrails.len()
+            + self.models.len()
+            + more_columns;
         let columns = columns as u64 + flows.columns + self.collections.len() as u64 / COLLECTIONS_PER_COLUMN;
-        let ruled = self.offers.len() + self.creatives.len() + self.rules.len();
-        self.offers.len() as u64 * columns + ruled as u64 * flows.selections
+        let ruled = (self.offers.len() + self.creatives.len() + self.index.bindings) as u64;
+        // The base flow selects all rules.
+        self.offers.len() as u64 * columns + ruled * flows.selections + self.index.bindings as u64
     }
 
     /// Counts the cost of the flows in force again, after one of them changed.

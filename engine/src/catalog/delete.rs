@@ -16,6 +16,7 @@ use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::FlowKey;
+use crate::limits::CASCADE_MAX;
 use crate::model::category::{Category, SubCategory};
 use crate::model::collection::Collection;
 use crate::model::offer::Offer;
@@ -96,9 +97,14 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, stamp: &Stamp<'_>
     let mut cascade = Cascade::default();
     let mut conflicts = Faults::new();
     check_target(tenant, target, wish, stamp, &mut conflicts)?;
-    let mut pending = vec![target];
+    let (mut pending, mut dependents) = (vec![target], 0);
     while let Some(thing) = pending.pop() {
         for user in tenant.index.users(thing) {
+            dependents += 1;
+            if dependents > CASCADE_MAX {
+                let advice = "move or delete some of them first";
+                return Err(Refusal::conflict(format!("more than {CASCADE_MAX} entities depend on it: {advice}")));
+            }
             match fate(thing.kind, user.kind) {
                 Fate::Forgets => {
                     cascade.unlinked.entry(user).or_default().insert(thing);
@@ -229,6 +235,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     }
     tenant.remember(Arc::clone(&row));
     tenant.index.bytes -= decoded_size(&row.body);
+    tenant.index.bindings -= row.body.bindings();
     // While everything is still in place: references resolve.
     T::touched(tenant, key, Some(&row.body), None, &mut done.effect);
     let references = row.body.references(tenant);

@@ -60,6 +60,11 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// Returns everything that the entity references. Covers stored references only, which always resolve.
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef>;
 
+    /// Returns the entries that the entity adds to the predicate index of a selection of rules.
+    fn bindings(&self) -> usize {
+        0
+    }
+
     /// Brings derived lookups up to date: tags, keys.
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 

@@ -75,11 +75,12 @@ impl Step {
     /// Makes `tenant` what it was, but for what is derived.
     fn go_back(&self, tenant: &mut TenantCatalog) {
         self.replaced.iter().rev().for_each(|record| put_back(tenant, record));
+        let (offers, _) = tenant.offers.memory();
         let next = self.before.next.iter().copied().chain(std::iter::repeat(0));
         for (kind, next) in EntityKind::ALL.iter().zip(next) {
             for_kind!(*kind, Body => Body::table_mut(tenant).cut_off(next, Body::name));
             match kind {
-                EntityKind::Offer => drop(tenant.caps.split_off(&OfferKey(next))),
+                EntityKind::Offer => (next..offers).for_each(|key| drop(tenant.caps.remove(OfferKey(key)))),
                 EntityKind::Flow => drop(tenant.flow_versions.split_off(&FlowKey(next))),
                 EntityKind::Category
                 | EntityKind::SubCategory
@@ -160,7 +161,7 @@ impl TenantCatalog {
     pub(crate) fn remember<T: Authored>(&mut self, row: Arc<Entity<T::Key, T>>) {
         let mut record = T::record(row);
         if let Record::Offer(row, caps) = &mut record
-            && let Some(held) = self.caps.get(&row.key)
+            && let Some(held) = self.caps.get(row.key)
         {
             *caps = Arc::clone(held);
         }
@@ -216,7 +217,7 @@ fn put_back(tenant: &mut TenantCatalog, record: &Record) {
         Record::Offer(offer, caps) => {
             row(tenant, offer);
             match caps.is_empty() {
-                true => drop(tenant.caps.remove(&offer.key)),
+                true => drop(tenant.caps.remove(offer.key)),
                 false => drop(tenant.caps.insert(offer.key, Arc::clone(caps))),
             }
         }

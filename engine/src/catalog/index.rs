@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::command::EntityKind;
 use crate::catalog::compile_cost::{FlowCost, is_offer_name};
-use crate::catalog::table::TableKey;
+use crate::catalog::table::{SharedMap, SharedSet, TableKey};
 use crate::catalog::validate::condition::Kind;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, RuleKey,
@@ -68,28 +68,19 @@ impl OfferValues {
 
 /// Positive numbers, each with how often it is there, by their bits: these sort as the numbers do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Counted(BTreeMap<u64, u32>);
+struct Counted(SharedMap<u64, usize>);
 
 impl Counted {
     fn add(&mut self, number: f64) {
-        if number > 0.0 {
-            *self.0.entry(number.to_bits()).or_insert(0) += 1;
-        }
+        add(&mut self.0, (number > 0.0).then_some(number.to_bits()));
     }
 
     fn remove(&mut self, number: f64) {
-        if number > 0.0
-            && let Some(count) = self.0.get_mut(&number.to_bits())
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.0.remove(&number.to_bits());
-            }
-        }
+        remove(&mut self.0, [&number.to_bits()]);
     }
 
     fn largest(&self) -> f64 {
-        self.0.last_key_value().map_or(0.0, |(bits, _)| f64::from_bits(*bits))
+        self.0.into_iter().next_back().map_or(0.0, |(bits, _)| f64::from_bits(*bits))
     }
 }
 
@@ -97,8 +88,8 @@ impl Counted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     /// (referenced, referencing).
-    uses: BTreeSet<(EntityRef, EntityRef)>,
-    pub(crate) tags: BTreeMap<String, usize>,
+    uses: SharedSet<(EntityRef, EntityRef)>,
+    pub(crate) tags: SharedMap<String, usize>,
     /// Rules with a scope that is no offer and no creative.
     pub(crate) wide_rules: BTreeSet<RuleKey>,
     /// Those of them that read a field of the offer.
@@ -109,27 +100,29 @@ pub(crate) struct Index {
     pub(crate) mandatory: BTreeSet<OfferKey>,
     /// Stored bytes of all bodies and flow versions.
     pub(crate) bytes: usize,
+    /// The sum of `Authored::bindings`.
+    pub(crate) bindings: usize,
     pub(crate) placement_keys: BTreeMap<(ChannelKey, String), PlacementKey>,
     pub(crate) activity_keys: BTreeMap<String, ActivityKey>,
     pub(crate) flow_keys: BTreeMap<String, FlowKey>,
     pub(crate) model_keys: BTreeMap<String, ModelKey>,
-    pub(crate) sub_category_names: BTreeMap<(CategoryKey, String), SubCategoryKey>,
+    pub(crate) sub_category_names: SharedMap<(CategoryKey, String), SubCategoryKey>,
     /// Custom fields by name and kind of value, with the number of categories that have one.
-    field_kinds: BTreeMap<(String, Kind), usize>,
+    field_kinds: SharedMap<(String, Kind), usize>,
     /// Names that rules and formulas read, with the number of rules and categories that do.
-    reads: BTreeMap<String, usize>,
+    reads: SharedMap<String, usize>,
     /// Those of them that can differ from offer to offer.
-    fields_read: BTreeMap<String, usize>,
+    fields_read: SharedMap<String, usize>,
 }
 
 impl Index {
     /// Replaces what `user` references.
     pub(crate) fn repoint(&mut self, user: EntityRef, before: &[EntityRef], after: &[EntityRef]) {
         for target in before {
-            self.uses.remove(&(*target, user));
+            self.uses.remove_cow(&(*target, user));
         }
         for target in after {
-            self.uses.insert((*target, user));
+            self.uses.insert_cow((*target, user));
         }
     }
 
@@ -200,12 +193,12 @@ impl Index {
 
     /// Returns true if rules or formulas read a name that is wanted. O(names).
     pub(crate) fn is_any_read(&self, wanted: impl Fn(&str) -> bool) -> bool {
-        self.reads.keys().any(|name| wanted(name))
+        self.reads.into_iter().any(|(name, _)| wanted(name))
     }
 
     /// Returns the number of distinct names that would be read if `names` were read too.
     pub(crate) fn reads_with(&self, names: &BTreeSet<String>) -> usize {
-        self.reads.len() + names.iter().filter(|name| !self.reads.contains_key(*name)).count()
+        self.reads.len() + names.iter().filter(|name| self.reads.get(*name).is_none()).count()
     }
 
     /// Returns the number of offer fields that rules and formulas read.
@@ -215,7 +208,7 @@ impl Index {
 
     /// Returns the number of offer fields among `names` that nothing reads yet.
     pub(crate) fn new_fields(&self, names: &BTreeSet<String>) -> usize {
-        names.iter().filter(|name| is_offer_name(name) && !self.fields_read.contains_key(*name)).count()
+        names.iter().filter(|name| is_offer_name(name) && self.fields_read.get(*name).is_none()).count()
     }
 
     /// Replaces the custom fields of one category.
@@ -235,19 +228,18 @@ impl Index {
     }
 }
 
-fn add<T: Ord>(counts: &mut BTreeMap<T, usize>, items: impl IntoIterator<Item = T>) {
+fn add<T: Ord + Clone>(counts: &mut SharedMap<T, usize>, items: impl IntoIterator<Item = T>) {
     for item in items {
-        *counts.entry(item).or_insert(0) += 1;
+        *counts.get_or_default_cow(item) += 1;
     }
 }
 
-fn remove<'a, T: Ord + 'a>(counts: &mut BTreeMap<T, usize>, items: impl IntoIterator<Item = &'a T>) {
+fn remove<'a, T: Ord + Clone + 'a>(counts: &mut SharedMap<T, usize>, items: impl IntoIterator<Item = &'a T>) {
     for item in items {
-        if let Some(count) = counts.get_mut(item) {
-            *count -= 1;
-            if *count == 0 {
-                counts.remove(item);
-            }
+        match counts.get(item).copied() {
+            Some(1) => _ = counts.remove_cow(item),
+            Some(count) => _ = counts.insert_cow(item.clone(), count - 1),
+            None => {}
         }
     }
 }

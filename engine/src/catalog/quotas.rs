@@ -60,7 +60,7 @@ impl TenantCatalog {
         Err(Refusal::conflict("the quota catalogBytes is used up: delete entities, or ask an operator to raise it"))
     }
 
-    /// Refuses a new entity of a kind that adds cells, if `compiledCells` is used up.
+    /// Refuses a new or growing entity of a kind that adds cells, if `compiledCells` is used up.
     pub(super) fn check_cells(&self, kind: EntityKind) -> Result<(), Refusal> {
         use EntityKind::{Collection, Creative, Guardrail, Offer, Rule};
         let adds_cells = matches!(kind, Offer | Creative | Rule | Guardrail | Collection);

@@ -207,7 +207,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
     let head = std::iter::once(Record::Tenant(id.clone(), Box::new(state))).chain(traced).chain(slugs);
     let tables = EntityKind::ALL.iter().flat_map(|kind| {
         let (next, retired) = crate::catalog::entity::for_kind!(*kind, Body => Body::table(tenant).memory());
-        let retired: Vec<String> = retired.iter().cloned().collect();
+        let retired: Vec<String> = retired.into_iter().cloned().collect();
         let retired: Vec<Record> =
             retired.chunks(IDS_PER_RECORD).map(|ids| Record::Retired(*kind, ids.to_vec())).collect();
         // A kind that came later is not mentioned before there ever was one: what was stored without it reads on.
@@ -217,7 +217,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
     });
     let none: Arc<[CapDefinition]> = Arc::from([]);
     let offers = tenant.offers.iter().map(move |row| {
-        let caps = tenant.caps.get(&row.key).unwrap_or(&none);
+        let caps = tenant.caps.get(row.key).unwrap_or(&none);
         Record::Offer(Arc::clone(row), Arc::clone(caps))
     });
     let versions = tenant
@@ -456,6 +456,7 @@ fn reindex<T: Authored>(tenant: &mut TenantCatalog) {
     let rows: Vec<_> = T::table(tenant).iter().cloned().collect();
     for row in &rows {
         tenant.index.bytes += codec::decoded_size(&row.body);
+        tenant.index.bindings += row.body.bindings();
         T::reindex(tenant, row.key, None, Some(&row.body));
     }
     // Flows may refer to each other: all are known before any reference is looked up.

@@ -1,7 +1,10 @@
 //! One kind of entity: rows by key, found by id and by name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use immutable_chunkmap::map::Map;
+use immutable_chunkmap::set::Set;
 
 use crate::catalog::by_key::ByKey;
 use crate::keys::{
@@ -70,27 +73,26 @@ pub enum Resolved<K> {
     Ambiguous,
 }
 
-/// All entities of one kind. Rows are shared: cloning a table copies pointers, not bodies.
+/// An ordered map whose clone takes O(1). A write copies one chunk of 64 entries, if a clone shares it.
+pub(crate) type SharedMap<K, V> = Map<K, V, 64>;
+/// The same as a set.
+pub(crate) type SharedSet<K> = Set<K, 64>;
+
+/// All entities of one kind. A clone shares nearly everything: each change of a catalogue makes one.
 #[derive(Clone, Debug)]
-pub struct Table<K, T> {
+pub struct Table<K: TableKey, T> {
     rows: ByKey<K, Arc<Entity<K, T>>>,
     /// Number of the next key.
     next: u32,
     /// Ids of deleted rows: ids are never reused.
-    retired: BTreeSet<String>,
-    ids: BTreeMap<String, K>,
-    names: BTreeSet<(String, K)>,
+    retired: SharedSet<String>,
+    ids: SharedMap<String, K>,
+    names: SharedSet<(String, K)>,
 }
 
 impl<K: TableKey, T> Default for Table<K, T> {
     fn default() -> Self {
-        Table {
-            rows: ByKey::default(),
-            next: 0,
-            retired: BTreeSet::new(),
-            ids: BTreeMap::new(),
-            names: BTreeSet::new(),
-        }
+        Table { rows: ByKey::default(), next: 0, retired: Set::new(), ids: Map::new(), names: Set::new() }
     }
 }
 
@@ -162,7 +164,7 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns true if a row has or ever had this id.
     pub(crate) fn is_id_used(&self, id: &str) -> bool {
-        self.ids.contains_key(id) || self.retired.contains(id)
+        self.ids.get(id).is_some() || self.retired.contains(id)
     }
 
     /// Returns true if a row had this key. A key of a later revision is unknown here, but not deleted.
@@ -181,12 +183,12 @@ impl<K: TableKey, T> Table<K, T> {
         self.next = self.next.max(key.index() + 1);
         if old_name != Some(name) {
             if let Some(old) = old_name {
-                self.names.remove(&(old.to_owned(), key));
+                self.names.remove_cow(&(old.to_owned(), key));
             }
-            self.names.insert((name.to_owned(), key));
+            self.names.insert_cow((name.to_owned(), key));
         }
         if self.rows.get(key).is_none() {
-            self.ids.insert(row.id.clone(), key);
+            self.ids.insert_cow(row.id.clone(), key);
         }
         self.rows.insert(key, Arc::new(row))
     }
@@ -194,19 +196,19 @@ impl<K: TableKey, T> Table<K, T> {
     /// Puts a row back that was replaced or removed.
     pub(crate) fn put_back(&mut self, row: Arc<Entity<K, T>>, name: impl Fn(&T) -> &str) {
         if let Some(gone) = self.rows.get(row.key) {
-            self.names.remove(&(name(&gone.body).to_owned(), gone.key));
+            self.names.remove_cow(&(name(&gone.body).to_owned(), gone.key));
         }
-        self.retired.remove(&row.id);
-        self.ids.insert(row.id.clone(), row.key);
-        self.names.insert((name(&row.body).to_owned(), row.key));
+        self.retired.remove_cow(&row.id);
+        self.ids.insert_cow(row.id.clone(), row.key);
+        self.names.insert_cow((name(&row.body).to_owned(), row.key));
         self.rows.insert(row.key, row);
     }
 
     /// Forgets the rows from the key of number `next` on, which were added last, as if there had never been any. O(their number).
     pub(crate) fn cut_off(&mut self, next: u32, name: impl Fn(&T) -> &str) {
         for row in (next..self.next).filter_map(K::from_index).filter_map(|key| self.rows.remove(key)) {
-            self.ids.remove(&row.id);
-            self.names.remove(&(name(&row.body).to_owned(), row.key));
+            self.ids.remove_cow(&row.id);
+            self.names.remove_cow(&(name(&row.body).to_owned(), row.key));
         }
         self.next = self.next.min(next);
     }
@@ -214,14 +216,14 @@ impl<K: TableKey, T> Table<K, T> {
     /// Removes a row for good.
     pub(crate) fn remove(&mut self, key: K, name: &str) -> Option<Arc<Entity<K, T>>> {
         let row = self.rows.remove(key)?;
-        self.ids.remove(&row.id);
-        self.names.remove(&(name.to_owned(), key));
-        self.retired.insert(row.id.clone());
+        self.ids.remove_cow(&row.id);
+        self.names.remove_cow(&(name.to_owned(), key));
+        self.retired.insert_cow(row.id.clone());
         Some(row)
     }
 
     /// Returns the state that cannot be derived from the rows: the next key and the retired ids.
-    pub(crate) fn memory(&self) -> (u32, &BTreeSet<String>) {
+    pub(crate) fn memory(&self) -> (u32, &SharedSet<String>) {
         (self.next, &self.retired)
     }
 
@@ -239,13 +241,13 @@ impl<K: TableKey, T> Table<K, T> {
         if next as usize != rows.len() + retired.len() {
             return Err(format!("{next} keys were given to {} rows and {} that are gone", rows.len(), retired.len()));
         }
-        let mut table = Table { next, retired, ..Table::default() };
+        let mut table = Table { next, retired: retired.into_iter().collect(), ..Table::default() };
         for row in rows {
             if row.key.index() >= next || table.rows.get(row.key).is_some() || table.is_id_used(&row.id) {
                 return Err(format!("row {:?} has a key or id that cannot be", row.id));
             }
-            table.ids.insert(row.id.clone(), row.key);
-            table.names.insert((name(&row.body).to_owned(), row.key));
+            table.ids.insert_cow(row.id.clone(), row.key);
+            table.names.insert_cow((name(&row.body).to_owned(), row.key));
             table.rows.insert(row.key, Arc::new(row));
         }
         Ok(table)

@@ -48,7 +48,7 @@ pub(crate) enum OfferUser {
     Rule(RuleKey),
 }
 
-/// Everything one tenant has authored. Bodies are shared: a clone copies pointers.
+/// Everything one tenant has authored. A clone shares the bodies, and all tables that grow with the offers.
 #[derive(Clone, Debug, Default)]
 pub struct TenantCatalog {
     pub(crate) categories: Table<CategoryKey, Category>,
@@ -69,7 +69,7 @@ pub struct TenantCatalog {
     pub(crate) rule_configs: ByKey<RuleKey, Arc<RuleConfig>>,
     pub(crate) policy_configs: BTreeMap<PolicyKey, Arc<PolicyConfig>>,
     pub(crate) flow_versions: BTreeMap<FlowKey, Vec<Arc<FlowVersion>>>,
-    pub(crate) caps: BTreeMap<OfferKey, Arc<[CapDefinition]>>,
+    pub(crate) caps: ByKey<OfferKey, Arc<[CapDefinition]>>,
     /// Rows of reference schemas that have any.
     pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
     pub(crate) state: TenantState,
@@ -177,7 +177,7 @@ impl TenantCatalog {
 
     /// All caps of an offer, normalised: authored ones in order, then budget, then frequency caps.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
-        self.caps.get(&offer).map_or(&[], |caps| caps)
+        self.caps.get(offer).map_or(&[], |caps| caps)
     }
 
     /// Published versions of a flow, oldest first.
@@ -281,6 +281,6 @@ impl TenantCatalog {
 
     /// Tags in use by offers, each with the number of offers that carry it.
     pub fn tags(&self) -> impl Iterator<Item = (&str, usize)> {
-        self.index.tags.iter().map(|(tag, count)| (tag.as_str(), *count))
+        self.index.tags.into_iter().map(|(tag, count)| (tag.as_str(), *count))
     }
 }

@@ -154,14 +154,15 @@ impl Segment {
         }
         let mut columns = vec![vec![Cell::Stored(Value::Null); self.len]; stale.len()];
         let built_in = stale.iter().any(|(_, field)| field.built_in);
+        let readings: Vec<_> = stale.iter().map(|(_, field)| field.metric.clone().map(Arc::new)).collect();
         for (position, offer) in self.by_key() {
             let written = if built_in { offer.body.write() } else { Value::Null };
             let category = self.categories[position as usize];
             let computed = category.and_then(|category| shared.computed_of.get(&category));
             let computed = computed.map_or(&[][..], Vec::as_slice);
-            for ((_, field), column) in stale.iter().zip(&mut columns) {
-                if let Some(reading) = &field.metric {
-                    column[position as usize] = Cell::Metric(Arc::new(reading.clone()));
+            for (((_, field), reading), column) in stale.iter().zip(&readings).zip(&mut columns) {
+                if let Some(reading) = reading {
+                    column[position as usize] = Cell::Metric(Arc::clone(reading));
                     continue;
                 }
                 let stored = match field.name.as_str() {

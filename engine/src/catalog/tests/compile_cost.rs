@@ -2,6 +2,7 @@
 
 use super::{Fixture, json};
 use crate::catalog::{Changed, EntityKind, Op, Refusal};
+use crate::limits::CASCADE_MAX;
 
 const INVENTORY: &str = r#"{"id":"inv","type":"inventory","phase":1,"position":0}"#;
 
@@ -113,4 +114,33 @@ fn offers_times_tests_of_offers_stay_within_the_quota() {
     (10..13).for_each(|number| drop(offer(&mut fixture, &format!("o{number}")).unwrap()));
     assert_names_quota(offer(&mut fixture, "o13"), "compiledCells");
     fixture.update(EntityKind::Offer, "o1", r#"{"emergencyExcluded":true}"#).unwrap();
+}
+
+#[test]
+fn each_selection_of_rules_pays_for_all_listed_values() {
+    let mut fixture = Fixture::empty();
+    let segments = |names: &str| format!(r#"{{"name":"o","eligibility":{{"requiredSegments":[{names}]}}}}"#);
+    fixture.create(EntityKind::Offer, "o", json(&segments(r#""a","b""#))).unwrap();
+    let config = r#"{"attribute":"tier","operator":"in","value":["x","y","z"]}"#;
+    let rule =
+        format!(r#"{{"name":"r","ruleType":"attribute_condition","scope":"offer","scopeId":"o","config":{config}}}"#);
+    fixture.create(EntityKind::Rule, "r", json(&rule)).unwrap();
+    assert_eq!(used(&fixture, "compiledCells"), 5);
+    publish(&mut fixture, "base", &[node(1, "qualify", r#"{"mode":"selected","ids":["r"]}"#)]).unwrap();
+    assert_eq!(used(&fixture, "compiledCells"), 12, "the inventory, the selection, and the five values again");
+    set_quota(&mut fixture, "compiledCells", 12);
+    assert_names_quota(fixture.update(EntityKind::Offer, "o", &segments(r#""a","b","c""#)), "compiledCells");
+}
+
+#[test]
+fn one_deletion_changes_a_bounded_number_of_entities() {
+    let mut fixture = Fixture::empty();
+    let category = fixture.create(EntityKind::Category, "", json(r#"{"name":"Cards"}"#)).unwrap().id;
+    for number in 0..=CASCADE_MAX {
+        let body = json(&format!(r#"{{"name":"o{number}","categoryId":"{category}"}}"#));
+        fixture.create(EntityKind::Offer, &format!("o{number}"), body).unwrap();
+    }
+    assert!(matches!(fixture.delete(EntityKind::Category, &category, true), Err(Refusal::Conflict { .. })));
+    fixture.delete(EntityKind::Offer, "o0", false).unwrap();
+    fixture.delete(EntityKind::Category, &category, true).unwrap();
 }

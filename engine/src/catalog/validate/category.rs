@@ -106,10 +106,10 @@ impl Authored for SubCategory {
             Some((category, body.name.clone()))
         };
         if let Some(place) = before.and_then(|body| place(tenant, body)) {
-            tenant.index.sub_category_names.remove(&place);
+            tenant.index.sub_category_names.remove_cow(&place);
         }
         if let Some(place) = after.and_then(|body| place(tenant, body)) {
-            tenant.index.sub_category_names.insert(place, key);
+            tenant.index.sub_category_names.insert_cow(place, key);
         }
     }
 

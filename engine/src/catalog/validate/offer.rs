@@ -75,6 +75,10 @@ impl Authored for Offer {
         self.check_hierarchy(context, findings);
     }
 
+    fn bindings(&self) -> usize {
+        self.eligibility.required_segments.len()
+    }
+
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let category = self.category_id.as_ref().and_then(|id| thing_of::<Category>(tenant, id));
         let sub_category = self.sub_category_id.as_ref().and_then(|id| thing_of::<SubCategory>(tenant, id));
@@ -105,14 +109,14 @@ impl Authored for Offer {
 
     fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
         let Some(offer) = after else {
-            tenant.caps.remove(&key);
+            tenant.caps.remove(key);
             return;
         };
         let mut next = tenant.state.next_cap;
         let defined = caps::define(tenant, offer, before.map(|_| tenant.caps(key)), &mut next);
         tenant.state.next_cap = next;
         if defined.is_empty() {
-            tenant.caps.remove(&key);
+            tenant.caps.remove(key);
         } else {
             tenant.caps.insert(key, defined.into());
         }
@@ -145,7 +149,7 @@ impl Offer {
     }
 
     fn check_tag_quota(&self, tenant: &TenantCatalog, findings: &mut Findings) {
-        let fresh = self.tags.iter().filter(|tag| !tenant.index.tags.contains_key(*tag)).count();
+        let fresh = self.tags.iter().filter(|tag| tenant.index.tags.get(*tag).is_none()).count();
         if fresh > 0 && (tenant.index.tags.len() + fresh) as u64 > tenant.quotas().tags {
             findings
                 .conflicts

@@ -54,6 +54,12 @@ impl Authored for QualificationRule {
         });
     }
 
+    fn bindings(&self) -> usize {
+        let members = self.config.as_map().into_iter().flat_map(|members| members.values());
+        let values = members.filter_map(|member| Some(member.as_list()?.len())).max().unwrap_or(1);
+        values * self.all_scopes().iter().filter(|scope| !scope::is_wide(scope.scope)).count()
+    }
+
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         scope::references(tenant, &self.all_scopes())
     }
