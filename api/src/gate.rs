@@ -107,7 +107,7 @@ impl Routes {
                     }
                     if everywhere && let Some(revision) = revision_of(&answer) {
                         // Operators write to other tenants.
-                        let tenant = Some(&identity.tenant).filter(|_| !route.path.starts_with("/cluster/"));
+                        let tenant = Some(&identity.tenant).filter(|_| !is_for_operators(&route));
                         wait_everywhere(&app, tenant, revision, deadline).await?;
                     }
                     Ok(answer)
@@ -305,7 +305,8 @@ async fn pass(
     if let Some(revision) = least_revision.max(forwarded_from.as_ref().map(|from| from.least_revision)) {
         app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
     }
-    if !route.works_without_lease {
+    // Writes and operators show no offer, and are needed to repair a tenant that is held.
+    if !route.works_without_lease && !route.writes_catalogue && !is_for_operators(route) {
         app.handle.leased_for(&caller.tenant, deadline).await?;
     }
     let body = match route.weight {
@@ -360,6 +361,10 @@ fn is_everywhere(query: &mut QueryParams) -> Result<bool, Problem> {
         Some("all") => Ok(true),
         Some(_) => Err(Problem::invalid("/query/wait", "must be all")),
     }
+}
+
+fn is_for_operators(route: &Route) -> bool {
+    route.path.starts_with("/cluster/")
 }
 
 /// The revision that a write made.

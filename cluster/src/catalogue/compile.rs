@@ -13,7 +13,7 @@ use proffer_engine::snapshot::Snapshot;
 
 use crate::catalogue::keyring::Keyring;
 use crate::catalogue::state::MetaState;
-use crate::catalogue::view::{InForce, Lag, TenantSet, TenantView};
+use crate::catalogue::view::{InForce, TenantSet, TenantView};
 use crate::types::limits::COMPILES_MAX;
 
 /// The compiles that a node has to run, at most one for each tenant at a time.
@@ -69,7 +69,7 @@ impl Compiler {
         state.numbers().for_each(|(tenant, _)| self.note(tenant, &[Touched::Everything], Some(state.fence())));
     }
 
-    /// Returns the next compile to run, if there is room for one. O(size of the tenant's tables): bodies are shared.
+    /// Returns the next compile to run, if there is room for one. It shares the catalogue's tables with the state.
     pub(crate) fn next(&mut self, state: &MetaState, in_force: &InForce) -> Option<Compile> {
         if self.running >= COMPILES_MAX {
             return None;
@@ -98,16 +98,19 @@ impl Compiler {
             return None;
         }
         let (mut tenants, mut broken) = (before.tenants.clone(), before.broken.clone());
-        let mut reached = BTreeMap::new();
+        let (mut reached, mut held) = (BTreeMap::new(), before.held.clone());
         for Compiled { compile, snapshot } in self.finished.drain(..) {
             let Compile { tenant, number, revision, catalog, .. } = compile;
-            if self.lagging.get(&tenant).is_some_and(|backlog| backlog.touched.is_some()) {
+            let Backlog { touched, exclusion } = &self.lagging[&tenant];
+            let lacked_exclusion = held.remove(&tenant) || *exclusion > before.revision_of(&tenant);
+            if touched.is_some() {
                 self.queue.push_back(tenant.clone());
                 reached.insert(tenant.clone(), revision);
             } else {
                 self.lagging.remove(&tenant);
             }
             let Some(snapshot) = snapshot else {
+                held.extend((lacked_exclusion && tenants.contains_key(&tenant)).then(|| tenant.clone()));
                 broken.insert(tenant, catalog);
                 continue;
             };
@@ -115,20 +118,21 @@ impl Compiler {
             let view = TenantView { tenant: tenant.clone(), number, revision: catalog.revision(), catalog, snapshot };
             tenants.insert(tenant, Arc::new(view));
         }
-        let lags = self.lagging.iter().map(|(tenant, backlog)| {
+        let mut lagging = BTreeMap::new();
+        for (tenant, backlog) in &self.lagging {
             let revision = reached.get(tenant).copied().unwrap_or_else(|| before.revision_of(tenant));
-            (tenant.clone(), Lag { revision, is_held: backlog.exclusion > revision || !tenants.contains_key(tenant) })
-        });
-        let lagging: BTreeMap<_, _> = lags.collect();
+            lagging.insert(tenant.clone(), revision);
+            held.extend((backlog.exclusion > revision || !tenants.contains_key(tenant)).then(|| tenant.clone()));
+        }
         // Every change of a key raises the fence.
         let keys = if state.fence() > before.revision {
             Arc::new(Keyring::of(state.catalog()))
         } else {
             Arc::clone(&before.keys)
         };
-        let compiled = lagging.values().map(|lag| lag.revision).min().unwrap_or(state.revision());
+        let compiled = lagging.values().copied().min().unwrap_or(state.revision());
         let lagging_set = TenantSet::of(lagging.keys().filter_map(|tenant| state.number(tenant)));
-        Some(InForce { revision: state.revision(), compiled, tenants, lagging, lagging_set, keys, broken })
+        Some(InForce { revision: state.revision(), compiled, tenants, lagging, lagging_set, held, keys, broken })
     }
 }
 
@@ -240,9 +244,18 @@ mod tests {
         assert_eq!(next.compiled, group.0.revision(), "those that wait are answered");
         assert_eq!(next.broken.keys().collect::<Vec<_>>(), [&TenantId::new("sick")]);
         assert!(next.keys.holder(&[7; 32]).is_none(), "a revoked key lets nobody in");
+        assert!(next.held.is_empty());
+        // The older view must not show an offer that was excluded since.
+        group.offer("sick", "three");
+        let mut compiler = Compiler::default();
+        compiler.note(&TenantId::new("sick"), &[], Some(group.0.revision()));
+        let failed = compiler.next(&group.0, &next).unwrap().run_with(panicking);
+        compiler.finish(failed);
+        let next = compiler.publish(&group.0, &next).unwrap();
+        assert!(next.is_held(&TenantId::new("sick")));
         // Whatever is touched next, all that was missed is compiled.
         let mended = compile_all(&group.0, &next, Touched::Shared, Compile::snapshot);
-        assert_eq!(offers(&mended, "sick"), 2);
-        assert!(mended.broken.is_empty());
+        assert_eq!(offers(&mended, "sick"), 3);
+        assert!(mended.broken.is_empty() && mended.held.is_empty());
     }
 }

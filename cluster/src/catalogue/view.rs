@@ -1,6 +1,6 @@
 //! The catalogue as deciding threads see it: one immutable view per tenant, replaced as a whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -65,10 +65,12 @@ pub(crate) struct InForce {
     /// The newest revision that the views of all tenants have.
     pub(crate) compiled: Revision,
     pub(crate) tenants: BTreeMap<TenantId, Arc<TenantView>>,
-    /// Tenants whose newest changes are still being compiled.
-    pub(crate) lagging: BTreeMap<TenantId, Lag>,
+    /// Tenants whose newest changes are still being compiled, each with the revision that its view has reached.
+    pub(crate) lagging: BTreeMap<TenantId, Revision>,
     /// The same tenants, as other nodes hear of them.
     pub(crate) lagging_set: TenantSet,
+    /// Tenants whose calls wait: their view lacks an emergency exclusion, or their first compile has not ended.
+    pub(crate) held: BTreeSet<TenantId>,
     pub(crate) keys: Arc<Keyring>,
     /// Tenants whose catalogue of this revision cannot be compiled: an older one, or none, decides.
     pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
@@ -92,29 +94,15 @@ impl TenantSet {
     }
 }
 
-/// The state of a tenant whose compile has not ended.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Lag {
-    /// Its view has all its changes up to this revision.
-    pub(crate) revision: Revision,
-    /// It has no view yet, or one that lacks an emergency exclusion. Its calls wait.
-    pub(crate) is_held: bool,
-}
-
 impl InForce {
     /// Returns the revision up to which a tenant's view has all its changes.
     pub(crate) fn revision_of(&self, tenant: &TenantId) -> Revision {
-        self.lagging.get(tenant).map_or(self.revision, |lag| lag.revision)
-    }
-
-    /// Returns the revision up to which a tenant's view has all its exclusions. Shards compare it with their fence.
-    pub(crate) fn fenced_revision(&self, tenant: &TenantId) -> Revision {
-        self.lagging.get(tenant).filter(|lag| lag.is_held).map_or(self.revision, |lag| lag.revision)
+        self.lagging.get(tenant).copied().unwrap_or(self.revision)
     }
 
     /// Returns true if a tenant's calls have to wait for its compile.
     pub(crate) fn is_held(&self, tenant: &TenantId) -> bool {
-        self.lagging.get(tenant).is_some_and(|lag| lag.is_held)
+        self.held.contains(tenant)
     }
 
     /// Returns the latest authored catalogue of each tenant, even if decisions use an older one.

@@ -35,6 +35,10 @@ impl ShardLeader {
     ) -> Result<Step, Error> {
         let (request, now, in_force) = (&decide.request, self.log_time(), self.context.views.load());
         let call = Call { idempotency: decide.call.idempotency.map(|key| stored_key(key, leader)), ..decide.call };
+        if in_force.is_held(&request.tenant) {
+            // Its view lacks an exclusion that may be acknowledged already. The next review tries again.
+            return Ok(Step::Wait(CallStage::AwaitsCatalogue(in_force.revision)));
+        }
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
@@ -55,7 +59,7 @@ impl ShardLeader {
         let (binding, scratch, frame) = self.caches.of(view, now);
         let (at, budget) = (Moment { now, frame }, view.catalog.quotas().decision_steps);
         let params = Params { id, call, at, seed, learned: self.context.learning.of(&view.tenant) };
-        let (state, overlay, revision) = (&self.state, &self.overlay, in_force.fenced_revision(&request.tenant));
+        let (state, overlay, revision) = (&self.state, &self.overlay, in_force.revision);
         let planned = if let CallStage::Planned(done) = stage {
             done.is_fresh(overlay.view(state).profile(&params.id), now).then_some((done.plan, done.revision))
         } else {

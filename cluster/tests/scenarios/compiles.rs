@@ -133,8 +133,8 @@ async fn a_tenant_decides_and_loses_a_key_while_its_compile_runs() {
     let before = change(&node, command(api_key(7, Timestamp::FOREVER))).await.revision;
     machine.is_next_slow.store(true, Ordering::SeqCst);
     let slow = begin(&node, offer("three", 90, vec![])).await;
-    let revocation = begin(&node, command(Op::RevokeApiKey { id: "key".to_owned() })).await;
-    sleep(Duration::from_secs(3)).await;
+    change(&node, command(Op::RevokeApiKey { id: "key".to_owned() })).await;
+    assert!(!slow.is_finished());
 
     assert!(node.verify_api_key(&[7; 32]).unwrap().is_none());
     assert_eq!(best(&node, tenant()).await.unwrap(), "one");
@@ -145,7 +145,7 @@ async fn a_tenant_decides_and_loses_a_key_while_its_compile_runs() {
     assert!(node.wait_everywhere(None, applied, soon()).await.is_err());
     node.wait_everywhere(Some(&neighbour()), applied, soon()).await.unwrap();
     slow.await.unwrap();
-    revocation.await.unwrap();
+    sleep(Duration::from_millis(50)).await;
     node.wait_everywhere(Some(&tenant()), applied, soon()).await.unwrap();
 }
 

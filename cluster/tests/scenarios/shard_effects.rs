@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::shard_bench::*;
 use super::world::*;
+use crate::catalogue::view::InForce;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::requests::Call;
@@ -81,4 +82,22 @@ async fn a_decision_behind_the_fence_waits_for_the_catalogue_or_a_new_leader() {
     assert_eq!(bench.leader.next_timer(), Some(Instant::now() + Duration::from_millis(BEHIND_MS)));
     bench.follow(None);
     assert!(matches!(caller.error(), Error::NotLed { .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_takes_nothing_while_its_view_lacks_an_exclusion() {
+    let mut bench = capped();
+    let (views, before) = (std::sync::Arc::clone(&bench.views), bench.views.load());
+    let hold = |held| {
+        let (revision, tenants) = (before.revision, before.tenants.clone());
+        views.swap(InForce { revision, tenants, held, ..InForce::default() }).unwrap();
+    };
+    hold([tenant()].into());
+    let (pending, caller) = Pending::new(decision(1, Call::until(soon())), None);
+    bench.leader.begin(pending, 7);
+    bench.wake();
+    assert!(bench.run_batch().is_empty() && caller.is_empty());
+    hold([].into());
+    bench.wake();
+    assert_eq!(bench.run_batch().len(), 1);
 }

@@ -20,8 +20,8 @@ use crate::ports::propose::{Proposed, Reason};
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{
-    ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, OWN_RETRY_MS,
-    RETRY_AFTER_START_MS,
+    ENTRY_BYTES_MAX, ENTRY_CHECK_TIME, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS,
+    OWN_RETRY_MS, RETRY_AFTER_START_MS,
 };
 
 impl MetaLeader {
@@ -79,6 +79,8 @@ impl MetaLeader {
             }
         }
         let urgent = std::mem::take(&mut self.behind);
+        // Nothing paces exclusions, so they must not use up the others' time.
+        space.time = ENTRY_CHECK_TIME;
         self.enqueue_own(now, leader, &mut space);
         self.enqueue_roster(now, leader, &mut space);
         while space.is_left()

@@ -7,7 +7,7 @@ use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::calendar::Calendar;
-use proffer_engine::catalog::{self, CommandV1, Touched};
+use proffer_engine::catalog::{self, CommandV1, Op, Touched};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::profile::command::Leader;
 use proffer_engine::time::Timestamp;
@@ -47,7 +47,10 @@ impl MetaLeader {
         let in_force = self.context.views.load();
         let done = |job: &Job| {
             let is_compiled = |tenant| job.duties.revision <= in_force.revision_of(tenant);
-            job.todo.is_empty() && job.duties.tenants.iter().all(is_compiled) && job.answers.iter().all(Option::is_some)
+            job.todo.is_empty()
+                && job.duties.revision <= in_force.revision
+                && job.duties.tenants.iter().all(is_compiled)
+                && job.answers.iter().all(Option::is_some)
         };
         let ids: Vec<u64> = self.jobs.iter().filter(|(_, job)| done(job)).map(|(id, _)| *id).collect();
         let broken = &in_force.broken;
@@ -103,9 +106,12 @@ impl MetaLeader {
                     space.take(0);
                 }
                 Ok(Ok(changed)) => {
-                    let catalog::Command::V1(CommandV1 { tenant, .. }) = &command;
+                    let catalog::Command::V1(CommandV1 { tenant, op, .. }) = &command;
                     job.duties.fence |= is_exclusion(&command);
-                    job.duties.tenants.insert(tenant.clone());
+                    // A revocation holds without a compile, and must not wait for the culprit's.
+                    if !matches!(op, Op::RevokeApiKey { .. }) {
+                        job.duties.tenants.insert(tenant.clone());
+                    }
                     let open = self.accounts_of(&command, &changed.effect, now);
                     self.enqueue(MetaOp::Change(command), Part::Change { job: id, index }, now, leader, space);
                     for open in open.chunks(ESCROW_MESSAGES_MAX) {
