@@ -93,7 +93,7 @@ impl MemoryDisk {
         self.lock().faults.changes_left = Some(calls);
     }
 
-    /// After `syncs` more successful syncs (of files or of the directory), every sync fails.
+    /// After `syncs` more successful syncs (of files or of the directory), one sync fails. The next succeeds again, as on Linux.
     pub fn fail_sync_after(&self, syncs: u64) {
         self.lock().faults.syncs_left = Some(syncs);
     }
@@ -142,7 +142,7 @@ impl Inner {
 
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
         self.change("sync", name)?;
-        spend(&mut self.faults.syncs_left, "sync", name)
+        spend(&mut self.faults.syncs_left, "sync", name).inspect_err(|_| self.faults.syncs_left = None)
     }
 
     /// Forgets a file that no name leads to, neither now nor after a power cut.

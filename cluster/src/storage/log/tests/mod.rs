@@ -275,7 +275,6 @@ async fn a_failed_sync_ends_the_node_and_is_never_tried_again() {
     assert!(matches!(&error, LogError::Failed(reason) if reason.contains("injected fault")), "{error}");
     assert!(!error.nothing_written());
     assert_eq!(host.fatal().len(), 1);
-    host.disk.fail_sync_after(100);
     assert!(matches!(log.append(A, 2, b"two".to_vec()).await, Err(LogError::Failed(_))));
     idle().await;
     drop(log);
