@@ -1,7 +1,6 @@
 //! The simulator in short: seeds that are always run and some that never were, one of them twice, and faults that are planted and have to
 //! be found. `simulate --seeds` and `simulate --planted` run many (docs/testing.md).
 
-use std::collections::BTreeMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::io::Write as _;
@@ -22,7 +21,7 @@ const FINDERS: [u64; 8] = [98, 99, 102, 199, 210, 277, 295, 681];
 const FRESH: u64 = 10;
 /// Run twice.
 const TWICE: u64 = 3;
-/// Planted faults that one of a few seeds has to find; the others are tried with one, for a shorter time, and looked for by `simulate --planted`.
+/// Planted faults that one of a few seeds has to find. `simulate --planted` looks for all.
 const FOUND_SOON: [InjectedFault; 4] = [
     InjectedFault::EscrowPerNode,
     InjectedFault::KeysForgottenOnFailover,
@@ -94,20 +93,13 @@ fn run_clean(seeds: &[u64], seconds: u64, more: &[&str]) -> Vec<Value> {
 #[test]
 #[ignore = "slow: ops/test-long runs it"]
 fn planted_faults_are_found() {
-    let table = Mutex::new(BTreeMap::new());
-    two_at_a_time(&InjectedFault::ALL, |bug| {
-        let is_soon = FOUND_SOON.contains(&bug);
-        let (seeds, seconds) = if is_soon { (FEW, SECONDS_TO_FIND) } else { (1, SECONDS) };
-        let found = (1..=seeds).find_map(|seed| {
-            let report = simulate(seed, seconds, &["--bug", &format!("{bug:?}"), "--first"]);
-            Some(format!("seed {seed}: {}", report["violations"][0].as_str()?))
+    two_at_a_time(&FOUND_SOON, |bug| {
+        let found = (1..=FEW).find_map(|seed| {
+            let report = simulate(seed, SECONDS_TO_FIND, &["--bug", &format!("{bug:?}"), "--first"]);
+            Some(format!("{bug:?}, seed {seed}: {}", report["violations"][0].as_str()?))
         });
-        assert!(found.is_some() || !is_soon, "{bug:?} is not found by {FEW} seeds");
-        table.lock().unwrap().insert(format!("{bug:?}"), found);
+        tell(&found.unwrap_or_else(|| panic!("{bug:?} is not found by {FEW} seeds")));
     });
-    for (bug, found) in table.into_inner().unwrap() {
-        tell(&format!("{bug:<24} {}", found.as_deref().unwrap_or("not by seed 1 in so short a time")));
-    }
 }
 
 /// Says something that is worth knowing where the test passes, too: what is printed is kept back then.

@@ -52,16 +52,21 @@ async fn a_change_decides_once_it_is_acknowledged_and_an_exclusion_is_final() {
     }
 }
 
+/// Returns a cap whose reservations lapse soon. A node takes long to tick through the default of 900 s.
+fn one_unit_for_ten_seconds(scope: &str) -> Value {
+    object([("scope", Value::text(scope)), ("limit", Value::Number(1.0)), ("reservationSeconds", Value::Number(10.0))])
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_profile_cap_holds_a_unit_until_it_is_used_or_lapses() {
     let (_, handle) = with_tenant("lapse", 2).await;
-    change(&handle, offer("one", 50, vec![profile_cap(1)])).await;
+    change(&handle, offer("one", 50, vec![one_unit_for_ten_seconds("profile")])).await;
     let first = decide(&handle, 1).await.unwrap();
     assert_eq!(first.decision.propositions.len(), 1);
     assert!(first.expires[0].is_some());
     assert!(decide(&handle, 1).await.unwrap().decision.propositions.is_empty(), "the unit is held");
     assert_eq!(decide(&handle, 2).await.unwrap().decision.propositions.len(), 1, "for this customer only");
-    tokio::time::sleep(Duration::from_secs(901)).await;
+    tokio::time::sleep(Duration::from_secs(11)).await;
     let again = decide(&handle, 1).await.unwrap();
     assert_eq!(again.decision.propositions.len(), 1, "it lapsed");
     let one = key_of(&handle, "one");
@@ -69,7 +74,7 @@ async fn a_profile_cap_holds_a_unit_until_it_is_used_or_lapses() {
     assert!(seen.recorded && !seen.duplicate && !seen.over_cap, "{seen:?}");
     let repeated = impression(&handle, 1, one, Some((again.id, again.at)), 9).await.unwrap();
     assert!(repeated.duplicate, "{repeated:?}");
-    tokio::time::sleep(Duration::from_secs(901)).await;
+    tokio::time::sleep(Duration::from_secs(11)).await;
     assert!(decide(&handle, 1).await.unwrap().decision.propositions.is_empty(), "used for good");
 }
 
@@ -147,7 +152,7 @@ async fn the_last_unit_of_a_global_cap_is_sold_once_whoever_asks() {
 #[tokio::test(start_paused = true)]
 async fn units_that_lapse_in_one_shard_are_sold_in_another() {
     let (_, handle) = with_tenant("return", 8).await;
-    change(&handle, offer("one", 50, vec![global_cap(1)])).await;
+    change(&handle, offer("one", 50, vec![one_unit_for_ten_seconds("global")])).await;
     assert_eq!(decide(&handle, 1).await.unwrap().decision.propositions.len(), 1);
     let other = (2..).find(|number| {
         let shard = |number| handle.shard_number(&tenant(), &customer(number));
@@ -155,7 +160,7 @@ async fn units_that_lapse_in_one_shard_are_sold_in_another() {
     });
     let other = other.unwrap();
     assert!(decide(&handle, other).await.unwrap().decision.propositions.is_empty());
-    tokio::time::sleep(Duration::from_secs(905)).await;
+    tokio::time::sleep(Duration::from_secs(15)).await;
     let mut sold = 0;
     for _ in 0..5 {
         sold += decide(&handle, other).await.unwrap().decision.propositions.len();

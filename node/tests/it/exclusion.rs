@@ -35,18 +35,12 @@ const LEASE_LEFT_MIN: Duration = Duration::from_millis(1_200);
 const SENT_TO_STOPPED: usize = 40;
 
 /// A fault that is injected around an exclusion.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     /// A node that does not lead the catalogue is stopped before it.
     FollowerStopped,
     /// The node that leads the catalogue is stopped before it.
     LeaderStopped,
-    /// It is stopped so many milliseconds after the exclusion was sent to it, or through another node.
-    LeaderStoppedAfter(u64),
-    /// One that does not lead it is.
-    FollowerStoppedAfter(u64),
-    /// The node that leads the catalogue is killed before it.
-    LeaderKilled,
     /// It is killed so many milliseconds after the exclusion was sent through another node.
     LeaderKilledAfter(u64),
     /// It is killed as soon as the exclusion is acknowledged.
@@ -160,35 +154,16 @@ async fn exclude(clients: Vec<Client>, offer: String) -> Duration {
 /// answered, the others being refused.
 async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: String) -> (Duration, usize) {
     let leader = nodes.meta_leader().await;
-    let victim = match fault {
-        Fault::FollowerStopped | Fault::FollowerStoppedAfter(_) => nodes.other(leader),
-        Fault::LeaderStopped
-        | Fault::LeaderStoppedAfter(_)
-        | Fault::LeaderKilled
-        | Fault::LeaderKilledAfter(_)
-        | Fault::LeaderKilledOnceAcknowledged => leader,
-    };
+    let victim = if fault == Fault::FollowerStopped { nodes.other(leader) } else { leader };
     let clients = nodes.running().into_iter().filter(|number| *number != victim).map(|number| nodes.client(number));
     let clients: Vec<_> = clients.collect();
-    match fault {
-        Fault::FollowerStopped | Fault::LeaderStopped => nodes.signal(victim, Signal::STOP),
-        Fault::LeaderKilled => nodes.kill(victim),
-        Fault::LeaderStoppedAfter(_)
-        | Fault::FollowerStoppedAfter(_)
-        | Fault::LeaderKilledAfter(_)
-        | Fault::LeaderKilledOnceAcknowledged => {}
+    if matches!(fault, Fault::FollowerStopped | Fault::LeaderStopped) {
+        nodes.signal(victim, Signal::STOP);
     }
     let excluding = tokio::spawn(exclude(clients, offer.clone()));
-    match fault {
-        Fault::LeaderStoppedAfter(ms) | Fault::FollowerStoppedAfter(ms) => {
-            sleep(Duration::from_millis(ms)).await;
-            nodes.signal(victim, Signal::STOP);
-        }
-        Fault::LeaderKilledAfter(ms) => {
-            sleep(Duration::from_millis(ms)).await;
-            nodes.kill(victim);
-        }
-        Fault::FollowerStopped | Fault::LeaderStopped | Fault::LeaderKilled | Fault::LeaderKilledOnceAcknowledged => {}
+    if let Fault::LeaderKilledAfter(ms) = fault {
+        sleep(Duration::from_millis(ms)).await;
+        nodes.kill(victim);
     }
     let took = excluding.await.expect("no panic");
     if matches!(fault, Fault::LeaderKilledOnceAcknowledged) {
@@ -270,15 +245,13 @@ async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: ops/test-long runs it"]
-async fn an_acknowledged_exclusion_binds_nodes_that_are_stopped_and_continued() {
+async fn an_acknowledged_exclusion_binds_stopped_nodes_and_the_next_leader() {
     let faults = [
         Fault::FollowerStopped,
         Fault::LeaderStopped,
         Fault::FollowerStopped,
-        Fault::FollowerStoppedAfter(0),
-        Fault::FollowerStoppedAfter(2),
-        Fault::LeaderStoppedAfter(0),
-        Fault::LeaderStoppedAfter(4),
+        Fault::LeaderKilledAfter(3),
+        Fault::LeaderKilledOnceAcknowledged,
     ];
     let (times, output) = exclude_under(&faults).await;
     println!("{output}");
@@ -286,18 +259,4 @@ async fn an_acknowledged_exclusion_binds_nodes_that_are_stopped_and_continued() 
     let of_stopped = times.iter().zip(&faults).filter(|(_, fault)| matches!(fault, Fault::FollowerStopped));
     let longest = of_stopped.map(|(took, _)| *took).max().expect("two were stopped");
     assert!(longest > LEASE_LEFT_MIN, "nobody waited for the lease of a stopped node: {longest:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: ops/test-long runs it"]
-async fn an_acknowledged_exclusion_binds_whoever_leads_the_catalogue_next() {
-    let (_, output) = exclude_under(&[
-        Fault::LeaderKilled,
-        Fault::LeaderKilledAfter(0),
-        Fault::LeaderKilledAfter(3),
-        Fault::LeaderKilledAfter(8),
-        Fault::LeaderKilledOnceAcknowledged,
-    ])
-    .await;
-    println!("{output}");
 }

@@ -1,9 +1,9 @@
 //! From three nodes to five and back under load, and restarts of all one after the other: nobody is refused for longer than their deadline, the shards
 //! are spread evenly each time, and nothing that was acknowledged is lost.
 
-use std::process::Stdio;
 use std::time::Duration;
 
+use proffer_launcher::Process;
 use reqwest::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -88,66 +88,44 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
     println!("{}", shoppers.end(&nodes).await);
 }
 
+/// Stops a node under load, and starts it again with these options.
+async fn restart(nodes: &mut Nodes, shoppers: &Shoppers, number: usize, options: &'static [&'static str]) {
+    shoppers.warn_of(number);
+    nodes.tell(options);
+    assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
+    tokio::task::block_in_place(|| nodes.start_again(number));
+    nodes.whole().await;
+    shoppers.hear_of(number);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: ops/test-long runs it"]
-async fn nodes_are_restarted_one_after_the_other_and_no_call_fails() {
+async fn a_rolling_upgrade_fails_no_call_and_keeps_the_older_release_out() {
+    // Only a build with debug assertions can pose as a newer release. In others this is a rolling restart.
+    const NEWER: &[&str] = if cfg!(debug_assertions) { &["--level", "2"] } else { &[] };
     let mut nodes = Nodes::start(3, SHARDS).await;
     let shoppers = Shoppers::begin(&nodes).await;
-    for number in nodes.running() {
+    // The first node may go back while the others are older still.
+    for (number, options) in [(0, NEWER), (0, &[]), (0, NEWER), (1, NEWER), (2, NEWER)] {
         sleep(Duration::from_secs(1)).await;
-        let begun = Instant::now();
-        shoppers.warn_of(number);
-        assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
-        tokio::task::block_in_place(|| nodes.start_again(number));
-        nodes.whole().await;
-        shoppers.hear_of(number);
-        println!("node {number} was back after {:?}", begun.elapsed());
+        restart(&mut nodes, &shoppers, number, options).await;
     }
     sleep(Duration::from_secs(1)).await;
     println!("{}", shoppers.end(&nodes).await);
-}
-
-#[cfg(debug_assertions)]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: ops/test-long runs it"]
-async fn a_newer_release_takes_the_place_of_an_older_one_node_by_node_and_keeps_it_out_from_then_on() {
-    const NEWER: &[&str] = &["--level", "2"];
-    let mut nodes = Nodes::start(3, SHARDS).await;
-    let shoppers = Shoppers::begin(&nodes).await;
-    for number in nodes.running() {
-        shoppers.warn_of(number);
-        nodes.tell(NEWER);
-        assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
-        tokio::task::block_in_place(|| nodes.start_again(number));
-        nodes.whole().await;
-        shoppers.hear_of(number);
-        if number == 0 {
-            // The others are older still: it can be gone back.
-            nodes.tell(&[]);
-            shoppers.warn_of(number);
-            assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
-            tokio::task::block_in_place(|| nodes.start_again(number));
-            nodes.whole().await;
-            nodes.tell(NEWER);
-            assert!(tokio::task::block_in_place(|| nodes.terminate(number)), "it ends well");
-            tokio::task::block_in_place(|| nodes.start_again(number));
-            nodes.whole().await;
-            shoppers.hear_of(number);
-        }
+    if !cfg!(debug_assertions) {
+        return;
     }
-    println!("{}", shoppers.end(&nodes).await);
 
     nodes.kill(2);
     nodes.tell(&[]);
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
-    let mut older = nodes.command(2);
-    let mut older = older.stdout(Stdio::null()).stderr(log.reopen().expect("it is there")).spawn().expect("it runs");
+    let older = Process::spawn(nodes.command(2), Some(log.path())).expect("it runs");
     let (mut said, deadline) = (String::new(), Instant::now() + PATIENCE);
     while !said.contains("feature level 2") && Instant::now() < deadline {
         sleep(Duration::from_millis(100)).await;
         said = std::fs::read_to_string(log.path()).expect("it is text");
     }
-    older.kill().and_then(|()| older.wait()).expect("it is ours");
+    drop(older);
     assert!(said.contains("feature level 2") && said.contains("upgrade it"), "{said}");
     nodes.tell(NEWER);
     nodes.start_again(2);
