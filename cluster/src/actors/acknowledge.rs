@@ -8,8 +8,9 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::ShardOp;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::inbox::meta_request::MetaRequest;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::pending::Served;
 use crate::inbox::shard_request::ShardRequest;
 use crate::meta::job::{Acknowledgement, Duties};
@@ -24,17 +25,15 @@ use crate::types::limits::{ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SH
 /// [`Fences`](super::fences::Fences): what holds of an answer does not hang on it, for no node decides without an exclusion, and its answers are
 /// looked through once more when they go. When the caller stops waiting, nobody was promised anything.
 pub(super) async fn acknowledge(context: Context, ready: Acknowledgement) {
-    let Acknowledgement { answers, mut reply, duties, generations, room, fenced, .. } = ready;
+    let Acknowledgement { answers, mut reply, duties, generations, fenced, .. } = ready;
     let answers = tokio::select! {
         biased;
         answers = see_to(&context, answers, (duties, generations), fenced) => answers,
         () = reply.closed() => None,
     };
     if let Some(answers) = answers {
-        // The caller may have stopped waiting.
-        let _ = reply.send(Ok(answers));
+        reply.send(Ok(MetaAnswer::Changed(answers)));
     }
-    drop(room);
 }
 
 /// Completes all duties, then returns the answers. `None`: the granter that knew the granted leases is gone, so an exclusion cannot be confirmed to
@@ -92,11 +91,8 @@ async fn give_back(context: &Context, over: Vec<AccountId>) -> u64 {
         if over.is_empty() {
             break;
         }
-        let (reply, answer) = oneshot::channel();
-        if context.inbox.send(MetaRequest::Over { accounts: over.clone(), reply }).is_err() {
-            break;
-        }
-        let Ok(Ok(units)) = answer.await else { break };
+        let Ok(answer) = context.inbox.send(MetaRequest::Over(over.clone()), Instant::now()) else { break };
+        let Ok(Ok(MetaAnswer::Over(units))) = answer.await else { break };
         over_by = units;
         if over_by == 0 {
             break;
@@ -119,7 +115,7 @@ mod tests {
     use crate::catalogue::roster::NodeInfo;
     use crate::catalogue::view::Views;
     use crate::inbox::background::Background;
-    use crate::inbox::meta::MetaInbox;
+    use crate::inbox::meta::{Awaited, MetaInbox};
     use crate::inbox::pending::Pending;
     use crate::inbox::shard::ShardInbox;
     use crate::inbox::shard_request::ShardAnswer;
@@ -171,19 +167,14 @@ mod tests {
     }
 
     /// Returns the acknowledgement of a change that must reach a leaderless shard, and the receiver of its answer.
-    fn ready(
-        context: &Context,
-        fenced: Option<oneshot::Receiver<()>>,
-    ) -> (Acknowledgement, oneshot::Receiver<Result<Vec<Result<Changed, Error>>, Error>>) {
-        let (sent, _) = oneshot::channel();
-        context.inbox.send(MetaRequest::Over { accounts: Vec::new(), reply: sent }).unwrap();
-        let room = context.inbox.next_call().unwrap().room;
+    fn ready(context: &Context, fenced: Option<oneshot::Receiver<()>>) -> (Acknowledgement, Awaited) {
+        let answer = context.inbox.send(MetaRequest::Holdings, Instant::now()).unwrap();
+        let reply = context.inbox.next_call().unwrap().reply;
         let account = AccountId { tenant: 0, cap: CapKey(1), ordinal: 0 };
         let mut duties = Duties::default();
         duties.told.push((ShardId(0), message(account)));
-        let (reply, answer) = oneshot::channel();
         let (answers, generations) = (Vec::new(), BTreeMap::new());
-        (Acknowledgement { answers, reply, duties, generations, room, fence: Some(Revision(7)), fenced }, answer)
+        (Acknowledgement { answers, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
     }
 
     #[tokio::test(start_paused = true)]

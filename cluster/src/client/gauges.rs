@@ -5,13 +5,11 @@ use std::time::Duration;
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::TableUse;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::meta_request::MetaRequest;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::meter::ShardMeter;
-use crate::inbox::reply::answered;
 use crate::inbox::shard::ShardGauges;
 use crate::raft::gauges::ReplicaGauges;
 use crate::requests::Status;
@@ -82,8 +80,8 @@ impl Handle {
 
     /// The global accounts all together, if the catalogue is led here by somebody who answers soon: one who waits for the log does not.
     async fn holdings(&self) -> Option<Holdings> {
-        let (reply, answer) = oneshot::channel();
-        self.inner.meta.send(MetaRequest::Holdings(reply)).ok()?;
-        answered(Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS), answer).await.ok()
+        let deadline = Instant::now() + Duration::from_millis(HOLDINGS_WAIT_MS);
+        let answer = self.inner.meta.call(MetaRequest::Holdings, deadline).await;
+        if let Ok(MetaAnswer::Holdings(holdings)) = answer { Some(holdings) } else { None }
     }
 }

@@ -23,6 +23,7 @@ use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
@@ -31,7 +32,7 @@ use crate::membership::step_down::StepDown;
 use crate::ports::entropy::Entropy;
 use crate::raft::groups::Groups;
 use crate::requests::{BudgetReport, Changed, Examined, Forwarded, LeaderLocation, Status};
-use crate::routing::{Answer, LeaderClient, ToMeta};
+use crate::routing::LeaderClient;
 use crate::transport;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
@@ -311,15 +312,15 @@ impl Handle {
         commands: Vec<Command>,
         throttle: Option<Arc<Throttle>>,
         deadline: Instant,
-    ) -> Result<impl Iterator<Item = Result<Changed, Error>>, Error> {
+    ) -> Result<Vec<Result<Changed, Error>>, Error> {
         let _permit = match throttle {
             Some(throttle) => Some(throttle.acquire_within(Work::Edit, deadline).await?),
             None => None,
         };
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
-        let answer = self.inner.leader_client.call(Group::Meta, &ToMeta::Change(commands), deadline).await?;
-        let Answer::Changed(changed) = answer else { return Err(Error::Unknown) };
-        Ok(changed.into_iter().map(|changed| changed.map_err(Error::from)))
+        let answer = self.inner.leader_client.call(Group::Meta, &MetaRequest::Change(commands), deadline).await?;
+        let MetaAnswer::Changed(changed) = answer else { return Err(Error::Unknown) };
+        Ok(changed)
     }
 
     /// Waits until a tenant's view on this node has all its changes up to `revision`.
@@ -357,7 +358,7 @@ impl Handle {
         let tenants =
             tenant.and_then(|tenant| self.tenant(tenant)).map_or(TenantSet::ALL, |view| TenantSet::of([view.number]));
         self.open()?;
-        match self.inner.leader_client.call(Group::Meta, &ToMeta::Everywhere(revision, tenants), deadline).await {
+        match self.inner.leader_client.call(Group::Meta, &MetaRequest::Everywhere(revision, tenants), deadline).await {
             Ok(_) => Ok(()),
             Err(Error::Unknown | Error::Expired) => Err(Error::Unavailable {
                 reason: format!("catalogue revision {revision} is not in force on every node yet"),
@@ -401,8 +402,8 @@ impl Handle {
         let mut sides = Sides::default();
         let mut torn: BTreeSet<ShardId> = (0..self.inner.router.shards()).map(ShardId).collect();
         for _ in 0..BUDGET_READS_MAX {
-            let request = ToMeta::Budget { tenant: tenant.clone(), offer };
-            if let Answer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
+            let request = MetaRequest::Budget { tenant: tenant.clone(), offer };
+            if let MetaAnswer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
                 sides.ledger = rows;
             }
             let accounts: Vec<_> = sides.ledger.iter().map(|row| row.account).collect();

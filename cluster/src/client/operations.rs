@@ -8,8 +8,9 @@ use tokio::time::Instant;
 
 use crate::catalogue::roster::{Members, Roster};
 use crate::client::handle::Handle;
+use crate::inbox::meta_request::MetaRequest;
 use crate::requests::{ClusterReport, GroupReport, NodeReport, Operation, RecoveryReport};
-use crate::routing::{Answer, ToMeta, ToRecover};
+use crate::routing::ToRecover;
 use crate::types::error::Error;
 use crate::types::group::Group;
 
@@ -72,12 +73,7 @@ impl Handle {
     /// # Errors
     /// If it was not done, or is not known to be.
     pub async fn operate(&self, operation: Operation, deadline: Instant) -> Result<Result<String, String>, Error> {
-        let answer = self.inner.leader_client.call(Group::Meta, &ToMeta::Operate(operation), deadline).await?;
-        if let Answer::Barred(reason) = answer {
-            return Ok(Err(reason));
-        }
-        let Answer::Operated(words) = answer else { return Err(Error::Unknown) };
-        Ok(Ok(words))
+        self.inner.leader_client.call(Group::Meta, &MetaRequest::Operate(operation), deadline).await?.into_verdict()
     }
 
     /// Recovers a shard that permanently lost its majority, from its most up-to-date surviving replica. Data that only the lost replicas had is lost.
@@ -92,12 +88,7 @@ impl Handle {
         by: String,
         deadline: Instant,
     ) -> Result<Result<String, String>, Error> {
-        let answer = self.inner.leader_client.recover(ToRecover { shard, accept_loss, by }, deadline).await?;
-        if let Answer::Barred(reason) = answer {
-            return Ok(Err(reason));
-        }
-        let Answer::Operated(words) = answer else { return Err(Error::Unknown) };
-        Ok(Ok(words))
+        self.inner.leader_client.recover(ToRecover { shard, accept_loss, by }, deadline).await?.into_verdict()
     }
 
     /// Hands over everything that this node leads to those that have everything, as far as there are any. Calls go on being answered.

@@ -7,11 +7,13 @@ use std::time::Duration;
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::ShardId;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-use crate::inbox::meta_request::{LeaseRequest, MetaRequest};
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
+use crate::inbox::reply::answered;
 use crate::inbox::wake_signal::{WakeSignal, Waker};
+use crate::lease::{Grant, Renew, Report};
 use crate::types::error::Error;
 use crate::types::limits::{
     BACKUP_HOLD_MS, ESCROW_MESSAGES_MAX, LEASE_REQUESTS_MAX, META_OPEN_BYTES_MAX, META_OPEN_MAX, RETRY_AFTER_BUSY_MS,
@@ -63,16 +65,50 @@ struct Reports {
     by_account: BTreeMap<AccountId, EscrowReport>,
 }
 
-/// The inbox capacity that a call holds until it is answered.
-pub(crate) struct Room {
-    _place: OwnedSemaphorePermit,
-    _bytes: OwnedSemaphorePermit,
-}
-
-/// A call with its room.
+/// A request that the inbox has admitted.
 pub(crate) struct Admitted {
     pub(crate) request: MetaRequest,
-    pub(crate) room: Room,
+    /// A change that has not begun by then fails. The leader answers other requests however late it is.
+    pub(crate) deadline: Instant,
+    pub(crate) reply: MetaReply,
+}
+
+/// The reply port of a request. It holds the request's share of the inbox until it is used or dropped.
+pub(crate) struct MetaReply {
+    port: oneshot::Sender<Result<MetaAnswer, Error>>,
+    _room: [OwnedSemaphorePermit; 2],
+}
+
+/// The receiving end of a [`MetaReply`].
+pub(crate) type Awaited = oneshot::Receiver<Result<MetaAnswer, Error>>;
+
+impl MetaReply {
+    /// Answers. The caller may have stopped waiting.
+    pub(crate) fn send(self, result: Result<MetaAnswer, Error>) {
+        let _ = self.port.send(result);
+    }
+
+    /// Returns true if the caller has stopped waiting.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.port.is_closed()
+    }
+
+    /// Waits until the caller stops waiting.
+    pub(crate) async fn closed(&mut self) {
+        self.port.closed().await;
+    }
+}
+
+/// An entry in the queue for catalogue leases, which never waits for the log.
+pub(crate) enum LeaseRequest {
+    /// A node asks for a lease.
+    Renew { renew: Renew, reply: oneshot::Sender<Grant> },
+    /// A node reports the revision in force there.
+    Report(Report),
+}
+
+fn not_led() -> Error {
+    Error::NotLed { reason: "the catalogue".to_owned() }
 }
 
 impl Default for MetaInbox {
@@ -119,10 +155,38 @@ impl MetaInbox {
         if self.is_up() { None } else { self.next_reports() }
     }
 
-    /// Admits a call. O(its bytes).
-    pub(crate) fn send(&self, request: MetaRequest) -> Result<(), Error> {
+    /// Puts a request into its queue, and waits for the answer. A request that is safe to lose is answered at once.
+    pub(crate) async fn call(&self, request: MetaRequest, deadline: Instant) -> Result<MetaAnswer, Error> {
         if !self.is_up() {
-            return Err(Error::NotLed { reason: "the catalogue".to_owned() });
+            return Err(not_led());
+        }
+        match request {
+            MetaRequest::Report { shard, generation, reports } => self.report(shard, generation, reports),
+            MetaRequest::InForce(report) => self.ask_lease(LeaseRequest::Report(report)),
+            MetaRequest::Renew(renew) => {
+                let (reply, grant) = oneshot::channel();
+                self.ask_lease(LeaseRequest::Renew { renew, reply });
+                return grant.await.map(MetaAnswer::Granted).map_err(|_dropped| not_led());
+            }
+            MetaRequest::Able { .. } | MetaRequest::Configured(_) => drop(self.send(request, deadline)?),
+            MetaRequest::Change(_)
+            | MetaRequest::Budget { .. }
+            | MetaRequest::Enroll(_)
+            | MetaRequest::Replace { .. }
+            | MetaRequest::Operate(_)
+            | MetaRequest::Everywhere(..)
+            | MetaRequest::Grants
+            | MetaRequest::Holdings
+            | MetaRequest::Over(_)
+            | MetaRequest::Recover(_) => return answered(deadline, self.send(request, deadline)?).await,
+        }
+        Ok(MetaAnswer::Noted)
+    }
+
+    /// Admits a request to the queue of calls. O(its bytes).
+    pub(crate) fn send(&self, request: MetaRequest, deadline: Instant) -> Result<Awaited, Error> {
+        if !self.is_up() {
+            return Err(not_led());
         }
         // One that is larger than all the room there is goes in alone.
         let bytes = u32::try_from(request.bytes().min(META_OPEN_BYTES_MAX)).unwrap_or(u32::MAX);
@@ -132,9 +196,10 @@ impl MetaInbox {
             self.shed.add(1);
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
-        self.lock().calls.push_back(Admitted { request, room: Room { _place: place, _bytes: bytes } });
+        let (port, answer) = oneshot::channel();
+        self.lock().calls.push_back(Admitted { request, deadline, reply: MetaReply { port, _room: [place, bytes] } });
         self.wake_signal.ring();
-        Ok(())
+        Ok(answer)
     }
 
     /// Returns the number of calls that are admitted and not yet answered.
@@ -247,7 +312,6 @@ mod tests {
     use proffer_engine::keys::{CapKey, TenantId};
     use proffer_engine::time::Timestamp;
     use proffer_engine::value::Value;
-    use tokio::sync::oneshot;
 
     use super::*;
 
@@ -327,20 +391,20 @@ mod tests {
     async fn bytes_of_open_calls_are_bounded_until_they_are_answered() {
         let inbox = MetaInbox::default();
         inbox.open(Arc::new(|| {}));
-        let mebibytes = |count: usize| {
+        let send_mebibytes = |count: usize| {
             let body = Value::map([("name", Value::text("x".repeat(count * 1024 * 1024)))]);
             let op = Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body };
             let actor = Actor::system("test");
             let command = CommandV1 { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
             let deadline = Instant::now() + Duration::from_secs(1);
-            MetaRequest::Change { commands: vec![Command::V1(command)], deadline, reply: oneshot::channel().0 }
+            inbox.send(MetaRequest::Change(vec![Command::V1(command)]), deadline)
         };
         let most = META_OPEN_BYTES_MAX / 1024 / 1024;
-        assert!(inbox.send(mebibytes(most * 2 / 3)).is_ok());
+        assert!(send_mebibytes(most * 2 / 3).is_ok());
         let open = inbox.next_call().unwrap();
-        assert!(matches!(inbox.send(mebibytes(most * 2 / 3)), Err(Error::Overloaded { .. })), "it is not answered yet");
+        assert!(matches!(send_mebibytes(most * 2 / 3), Err(Error::Overloaded { .. })), "it is not answered yet");
         drop(open);
-        assert!(inbox.send(mebibytes(most * 2)).is_ok(), "one alone always fits");
-        assert!(inbox.send(mebibytes(1)).is_err());
+        assert!(send_mebibytes(most * 2).is_ok(), "one alone always fits");
+        assert!(send_mebibytes(1).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Requests to the meta group.
+//! The requests to the meta group's leader, and its answers. Both are plain data: the same value crosses the network and waits in the inbox.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,6 @@ use proffer_engine::codec;
 use proffer_engine::keys::{OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::level::Level;
 use proffer_engine::time::Span;
-use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::catalogue::roster::{Configured, NodeInfo, Recover};
 use crate::catalogue::view::TenantSet;
@@ -23,92 +21,84 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::ENTRY_OVERHEAD_BYTES;
 
-/// The sender for an answer.
-pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
-
-/// The result of a request, or the reason for its refusal. A retry does not change it.
-pub(crate) type Verdict<T> = Result<T, String>;
-
-/// A node that was admitted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Enrolled {
-    pub(crate) node: u64,
-    /// Its replica of the meta group.
-    pub(crate) replica: u64,
-}
-
-/// One call to the meta group.
+/// A request to the leader of the meta group.
+#[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum MetaRequest {
-    /// Change the catalogue: one after the other, each wholly or not at all.
-    Change { commands: Vec<Command>, deadline: Instant, reply: Reply<Vec<Result<Changed, Error>>> },
-    /// The ledger's side of an offer's accounts.
-    Budget { tenant: TenantId, offer: OfferKey, reply: Reply<Vec<LedgerRow>> },
-    /// The global accounts all together.
-    Holdings(Reply<Holdings>),
-    /// Asks for the units that were granted to shards and that they have not counted.
-    Grants(Reply<Grants>),
-    /// By how much the limits of these accounts are exceeded.
-    Over { accounts: Vec<AccountId>, reply: Reply<u64> },
-    /// Admit a node, or learn of another start of one.
-    Enroll { info: NodeInfo, reply: Reply<Verdict<Enrolled>> },
-    /// Give a node new replicas in place of those that it has given up: of which groups, and through which one.
-    Replace { disk: u128, given_up: BTreeMap<Group, u64>, reply: Reply<Verdict<Enrolled>> },
-    /// A node says which feature level it can.
+    /// Books a shard's totals. Safe to lose.
+    Report { shard: ShardId, generation: u64, reports: Vec<EscrowReport> },
+    /// Changes the catalogue. The commands apply in order, each wholly or not at all.
+    Change(Vec<Command>),
+    /// Reads the ledger's side of an offer's accounts.
+    Budget { tenant: TenantId, offer: OfferKey },
+    /// Admits a node, or records another start of one.
+    Enroll(NodeInfo),
+    /// Gives a node new replicas. For each group, it names the last replica that the node has given up.
+    Replace { disk: u128, given_up: BTreeMap<Group, u64> },
+    /// Records the highest feature level that a node supports. Safe to lose.
     Able { disk: u128, level: Level },
-    /// A group's leader reports its members.
+    /// Records a group's members, as its leader reports them. Safe to lose.
     Configured(Configured),
-    /// An operator's request. The answer describes its effect.
-    Operate { operation: Operation, reply: Reply<Verdict<String>> },
-    /// Start a new generation of a group from its surviving replica.
-    Recover { recover: Recover, reply: Reply<Verdict<String>> },
-    /// Answered when every node that holds a catalogue lease has put this revision in force.
-    Everywhere { revision: Revision, tenants: TenantSet, reply: Reply<()> },
+    /// Carries out an operator's request.
+    Operate(Operation),
+    /// Renews a node's catalogue lease.
+    Renew(Renew),
+    /// Records the revision that is in force on a node. Safe to lose.
+    InForce(Report),
+    /// Answers when a revision is applied on every node that holds a catalogue lease, and compiled there for these tenants.
+    Everywhere(Revision, TenantSet),
+    /// Reads the units that shards were granted and have not counted.
+    Grants,
+    /// Sums all global accounts.
+    Holdings,
+    /// Sums the amounts by which these accounts exceed their limits.
+    Over(Vec<AccountId>),
+    /// Starts a new generation of a group from its surviving replica.
+    Recover(Recover),
 }
 
-/// A node's request about catalogue leases. It never waits for the log.
-pub(crate) enum LeaseRequest {
-    /// A lease is asked for.
-    Renew { renew: Renew, reply: oneshot::Sender<Grant> },
-    /// A node says what is in force there.
-    Report(Report),
+/// The answer to a [`MetaRequest`].
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) enum MetaAnswer {
+    /// The request has arrived, or its wait is over.
+    Noted,
+    /// The result of each change.
+    Changed(Vec<Result<Changed, Error>>),
+    /// The ledger's rows.
+    Rows(Vec<LedgerRow>),
+    /// The node's id, and the id of its replica of the meta group.
+    Enrolled { node: u64, replica: u64 },
+    /// The reason for a refusal that a retry does not change.
+    Barred(String),
+    /// A description of an operation's effect.
+    Operated(String),
+    /// The renewed lease.
+    Granted(Grant),
+    /// The units that shards were granted and have not counted.
+    Grants(Grants),
+    /// The sums over all global accounts.
+    Holdings(Holdings),
+    /// The amount by which the accounts exceed their limits.
+    Over(u64),
 }
 
 impl MetaRequest {
-    /// About how many bytes it keeps in memory while it waits. O(those).
+    /// Returns about how many bytes the request keeps in memory while it waits. O(those).
     pub(crate) fn bytes(&self) -> usize {
-        match self {
-            MetaRequest::Change { commands, .. } => {
-                commands.iter().map(|command| codec::encode(command).len() + ENTRY_OVERHEAD_BYTES).sum()
-            }
-            MetaRequest::Configured(report) => codec::encode(report).len(),
-            MetaRequest::Budget { .. }
-            | MetaRequest::Holdings(_)
-            | MetaRequest::Grants(_)
-            | MetaRequest::Over { .. }
-            | MetaRequest::Everywhere { .. }
-            | MetaRequest::Recover { .. }
-            | MetaRequest::Enroll { .. }
-            | MetaRequest::Replace { .. }
-            | MetaRequest::Able { .. }
-            | MetaRequest::Operate { .. } => 0,
+        if let MetaRequest::Change(commands) = self {
+            return commands.iter().map(|command| codec::encode(command).len() + ENTRY_OVERHEAD_BYTES).sum();
         }
+        // The other requests are small, and must get in beside a large change.
+        if let MetaRequest::Configured(report) = self { codec::encode(report).len() } else { 0 }
     }
+}
 
-    /// Answers the request with an error. The caller may have stopped waiting.
-    pub(crate) fn fail(self, error: Error) {
-        match self {
-            MetaRequest::Change { reply, .. } => drop(reply.send(Err(error))),
-            MetaRequest::Budget { reply, .. } => drop(reply.send(Err(error))),
-            MetaRequest::Holdings(reply) => drop(reply.send(Err(error))),
-            MetaRequest::Grants(reply) => drop(reply.send(Err(error))),
-            MetaRequest::Over { reply, .. } => drop(reply.send(Err(error))),
-            MetaRequest::Enroll { reply, .. } | MetaRequest::Replace { reply, .. } => drop(reply.send(Err(error))),
-            MetaRequest::Recover { reply, .. } => drop(reply.send(Err(error))),
-            MetaRequest::Operate { reply, .. } => drop(reply.send(Err(error))),
-            MetaRequest::Everywhere { reply, .. } => drop(reply.send(Err(error))),
-            // Whoever leads the group, or is that node, says it again.
-            MetaRequest::Configured(_) | MetaRequest::Able { .. } => {}
+impl MetaAnswer {
+    /// Returns the description of an operation's effect, or the reason for its refusal.
+    pub(crate) fn into_verdict(self) -> Result<Result<String, String>, Error> {
+        if let MetaAnswer::Barred(reason) = self {
+            return Ok(Err(reason));
         }
+        if let MetaAnswer::Operated(effect) = self { Ok(Ok(effect)) } else { Err(Error::Unknown) }
     }
 }
 

@@ -2,7 +2,6 @@
 
 pub(crate) mod background;
 pub(crate) mod dry_run;
-pub(crate) mod local_grantor;
 pub(crate) mod meta;
 pub(crate) mod meta_request;
 pub mod meter;

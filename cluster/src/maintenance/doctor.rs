@@ -10,9 +10,10 @@ use proffer_engine::keys::ShardId;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::handle::Handle;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::requests::{ClusterReport, GroupReport};
 use crate::routing::message::Condition;
-use crate::routing::{Answer, ToLeader, ToMeta, ToNode};
+use crate::routing::{Answer, ToLeader, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION_MS, DISK_LOW_BYTES, STRANDED_MS};
@@ -133,8 +134,8 @@ impl Handle {
 
     async fn grants(&self, deadline: Instant) -> Option<Grants> {
         let deadline = deadline.min(Instant::now() + Duration::from_millis(CONDITION_MS));
-        match self.inner.leader_client.call(Group::Meta, &ToMeta::Grants, deadline).await {
-            Ok(Answer::Grants(grants)) => Some(grants),
+        match self.inner.leader_client.call(Group::Meta, &MetaRequest::Grants, deadline).await {
+            Ok(MetaAnswer::Grants(grants)) => Some(grants),
             Ok(_) | Err(_) => None,
         }
     }

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use crate::actors::root::Supervisor;
 use crate::catalogue::roster::Roster;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::groups::{Groups, RaftGroups};
+use crate::routing::LeaderClient;
 use crate::routing::directory::Directory;
-use crate::routing::{Answer, LeaderClient, ToMeta};
 use crate::storage::identity::{Belonging, DiskIdentity};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::transport::Peers;
@@ -69,7 +70,7 @@ impl Hosting {
         let begun = self.begin_generations(roster).await;
         let mut patience = HOSTING_ROUND_MS;
         if roster.able(self.node) != self.can {
-            let ask = ToMeta::Able { disk: identity.disk_id, level: self.can };
+            let ask = MetaRequest::Able { disk: identity.disk_id, level: self.can };
             if let Err(error) =
                 self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
             {
@@ -116,15 +117,15 @@ impl Hosting {
     async fn replace(&mut self, identity: &DiskIdentity) -> Result<bool, String> {
         let left = identity.cluster.as_ref().map(|belonging| belonging.left.clone()).unwrap_or_default();
         let newest = left.get(&Group::Meta).copied();
-        let ask = ToMeta::Replace { disk: identity.disk_id, given_up: left };
+        let ask = MetaRequest::Replace { disk: identity.disk_id, given_up: left };
         match self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await {
-            Ok(Answer::Enrolled { replica, .. }) => {
+            Ok(MetaAnswer::Enrolled { replica, .. }) => {
                 if !self.groups.holds(Group::Meta) && newest.is_none_or(|newest| newest < replica) {
                     self.take_in(Group::Meta, replica).await?;
                 }
                 Ok(true)
             }
-            Ok(Answer::Barred(reason)) => Err(format!("the cluster has no other replicas for this node: {reason}")),
+            Ok(MetaAnswer::Barred(reason)) => Err(format!("the cluster has no other replicas for this node: {reason}")),
             Ok(_) => Err("the cluster did not say which replicas this node is to hold".to_owned()),
             Err(error) => {
                 tracing::debug!(%error, "nobody has heard yet what this node holds no more");

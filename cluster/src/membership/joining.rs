@@ -14,11 +14,12 @@ use tokio::time::Instant;
 use crate::catalogue::roster::change::too_old;
 use crate::catalogue::roster::{NodeInfo, Roster};
 use crate::catalogue::view::Views;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::ports::entropy::Entropy;
 use crate::ports::network::Network;
 use crate::raft::groups::RaftGroups;
-use crate::routing::{Answer, LeaderClient, ToMeta};
+use crate::routing::LeaderClient;
 use crate::storage::identity::{Belonging, Reach};
 use crate::transport::{Hello, PeerAdmission, PeersConfig, ask_address};
 use crate::types::error::StartError;
@@ -113,15 +114,15 @@ impl Admission {
             (Some(true), Some(false)) => return Reply::Barred(CLOSED.to_owned()),
             _ => {}
         }
-        match self.leader_client.call(Group::Meta, &ToMeta::Enroll(info), deadline).await {
-            Ok(Answer::Enrolled { node, replica }) => {
+        match self.leader_client.call(Group::Meta, &MetaRequest::Enroll(info), deadline).await {
+            Ok(MetaAnswer::Enrolled { node, replica }) => {
                 let roster = self.roster.borrow();
                 let others = roster.nodes().filter(|(other, _)| *other != node);
                 let peers = others.map(|(other, record)| (other, record.info.peer_address.clone())).collect();
                 let seen = self.stale_disk_check.seen().into_iter().chain(self.groups.reaches()).collect();
                 Reply::Admitted(Admitted { founding: self.founding, node, replica, peers, seen })
             }
-            Ok(Answer::Barred(reason)) => Reply::Barred(reason),
+            Ok(MetaAnswer::Barred(reason)) => Reply::Barred(reason),
             Ok(answer) => Reply::Later(format!("the meta group answered {answer:?}")),
             Err(error) => Reply::Later(error.to_string()),
         }
@@ -207,8 +208,8 @@ pub(crate) async fn join(
 pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
     loop {
         let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
-        match leader_client.call(Group::Meta, &ToMeta::Enroll(info.clone()), deadline).await {
-            Ok(Answer::Barred(reason)) => tracing::error!(%reason, "the cluster does not take this node back"),
+        match leader_client.call(Group::Meta, &MetaRequest::Enroll(info.clone()), deadline).await {
+            Ok(MetaAnswer::Barred(reason)) => tracing::error!(%reason, "the cluster does not take this node back"),
             Ok(_) => return,
             Err(error) => tracing::debug!(%error, "the cluster has not taken note of this start yet"),
         }

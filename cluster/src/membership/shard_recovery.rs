@@ -5,16 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_engine::profile::command::Position;
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::catalogue::roster::{Recover, Roster};
 use crate::catalogue::view::TenantSet;
-use crate::inbox::meta_request::MetaRequest;
-use crate::inbox::reply::answered;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::ReplicaSurvey;
-use crate::routing::message::ToMeta;
 use crate::routing::{Answer, LeaderClient, Message, Request, Retry, ToNode, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -40,13 +37,13 @@ struct Survivor {
 
 impl Request for ToRecover {
     type Group = Group;
-    type Answer = Answer;
+    type Answer = MetaAnswer;
 
     fn retry(&self) -> Retry {
         Retry::IfNotApplied
     }
 
-    async fn serve(&self, client: &LeaderClient, _: Group, deadline: Instant) -> Result<Answer, Error> {
+    async fn serve(&self, client: &LeaderClient, _: Group, deadline: Instant) -> Result<MetaAnswer, Error> {
         client.recover_here(self.clone(), deadline).await
     }
 
@@ -60,48 +57,46 @@ impl LeaderClient {
     ///
     /// # Errors
     /// If it was not done, or is not known to be.
-    pub(crate) async fn recover(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn recover(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         self.local.inbox(ask.shard)?;
         self.call(Group::Meta, &ask, deadline).await.map_err(without_meta)
     }
 
     /// As [`LeaderClient::recover`], where the meta group is led.
-    async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<Answer, Error> {
+    async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         if !self.local.meta.is_up() {
             return Err(crate::routing::not_led("the catalogue"));
         }
         let group = Group::Shard(ask.shard);
         let roster = self.local.roster.borrow().clone();
         if roster.group(group).is_none() {
-            return Ok(Answer::Barred(format!("there is no {group}")));
+            return Ok(MetaAnswer::Barred(format!("there is no {group}")));
         }
         if let Some((leader, _)) = self.leader(group) {
-            return Ok(Answer::Barred(format!("{group} is led by node {leader}: it has its majority")));
+            return Ok(MetaAnswer::Barred(format!("{group} is led by node {leader}: it has its majority")));
         }
         let survey = self.survey(group, &roster, deadline).await;
         let (survivor, loss) = match survey.judge() {
             Ok(judged) => judged,
-            Err(words) => return Ok(Answer::Barred(words)),
+            Err(words) => return Ok(MetaAnswer::Barred(words)),
         };
         if !ask.accept_loss {
-            return Ok(Answer::Barred(format!("{loss}. Nothing was done: accept that with --accept-loss")));
+            return Ok(MetaAnswer::Barred(format!("{loss}. Nothing was done: accept that with --accept-loss")));
         }
         let Survivor { replica, last, .. } = survivor;
         let generation = roster.generation(group) + 1;
         let recover = Recover { group, generation, survivor: replica, last, by: ask.by };
         tracing::warn!(%group, by = recover.by, generation, %loss, "a shard is to begin anew");
-        let (reply, answer) = oneshot::channel();
-        self.local.meta.send(MetaRequest::Recover { recover, reply })?;
-        let words = match answered(deadline, answer).await? {
+        let words = match self.local.meta.call(MetaRequest::Recover(recover), deadline).await?.into_verdict()? {
             Ok(words) => words,
-            Err(reason) => return Ok(Answer::Barred(reason)),
+            Err(reason) => return Ok(MetaAnswer::Barred(reason)),
         };
         // It is done. When no node can decide without knowing of it any more, what is lost is as much as it ever will be.
         let revision = self.local.roster.borrow().recovery(group).map(|recovery| recovery.revision);
         let everywhere = async {
             match revision {
                 Some(revision) => {
-                    self.local.meta(ToMeta::Everywhere(revision, TenantSet::NONE), deadline).await.is_ok()
+                    self.local.meta.call(MetaRequest::Everywhere(revision, TenantSet::NONE), deadline).await.is_ok()
                 }
                 None => false,
             }
@@ -113,7 +108,7 @@ impl LeaderClient {
         } else {
             "; a node that does not answer may decide by what was before for two seconds more"
         };
-        Ok(Answer::Operated(format!("{words}. {loss}{later}")))
+        Ok(MetaAnswer::Operated(format!("{words}. {loss}{later}")))
     }
 
     async fn survey(&self, group: Group, roster: &Roster, deadline: Instant) -> Survey {

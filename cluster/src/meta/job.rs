@@ -10,8 +10,7 @@ use proffer_engine::keys::{Revision, ShardId, TenantId};
 use tokio::sync::oneshot;
 
 use crate::catalogue::command::MetaOutcome;
-use crate::inbox::meta::Room;
-use crate::inbox::meta_request::Reply;
+use crate::inbox::meta::MetaReply;
 use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::requests::Changed;
 use crate::types::error::Error;
@@ -84,11 +83,10 @@ pub(super) enum Part {
 pub(super) struct Job {
     pub(super) todo: VecDeque<(usize, catalog::Command)>,
     pub(super) answers: Vec<Option<Result<Changed, Error>>>,
-    pub(super) reply: Reply<Vec<Result<Changed, Error>>>,
+    pub(super) reply: MetaReply,
     pub(super) tries: u8,
     pub(super) duties: Duties,
     pub(super) urgent: bool,
-    pub(super) room: Room,
 }
 
 /// The work that must be done before a call is acknowledged.
@@ -109,11 +107,10 @@ pub(crate) struct Duties {
 /// A call whose changes are in force, with what is left to do.
 pub(crate) struct Acknowledgement {
     pub(crate) answers: Vec<Result<Changed, Error>>,
-    pub(crate) reply: Reply<Vec<Result<Changed, Error>>>,
+    pub(crate) reply: MetaReply,
     pub(crate) duties: Duties,
     /// The generation of each shard that must be notified.
     pub(crate) generations: BTreeMap<ShardId, u64>,
-    pub(crate) room: Room,
     /// For an exclusion: the fence that every shard must receive.
     pub(crate) fence: Option<Revision>,
     /// For an exclusion: resolves when no node can decide without it any more.

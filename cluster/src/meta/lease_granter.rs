@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use crate::catalogue::roster::Roster;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::TenantSet;
-use crate::inbox::meta::Room;
-use crate::inbox::meta_request::{LeaseRequest, Reply};
+use crate::inbox::meta::{LeaseRequest, MetaReply};
+use crate::inbox::meta_request::MetaAnswer;
 use crate::lease::{Clocks, Grant, Granter, Renew};
 use crate::ports::clock::Clock;
 use crate::types::error::Error;
@@ -52,7 +52,7 @@ pub(super) struct LeaseGranter {
     /// The round under way.
     round: Option<WaitingRenewals>,
     fences: Vec<(Revision, oneshot::Sender<()>)>,
-    everywhere: Vec<((Revision, TenantSet), Reply<()>, Room)>,
+    everywhere: Vec<(Revision, TenantSet, MetaReply)>,
     warned_at: Option<Instant>,
 }
 
@@ -80,8 +80,8 @@ impl LeaseGranter {
         if let Some(round) = &mut self.round {
             round.clear();
         }
-        for (_, reply, _) in self.everywhere.drain(..) {
-            let _ = reply.send(Err(Error::NotLed { reason: "the catalogue".to_owned() }));
+        for (.., reply) in self.everywhere.drain(..) {
+            reply.send(Err(Error::NotLed { reason: "the catalogue".to_owned() }));
         }
     }
 
@@ -152,8 +152,8 @@ impl LeaseGranter {
     }
 
     /// Answers when every node that holds a lease has compiled a revision for these tenants.
-    pub(super) fn everywhere(&mut self, wanted: (Revision, TenantSet), reply: Reply<()>, room: Room) {
-        self.everywhere.push((wanted, reply, room));
+    pub(super) fn everywhere(&mut self, revision: Revision, tenants: TenantSet, reply: MetaReply) {
+        self.everywhere.push((revision, tenants, reply));
     }
 
     /// Tells those whose wait is over.
@@ -166,11 +166,11 @@ impl LeaseGranter {
         for (_, reply) in self.fences.extract_if(.., is_fenced) {
             let _ = reply.send(());
         }
-        let is_everywhere = |((revision, tenants), reply, _): &mut ((Revision, TenantSet), Reply<()>, Room)| {
+        let is_everywhere = |(revision, tenants, reply): &mut (Revision, TenantSet, MetaReply)| {
             reply.is_closed() || granter.lacking(*revision, *tenants, &nodes, now).is_empty()
         };
-        for (_, reply, _room) in self.everywhere.extract_if(.., is_everywhere) {
-            let _ = reply.send(Ok(()));
+        for (.., reply) in self.everywhere.extract_if(.., is_everywhere) {
+            reply.send(Ok(MetaAnswer::Noted));
         }
     }
 

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use crate::catalogue::command::{MetaOp, MetaOutcome};
 use crate::catalogue::planner;
 use crate::catalogue::roster::{Configured, GroupRecord, NodeInfo, NodeStanding, Recover, Roster};
-use crate::inbox::meta::Room;
-use crate::inbox::meta_request::{Enrolled, Reply, Verdict};
+use crate::inbox::meta::MetaReply;
+use crate::inbox::meta_request::MetaAnswer;
 use crate::meta::failure_detector::{FailureDetector, Heartbeats};
 use crate::requests::Operation;
 use crate::types::error::Error;
@@ -46,24 +46,24 @@ impl Whereabouts {
 
 /// The requester that waits for a roster command.
 pub(super) enum PendingMembershipChange {
-    Enroll(Reply<Verdict<Enrolled>>, Room),
-    Operate { words: String, reply: Reply<Verdict<String>>, room: Room },
+    /// A caller. If the command has no result of its own, the caller gets this answer.
+    Caller(MetaReply, MetaAnswer),
+    /// The meta leader itself.
     Own,
 }
 
-/// Something asked, that is not proposed yet.
-enum QueuedChange {
-    Enroll(MetaOp, Reply<Verdict<Enrolled>>, Room),
-    Report(Configured, Room),
-    Own(MetaOp, Room),
-    Operate(Operation, Reply<Verdict<String>>, Room),
-    Recover(Recover, Reply<Verdict<String>>, Room),
+/// A request about the roster that is not proposed yet.
+pub(super) enum Queued {
+    Op(MetaOp),
+    Report(Configured),
+    Operate(Operation),
+    Recover(Recover),
 }
 
 /// The meta leader's part that sees to the roster.
 pub(super) struct MembershipCoordinator {
     context: Whereabouts,
-    asked: VecDeque<QueuedChange>,
+    asked: VecDeque<(Queued, MetaReply)>,
     failure_detector: FailureDetector,
     next_round: Instant,
     /// The roster that the planner has nothing to add to, and who was silent then.
@@ -107,26 +107,9 @@ impl MembershipCoordinator {
         self.settled = None;
     }
 
-    /// A node says what it is, or what it holds no more.
-    pub(super) fn enroll(&mut self, op: MetaOp, reply: Reply<Verdict<Enrolled>>, room: Room) {
-        self.asked.push_back(QueuedChange::Enroll(op, reply, room));
-    }
-
-    /// A node says what it can. It is said again while the roster does not know it.
-    pub(super) fn enable(&mut self, op: MetaOp, room: Room) {
-        self.asked.push_back(QueuedChange::Own(op, room));
-    }
-
-    pub(super) fn report(&mut self, report: Configured, room: Room) {
-        self.asked.push_back(QueuedChange::Report(report, room));
-    }
-
-    pub(super) fn operate(&mut self, operation: Operation, reply: Reply<Verdict<String>>, room: Room) {
-        self.asked.push_back(QueuedChange::Operate(operation, reply, room));
-    }
-
-    pub(super) fn recover(&mut self, recover: Recover, reply: Reply<Verdict<String>>, room: Room) {
-        self.asked.push_back(QueuedChange::Recover(recover, reply, room));
+    /// Queues a request for the next entry.
+    pub(super) fn queue(&mut self, request: Queued, reply: MetaReply) {
+        self.asked.push_back((request, reply));
     }
 
     /// Whether something asked is not proposed yet.
@@ -148,42 +131,31 @@ impl MembershipCoordinator {
         (!self.is_barred && !is_known && is_own).then(|| MetaOp::Enroll(info.clone()))
     }
 
-    /// The next thing asked, as commands that go into one entry; those who wait for nothing more are answered.
+    /// Returns the next request as commands that go into one entry. A request that needs no command is answered at once.
     pub(super) fn next_request(&mut self, roster: &Roster) -> Option<Vec<(MetaOp, PendingMembershipChange)>> {
-        Some(match self.asked.pop_front()? {
-            QueuedChange::Enroll(op, reply, room) => vec![(op, PendingMembershipChange::Enroll(reply, room))],
-            QueuedChange::Own(op, _room) => vec![(op, PendingMembershipChange::Own)],
-            QueuedChange::Report(report, _room) => {
-                let record = roster.group(report.group);
-                let is_news = record.is_some_and(|record| is_news(record, &report));
-                is_news.then_some((MetaOp::Configured(report), PendingMembershipChange::Own)).into_iter().collect()
+        let (request, reply) = self.asked.pop_front()?;
+        let planned = match request {
+            Queued::Op(op) => Ok((MetaAnswer::Noted, vec![op])),
+            Queued::Report(report) => {
+                let is_news = roster.group(report.group).is_some_and(|record| is_news(record, &report));
+                Ok((MetaAnswer::Noted, is_news.then_some(MetaOp::Configured(report)).into_iter().collect()))
             }
-            QueuedChange::Recover(recover, reply, room) => match roster.check_recover(&recover) {
-                Err(words) => {
-                    let _ = reply.send(Ok(Err(words)));
-                    Vec::new()
-                }
-                Ok(node) => {
-                    let Recover { group, generation, .. } = &recover;
-                    let words = format!("{group} begins anew on node n{node}, as generation {generation}");
-                    vec![(MetaOp::Recover(recover), PendingMembershipChange::Operate { words, reply, room })]
-                }
-            },
-            QueuedChange::Operate(operation, reply, room) => match self.commands_of(operation, roster) {
-                Err(words) => {
-                    let _ = reply.send(Ok(Err(words)));
-                    Vec::new()
-                }
-                Ok((words, mut ops)) => {
-                    let Some(last) = ops.pop() else {
-                        let _ = reply.send(Ok(Ok(words)));
-                        return Some(Vec::new());
-                    };
-                    let own = ops.into_iter().map(|op| (op, PendingMembershipChange::Own));
-                    own.chain([(last, PendingMembershipChange::Operate { words, reply, room })]).collect()
-                }
-            },
-        })
+            Queued::Recover(recover) => roster.check_recover(&recover).map(|node| {
+                let Recover { group, generation, .. } = &recover;
+                let effect = format!("{group} begins anew on node n{node}, as generation {generation}");
+                (MetaAnswer::Operated(effect), vec![MetaOp::Recover(recover)])
+            }),
+            Queued::Operate(operation) => {
+                self.commands_of(operation, roster).map(|(effect, ops)| (MetaAnswer::Operated(effect), ops))
+            }
+        };
+        let (answer, mut ops) = planned.unwrap_or_else(|reason| (MetaAnswer::Barred(reason), Vec::new()));
+        let Some(last) = ops.pop() else {
+            reply.send(Ok(answer));
+            return Some(Vec::new());
+        };
+        let own = ops.into_iter().map(|op| (op, PendingMembershipChange::Own));
+        Some(own.chain([(last, PendingMembershipChange::Caller(reply, answer))]).collect())
     }
 
     fn commands_of(&self, operation: Operation, roster: &Roster) -> Result<(String, Vec<MetaOp>), String> {
@@ -247,25 +219,16 @@ impl MembershipCoordinator {
 
     /// Handles the outcome of a command.
     pub(super) fn handle_outcome(&mut self, change: PendingMembershipChange, outcome: MetaOutcome) {
-        match (change, outcome) {
-            (PendingMembershipChange::Enroll(reply, _room), MetaOutcome::Enrolled { node, replica }) => {
-                let _ = reply.send(Ok(Ok(Enrolled { node, replica })));
-            }
-            (PendingMembershipChange::Enroll(reply, _room), MetaOutcome::Barred(words)) => {
-                let _ = reply.send(Ok(Err(words)));
-            }
-            (PendingMembershipChange::Operate { words, reply, room: _room }, MetaOutcome::Told(_)) => {
-                let _ = reply.send(Ok(Ok(words)));
-            }
-            (PendingMembershipChange::Operate { reply, room: _room, .. }, MetaOutcome::Barred(words)) => {
-                let _ = reply.send(Ok(Err(words)));
-            }
-            (PendingMembershipChange::Own, MetaOutcome::Barred(words)) => {
-                tracing::debug!(words, "a change of the roster was refused")
-            }
-            (PendingMembershipChange::Own, MetaOutcome::Told(_) | MetaOutcome::Enrolled { .. }) => {}
-            (change, _) => change.fail(&Error::Unknown),
+        if let MetaOutcome::Barred(reason) = &outcome {
+            tracing::debug!(reason, "a change of the roster was refused");
         }
+        let PendingMembershipChange::Caller(reply, answer) = change else { return };
+        reply.send(match outcome {
+            MetaOutcome::Told(_) => Ok(answer),
+            MetaOutcome::Enrolled { node, replica } => Ok(MetaAnswer::Enrolled { node, replica }),
+            MetaOutcome::Barred(reason) => Ok(MetaAnswer::Barred(reason)),
+            MetaOutcome::Changed(_) | MetaOutcome::Refused(_) | MetaOutcome::WrongLeader => Err(Error::Unknown),
+        });
     }
 
     /// The start of this node was refused.
@@ -276,26 +239,15 @@ impl MembershipCoordinator {
 
     /// Another leads: what was asked here is not done.
     pub(super) fn hand_back(&mut self, error: &Error) {
-        for asked in self.asked.drain(..) {
-            match asked {
-                QueuedChange::Enroll(_, reply, room) => PendingMembershipChange::Enroll(reply, room).fail(error),
-                QueuedChange::Recover(_, reply, room) | QueuedChange::Operate(_, reply, room) => {
-                    PendingMembershipChange::Operate { words: String::new(), reply, room }.fail(error)
-                }
-                // Whoever leads the group says it again.
-                QueuedChange::Report(..) | QueuedChange::Own(..) => {}
-            }
-        }
+        self.asked.drain(..).for_each(|(_, reply)| reply.send(Err(error.clone())));
     }
 }
 
 impl PendingMembershipChange {
-    /// It is not done, or not known to be.
+    /// Answers that the command was not applied, or is not known to be.
     pub(super) fn fail(self, error: &Error) {
-        match self {
-            PendingMembershipChange::Enroll(reply, _room) => drop(reply.send(Err(error.clone()))),
-            PendingMembershipChange::Operate { reply, .. } => drop(reply.send(Err(error.clone()))),
-            PendingMembershipChange::Own => {}
+        if let PendingMembershipChange::Caller(reply, _) = self {
+            reply.send(Err(error.clone()));
         }
     }
 }

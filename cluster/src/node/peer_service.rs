@@ -80,8 +80,8 @@ impl PeerService {
                 Ok(Answer::Learned(counts, has_more))
             }
             Message::Shard(shard, request) => client.local.shard(shard, request, deadline).await.map(Answer::Shard),
-            Message::Meta(request) => client.local.meta(request, deadline).await,
-            Message::Recover(request) => request.serve(client, Group::Meta, deadline).await,
+            Message::Meta(request) => client.local.meta(request, deadline).await.map(Answer::Meta),
+            Message::Recover(request) => request.serve(client, Group::Meta, deadline).await.map(Answer::Meta),
             Message::Leader(group, request) => request.serve(client, group, deadline).await,
             Message::Node(request) => request.serve(&client.local, deadline).await,
             Message::Relay { .. } => Err(Error::Invalid("a message passes through one relay at most".to_owned())),

@@ -1,6 +1,5 @@
 //! Any bytes as what nodes say to each other.
 
-use super::failure::Failure;
 use super::message::{Answer, Message, decode_answer, encode_answer};
 use crate::fuzz::read_beginnings;
 use crate::membership::{joining, peer_admission};
@@ -20,8 +19,7 @@ fn messages(bytes: &[u8]) {
 /// As an answer: an error tells no more on its way back than it told here.
 fn answers(bytes: &[u8]) {
     let _ = decode_answer(bytes);
-    read_beginnings::<Result<Answer, Failure>>(bytes, |answer| {
-        let answer: Result<Answer, Error> = answer.map_err(Error::from);
+    read_beginnings::<Result<Answer, Error>>(bytes, |answer| {
         let failed = answer.as_ref().err().cloned();
         let again = decode_answer(&encode_answer(answer));
         assert_eq!(again.err().map(|error| error.to_string()), failed.map(|error| error.to_string()));

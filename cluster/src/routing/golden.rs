@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::budget::escrow::EscrowReport;
-use proffer_engine::budget::holdings::{Grants, Unseen};
+use proffer_engine::budget::holdings::{Grants, Holdings, Unseen};
 use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
@@ -30,11 +30,10 @@ use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::time::{Span, Timestamp};
 use tokio::time::Instant;
 
-use super::failure::{Failure, Plain};
-use super::message::{Answer, Message, Recipient, ToMeta, ToRecover};
-use crate::catalogue::roster::{Configured, Members, NodeInfo};
+use super::message::{Answer, Message, Recipient, ToRecover};
+use crate::catalogue::roster::{Configured, Members, NodeInfo, Recover};
 use crate::catalogue::view::TenantSet;
-use crate::inbox::meta_request::LedgerRow;
+use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
 };
@@ -46,6 +45,7 @@ use crate::routing::directory::LeadershipGossip;
 use crate::routing::message::Condition;
 use crate::routing::{ToLeader, ToNode};
 use crate::storage::identity::Reach;
+use crate::types::error::Error;
 use crate::types::group::Group;
 
 const ACCOUNT: AccountId = AccountId { tenant: 1, cap: CapKey(2), ordinal: 3 };
@@ -135,24 +135,27 @@ fn name(message: &Message) -> &'static str {
             ShardRequest::State => "state",
         },
         Message::Meta(request) => match request {
-            ToMeta::Report { .. } => "report",
-            ToMeta::Change(_) => "change",
-            ToMeta::Budget { .. } => "budget",
-            ToMeta::Enroll(_) => "enroll",
-            ToMeta::Replace { .. } => "replace",
-            ToMeta::Able { .. } => "able",
-            ToMeta::Configured(_) => "configured",
-            ToMeta::Operate(operation) => match operation {
+            MetaRequest::Report { .. } => "report",
+            MetaRequest::Change(_) => "change",
+            MetaRequest::Budget { .. } => "budget",
+            MetaRequest::Enroll(_) => "enroll",
+            MetaRequest::Replace { .. } => "replace",
+            MetaRequest::Able { .. } => "able",
+            MetaRequest::Configured(_) => "configured",
+            MetaRequest::Operate(operation) => match operation {
                 Operation::Drain { .. } => "drain",
                 Operation::Undrain { .. } => "undrain",
                 Operation::Remove { .. } => "remove",
                 Operation::Transfer { .. } => "transfer",
                 Operation::Rebalance => "rebalance",
             },
-            ToMeta::Renew(_) => "renew",
-            ToMeta::InForce(_) => "in force",
-            ToMeta::Everywhere(..) => "everywhere",
-            ToMeta::Grants => "granted",
+            MetaRequest::Renew(_) => "renew",
+            MetaRequest::InForce(_) => "in force",
+            MetaRequest::Everywhere(..) => "everywhere",
+            MetaRequest::Grants => "granted",
+            MetaRequest::Holdings => "holdings",
+            MetaRequest::Over(_) => "over",
+            MetaRequest::Recover(_) => "new generation",
         },
         Message::Relay { to: Recipient::Node(_), .. } => "relay to node",
         Message::Relay { to: Recipient::Leader(_), .. } => "relay to leader",
@@ -250,7 +253,7 @@ fn messages() -> Vec<Message> {
     let members = Members { voters: [1, 2].into(), learners: [3].into() };
     let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)) };
     let versus = Some(Versus { model: "m".to_owned(), percent: 50.0 });
-    let operate = |operation| Message::Meta(ToMeta::Operate(operation));
+    let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
     vec![
         Message::Leading(vec![claim]),
         shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call }))),
@@ -272,22 +275,31 @@ fn messages() -> Vec<Message> {
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Erasures { part: 2 }),
         shard(ShardRequest::State),
-        Message::Meta(ToMeta::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
-        Message::Meta(ToMeta::Change(vec![command])),
-        Message::Meta(ToMeta::Budget { tenant: tenant(), offer: OfferKey(6) }),
-        Message::Meta(ToMeta::Enroll(info())),
-        Message::Meta(ToMeta::Replace { disk: 1, given_up: [(GROUP, 9)].into() }),
-        Message::Meta(ToMeta::Able { disk: 1, level: Level(2) }),
-        Message::Meta(ToMeta::Configured(Configured { group: GROUP, members, at: AT, targets: 7 })),
+        Message::Meta(MetaRequest::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
+        Message::Meta(MetaRequest::Change(vec![command])),
+        Message::Meta(MetaRequest::Budget { tenant: tenant(), offer: OfferKey(6) }),
+        Message::Meta(MetaRequest::Enroll(info())),
+        Message::Meta(MetaRequest::Replace { disk: 1, given_up: [(GROUP, 9)].into() }),
+        Message::Meta(MetaRequest::Able { disk: 1, level: Level(2) }),
+        Message::Meta(MetaRequest::Configured(Configured { group: GROUP, members, at: AT, targets: 7 })),
         operate(Operation::Drain { node: 3 }),
         operate(Operation::Undrain { node: 3 }),
         operate(Operation::Remove { node: 3, reduce_redundancy: true }),
         operate(Operation::Transfer { group: GROUP, node: 3 }),
         operate(Operation::Rebalance),
-        Message::Meta(ToMeta::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
-        Message::Meta(ToMeta::InForce(in_force)),
-        Message::Meta(ToMeta::Everywhere(Revision(7), TenantSet::of([2]))),
-        Message::Meta(ToMeta::Grants),
+        Message::Meta(MetaRequest::Renew(Renew { report: in_force, wall: Timestamp(5), known: None })),
+        Message::Meta(MetaRequest::InForce(in_force)),
+        Message::Meta(MetaRequest::Everywhere(Revision(7), TenantSet::of([2]))),
+        Message::Meta(MetaRequest::Grants),
+        Message::Meta(MetaRequest::Holdings),
+        Message::Meta(MetaRequest::Over(vec![ACCOUNT])),
+        Message::Meta(MetaRequest::Recover(Recover {
+            group: GROUP,
+            generation: 1,
+            survivor: 6,
+            last: AT,
+            by: "me".to_owned(),
+        })),
         Message::Relay { to: Recipient::Node(3), message: vec![1, 2] },
         Message::Relay { to: Recipient::Leader(Group::Meta), message: vec![1, 2] },
         Message::Recover(ToRecover { shard: ShardId(5), accept_loss: true, by: "me".to_owned() }),
@@ -304,16 +316,22 @@ fn messages() -> Vec<Message> {
 }
 
 /// As [`name`].
-fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
+fn name_of(answer: &Result<Answer, Error>) -> &'static str {
     match answer {
         Ok(answer) => match answer {
             Answer::Heard => "heard",
-            Answer::Changed(_) => "changed",
-            Answer::Rows(_) => "rows",
-            Answer::Enrolled { .. } => "enrolled",
-            Answer::Barred(_) => "barred",
-            Answer::Operated(_) => "operated",
-            Answer::Granted(_) => "granted",
+            Answer::Meta(answer) => match answer {
+                MetaAnswer::Noted => "noted by meta",
+                MetaAnswer::Changed(_) => "changed",
+                MetaAnswer::Rows(_) => "rows",
+                MetaAnswer::Enrolled { .. } => "enrolled",
+                MetaAnswer::Barred(_) => "barred",
+                MetaAnswer::Operated(_) => "operated",
+                MetaAnswer::Granted(_) => "granted",
+                MetaAnswer::Grants(_) => "grants",
+                MetaAnswer::Holdings(_) => "holdings",
+                MetaAnswer::Over(_) => "over",
+            },
             Answer::ReplicaSurvey(_) => "remains",
             Answer::Learned(..) => "learned",
             Answer::Cut { .. } => "cut",
@@ -321,7 +339,6 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
             Answer::Condition(_) => "condition",
             Answer::Marked(_) => "marked",
             Answer::Hash(_) => "hash",
-            Answer::Grants(_) => "grants",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",
@@ -339,29 +356,29 @@ fn name_of(answer: &Result<Answer, Failure>) -> &'static str {
                 ShardAnswer::Arriving(_) => "arriving",
             },
         },
-        Err(Failure::Partial { .. }) => "partial",
-        Err(Failure::Plain(plain)) => match plain {
-            Plain::Refused(_) => "refused",
-            Plain::UnknownTenant(_) => "unknown tenant",
-            Plain::NotFound(_) => "not found",
-            Plain::Invalid(_) => "invalid",
-            Plain::KeyReused => "key reused",
-            Plain::KeysFull => "keys full",
-            Plain::Overloaded { .. } => "overloaded",
-            Plain::Unavailable { .. } => "unavailable",
-            Plain::NotLed { .. } => "not led",
-            Plain::Expired => "expired",
-            Plain::Unknown => "unknown",
-            Plain::Poisonous => "poisonous",
-            Plain::Moved(_) => "moved",
-            Plain::Unmergeable(_) => "unmergeable",
-            Plain::QuotaExceeded(_) => "quota exceeded",
-            Plain::OverBudget { .. } => "over budget",
+        Err(error) => match error {
+            Error::Partial { .. } => "partial",
+            Error::Refused(_) => "refused",
+            Error::UnknownTenant(_) => "unknown tenant",
+            Error::NotFound(_) => "not found",
+            Error::Invalid(_) => "invalid",
+            Error::KeyReused => "key reused",
+            Error::KeysFull => "keys full",
+            Error::Overloaded { .. } => "overloaded",
+            Error::Unavailable { .. } => "unavailable",
+            Error::NotLed { .. } => "not led",
+            Error::Expired => "expired",
+            Error::Unknown => "unknown",
+            Error::Poisonous => "poisonous",
+            Error::Moved { .. } => "moved",
+            Error::Unmergeable(_) => "unmergeable",
+            Error::QuotaExceeded(_) => "quota exceeded",
+            Error::OverBudget { .. } => "over budget",
         },
     }
 }
 
-fn answers() -> Vec<Result<Answer, Failure>> {
+fn answers() -> Vec<Result<Answer, Error>> {
     let held = Held {
         account: ACCOUNT,
         granted_seen: 10,
@@ -386,15 +403,18 @@ fn answers() -> Vec<Result<Answer, Failure>> {
     let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };
     let why = || "no".to_owned();
     let of_shard = |answer| Ok(Answer::Shard(answer));
-    let plain = |plain| Err(Failure::Plain(plain));
+    let meta = |answer| Ok(Answer::Meta(answer));
     vec![
         Ok(Answer::Heard),
-        Ok(Answer::Changed(vec![Ok(changed), Err(Failure::Plain(Plain::Expired))])),
-        Ok(Answer::Rows(vec![row])),
-        Ok(Answer::Enrolled { node: 3, replica: 11 }),
-        Ok(Answer::Barred(why())),
-        Ok(Answer::Operated(why())),
-        Ok(Answer::Granted(grant)),
+        meta(MetaAnswer::Noted),
+        meta(MetaAnswer::Holdings(Holdings { accounts: 1, pool: 2, ..Holdings::default() })),
+        meta(MetaAnswer::Over(3)),
+        meta(MetaAnswer::Changed(vec![Ok(changed), Err(Error::Expired)])),
+        meta(MetaAnswer::Rows(vec![row])),
+        meta(MetaAnswer::Enrolled { node: 3, replica: 11 }),
+        meta(MetaAnswer::Barred(why())),
+        meta(MetaAnswer::Operated(why())),
+        meta(MetaAnswer::Granted(grant)),
         Ok(Answer::ReplicaSurvey(Some(remains))),
         Ok(Answer::Learned(vec![counted()], true)),
         Ok(Answer::Cut { node: 3, position: AT }),
@@ -402,7 +422,7 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         Ok(Answer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
         Ok(Answer::Marked(AT)),
         Ok(Answer::Hash(5)),
-        Ok(Answer::Grants(Grants {
+        meta(MetaAnswer::Grants(Grants {
             with: [(ShardId(5), 7)].into(),
             unseen: vec![Unseen { account: ACCOUNT, shard: ShardId(5), granted: 9, actions: 2 }],
         })),
@@ -426,23 +446,28 @@ fn answers() -> Vec<Result<Answer, Failure>> {
         of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
-        Err(Failure::Partial { applied: 3, asked: 5, refused: vec![(4, Plain::KeyReused)], cause: Plain::Expired }),
-        plain(Plain::Refused(Refusal::NotFound(why()))),
-        plain(Plain::UnknownTenant(why())),
-        plain(Plain::NotFound(why())),
-        plain(Plain::Invalid(why())),
-        plain(Plain::KeyReused),
-        plain(Plain::KeysFull),
-        plain(Plain::Overloaded { retry_after_ms: 7 }),
-        plain(Plain::Unavailable { reason: why(), retry_after_ms: 7 }),
-        plain(Plain::NotLed { reason: why() }),
-        plain(Plain::Expired),
-        plain(Plain::Unknown),
-        plain(Plain::Poisonous),
-        plain(Plain::Moved(customer("d"))),
-        plain(Plain::Unmergeable(why())),
-        plain(Plain::QuotaExceeded(ShardTable::Names)),
-        plain(Plain::OverBudget { rule: "r".to_owned(), message: why() }),
+        Err(Error::Partial {
+            applied: 3,
+            asked: 5,
+            refused: vec![(4, Error::KeyReused)],
+            cause: Box::new(Error::Expired),
+        }),
+        Err(Error::Refused(Refusal::NotFound(why()))),
+        Err(Error::UnknownTenant(why())),
+        Err(Error::NotFound(why())),
+        Err(Error::Invalid(why())),
+        Err(Error::KeyReused),
+        Err(Error::KeysFull),
+        Err(Error::Overloaded { retry_after_ms: 7 }),
+        Err(Error::Unavailable { reason: why(), retry_after_ms: 7 }),
+        Err(Error::NotLed { reason: why() }),
+        Err(Error::Expired),
+        Err(Error::Unknown),
+        Err(Error::Poisonous),
+        Err(Error::Moved { into: customer("d") }),
+        Err(Error::Unmergeable(why())),
+        Err(Error::QuotaExceeded(ShardTable::Names)),
+        Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
     ]
 }
 
@@ -504,6 +529,9 @@ renew 020803020706040a00
 in force 02090302070604
 everywhere 020a0704
 granted 020b
+holdings 020c
+over 020d01010203
+new generation 020e01050106020304026d65
 relay to node 030003020102
 relay to leader 030100020102
 recover 050501026d65
@@ -520,49 +548,52 @@ survey 04030105
 
 const ANSWERS: &str = "\
 heard 0000
-changed 0001020007016901690000000001010009
-rows 00020101020300fbd007640101050a010501050102030a01020304000506010710
-enrolled 0003030b
-barred 0004026e6f
-operated 0005026e6f
-granted 0006010201fa
-remains 0007010b010203040201020b0c01
-learned 00080105010901017407020106070201080301010104060306020100010906fb010305010201
-cut 000903020304
-pieces 000a0102010203
-condition 000b0101010901026e6f
-marked 000c020304
-hash 000d05
-grants 000e01050701010203050902
-recorded 000f000100010001
-profile 000f01010000000000
-noted 000f03
-applied 000f0203
-held 000f04010102030a010502030410
-seen 000f0901
-customers 000f0a0101630108
-experiment 000f0b09010303080101030308
-attributes 000f0c0103616765010202
-names 000f070103616765
-usage 000f0800000000000000
-erasures 000f0d01090200
-profile transfer 000f050000000000000000
-arriving 000f060101
-partial 0101030501040409
-refused 01000002026e6f
-unknown tenant 010001026e6f
-not found 010002026e6f
-invalid 010003026e6f
-key reused 010004
-keys full 010005
-overloaded 01000607
-unavailable 010007026e6f07
-not led 010008026e6f
-expired 010009
-unknown 01000a
-poisonous 01000b
-moved 01000c0164
-unmergeable 01000d026e6f
-quota exceeded 01000e02
-over budget 01000f0172026e6f
+noted by meta 000100
+holdings 00010801000200000000
+over 00010903
+changed 000101020007016901690000000001010b
+rows 0001020101020300fbd007640101050a010501050102030a01020304000506010710
+enrolled 000103030b
+barred 000104026e6f
+operated 000105026e6f
+granted 000106010201fa
+remains 0002010b010203040201020b0c01
+learned 00030105010901017407020106070201080301010104060306020100010906fb010305010201
+cut 000403020304
+pieces 00050102010203
+condition 00060101010901026e6f
+marked 0007020304
+hash 000805
+grants 00010701050701010203050902
+recorded 0009000100010001
+profile 000901010000000000
+noted 000903
+applied 00090203
+held 000904010102030a010502030410
+seen 00090901
+customers 00090a0101630108
+experiment 00090b09010303080101030308
+attributes 00090c0103616765010202
+names 0009070103616765
+usage 00090800000000000000
+erasures 00090d01090200
+profile transfer 0009050000000000000000
+arriving 0009060101
+partial 010d03050104040b
+refused 010002026e6f
+unknown tenant 0101026e6f
+not found 0102026e6f
+invalid 0103026e6f
+key reused 0104
+keys full 0105
+overloaded 010807
+unavailable 0109026e6f07
+not led 010a026e6f
+expired 010b
+unknown 010c
+poisonous 0110
+moved 010e0164
+unmergeable 010f026e6f
+quota exceeded 010602
+over budget 01070172026e6f
 ";

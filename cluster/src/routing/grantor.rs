@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Answer, LeaderClient, Message, Recipient, ToMeta};
+use super::{LeaderClient, Message, Recipient};
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::lease::{Grant, Grantor, Renew, Report};
 use crate::ports::propose::Pending;
 use crate::requests::LeaderLocation;
@@ -48,15 +49,15 @@ impl NearestGrantor {
 impl Grantor for NearestGrantor {
     fn renew(&self, renew: Renew) -> Pending<'_, Option<Grant>> {
         Box::pin(async move {
-            let (client, request) = (&self.leader_client, ToMeta::Renew(renew));
+            let (client, request) = (&self.leader_client, MetaRequest::Renew(renew));
             let answer = match self.relay() {
-                None => client.call(Group::Meta, &request, Self::soon()).await,
+                None => client.call(Group::Meta, &request, Self::soon()).await.ok()?,
                 Some(relay) => {
                     let (to, message) = (Recipient::Leader(Group::Meta), Message::Meta(request));
-                    client.ask_through(relay, to, &message, Self::soon()).await
+                    client.ask_through(relay, to, &message, Self::soon()).await.ok()?.try_into().ok()?
                 }
             };
-            let Ok(Answer::Granted(grant)) = answer else { return None };
+            let MetaAnswer::Granted(grant) = answer else { return None };
             Some(grant)
         })
     }
@@ -65,7 +66,7 @@ impl Grantor for NearestGrantor {
         let leader_client = self.leader_client.clone();
         task::spawn(async move {
             // The next renewal says it again.
-            let _ = leader_client.call(Group::Meta, &ToMeta::InForce(report), Self::soon()).await;
+            let _ = leader_client.call(Group::Meta, &MetaRequest::InForce(report), Self::soon()).await;
         });
     }
 }

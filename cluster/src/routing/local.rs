@@ -5,18 +5,16 @@ use std::sync::Arc;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::merging::OpenMerge;
 use proffer_engine::profile::shard::ShardState;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, LeaderClient, Message, Request, Retry, ToMeta};
+use super::{LeaderClient, Message, Request, Retry};
 use crate::catalogue::roster::Roster;
-use crate::inbox::local_grantor::LocalGrantor;
 use crate::inbox::meta::MetaInbox;
-use crate::inbox::meta_request::{Enrolled, MetaRequest, Verdict};
-use crate::inbox::reply::answered;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
-use crate::lease::{Grantor, LeaseHolder};
+use crate::lease::LeaseHolder;
 use crate::ports::disk::Disk;
 use crate::ports::offload::{self, Offload};
 use crate::raft::groups::Groups;
@@ -26,8 +24,6 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
 use crate::types::memory::Memory;
-
-use super::failure::Failure;
 
 /// The inboxes of this node.
 pub(crate) struct Local {
@@ -107,77 +103,13 @@ impl Local {
         self.inbox(shard)?.call(ShardRequest::State, deadline).await?.into_state()
     }
 
-    /// Asks the meta group, if it is led here.
-    pub(crate) async fn meta(&self, request: ToMeta, deadline: Instant) -> Result<Answer, Error> {
-        match request {
-            ToMeta::Report { shard, generation, reports } => {
-                if !self.meta.is_up() {
-                    return Err(super::not_led("the catalogue"));
-                }
-                self.inbox(shard)?;
-                self.meta.report(shard, generation, reports);
-                Ok(Answer::Heard)
-            }
-            ToMeta::Change(commands) => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Change { commands, deadline, reply })?;
-                let changed = answered(deadline, answer).await?;
-                let told = changed.into_iter().map(|changed| changed.map_err(|error| Failure::from(&error)));
-                Ok(Answer::Changed(told.collect()))
-            }
-            ToMeta::Budget { tenant, offer } => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Budget { tenant, offer, reply })?;
-                answered(deadline, answer).await.map(Answer::Rows)
-            }
-            ToMeta::Enroll(info) => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Enroll { info, reply })?;
-                answered(deadline, answer).await.map(enrolled)
-            }
-            ToMeta::Replace { disk, given_up } => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Replace { disk, given_up, reply })?;
-                answered(deadline, answer).await.map(enrolled)
-            }
-            ToMeta::Able { disk, level } => {
-                self.meta.send(MetaRequest::Able { disk, level })?;
-                Ok(Answer::Heard)
-            }
-            ToMeta::Configured(report) => {
-                self.meta.send(MetaRequest::Configured(report))?;
-                Ok(Answer::Heard)
-            }
-            ToMeta::Operate(operation) => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Operate { operation, reply })?;
-                Ok(match answered(deadline, answer).await? {
-                    Ok(words) => Answer::Operated(words),
-                    Err(reason) => Answer::Barred(reason),
-                })
-            }
-            ToMeta::Renew(renew) => {
-                if !self.meta.is_up() {
-                    return Err(super::not_led("the catalogue"));
-                }
-                let granted = LocalGrantor(Arc::clone(&self.meta));
-                granted.renew(renew).await.map(Answer::Granted).ok_or_else(|| super::not_led("the catalogue"))
-            }
-            ToMeta::InForce(report) => {
-                LocalGrantor(Arc::clone(&self.meta)).report(report);
-                Ok(Answer::Heard)
-            }
-            ToMeta::Everywhere(revision, tenants) => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Everywhere { revision, tenants, reply })?;
-                answered(deadline, answer).await.map(|()| Answer::Heard)
-            }
-            ToMeta::Grants => {
-                let (reply, answer) = oneshot::channel();
-                self.meta.send(MetaRequest::Grants(reply))?;
-                answered(deadline, answer).await.map(Answer::Grants)
-            }
+    /// Serves a request to the meta group, if it is led here.
+    pub(crate) async fn meta(&self, request: MetaRequest, deadline: Instant) -> Result<MetaAnswer, Error> {
+        if let MetaRequest::Report { shard, .. } = request {
+            // The ledger would grant units to a shard that does not exist.
+            self.inbox(shard)?;
         }
+        self.meta.call(request, deadline).await
     }
 }
 
@@ -209,31 +141,34 @@ impl Request for ShardRequest {
     }
 }
 
-impl Request for ToMeta {
+impl Request for MetaRequest {
     type Group = Group;
-    type Answer = Answer;
+    type Answer = MetaAnswer;
 
     fn retry(&self) -> Retry {
         match self {
-            ToMeta::Report { .. } | ToMeta::Configured(_) | ToMeta::Renew(_) | ToMeta::InForce(_) => Retry::Never,
-            ToMeta::Change(_) | ToMeta::Replace { .. } | ToMeta::Operate(_) => Retry::IfNotApplied,
-            ToMeta::Enroll(_) | ToMeta::Able { .. } => Retry::Idempotent,
-            ToMeta::Budget { .. } | ToMeta::Everywhere(..) | ToMeta::Grants => Retry::Read,
+            MetaRequest::Report { .. }
+            | MetaRequest::Configured(_)
+            | MetaRequest::Renew(_)
+            | MetaRequest::InForce(_) => Retry::Never,
+            MetaRequest::Change(_)
+            | MetaRequest::Replace { .. }
+            | MetaRequest::Operate(_)
+            | MetaRequest::Recover(_) => Retry::IfNotApplied,
+            MetaRequest::Enroll(_) | MetaRequest::Able { .. } => Retry::Idempotent,
+            MetaRequest::Budget { .. }
+            | MetaRequest::Everywhere(..)
+            | MetaRequest::Grants
+            | MetaRequest::Holdings
+            | MetaRequest::Over(_) => Retry::Read,
         }
     }
 
-    async fn serve(&self, client: &LeaderClient, _: Group, deadline: Instant) -> Result<Answer, Error> {
+    async fn serve(&self, client: &LeaderClient, _: Group, deadline: Instant) -> Result<MetaAnswer, Error> {
         client.local.meta(self.clone(), deadline).await
     }
 
     fn message(&self, _: Group) -> Message {
         Message::Meta(self.clone())
-    }
-}
-
-fn enrolled(verdict: Verdict<Enrolled>) -> Answer {
-    match verdict {
-        Ok(Enrolled { node, replica }) => Answer::Enrolled { node, replica },
-        Err(reason) => Answer::Barred(reason),
     }
 }

@@ -1,25 +1,14 @@
 //! The cluster's internal messages between nodes, and their encoding. Versioned by the peer protocol, like all messages between nodes.
 
-use std::collections::BTreeMap;
-
 use bincode::{Decode, Encode};
-use proffer_engine::budget::escrow::EscrowReport;
-use proffer_engine::budget::holdings::Grants;
-use proffer_engine::catalog::Command;
-use proffer_engine::codec::{self, DecodeError};
-use proffer_engine::keys::{OfferKey, Revision, ShardId, TenantId};
-use proffer_engine::level::Level;
+use proffer_engine::codec;
+use proffer_engine::keys::ShardId;
 use proffer_engine::profile::command::Position;
 
-use super::failure::Failure;
-use crate::catalogue::roster::{Configured, NodeInfo};
-use crate::catalogue::view::TenantSet;
-use crate::inbox::meta_request::LedgerRow;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::learning::{Counted, Mark};
-use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
-use crate::requests::{Changed, Operation};
 use crate::routing::directory::LeadershipGossip;
 use crate::routing::{ToLeader, ToNode};
 use crate::storage::identity::Reach;
@@ -34,7 +23,7 @@ pub(crate) enum Message {
     /// A request to the shard's leader.
     Shard(ShardId, ShardRequest),
     /// A request to the meta group's leader.
-    Meta(ToMeta),
+    Meta(MetaRequest),
     /// An encoded message to pass on, from a sender that has no link to its recipient. A message passes through one relay at most.
     Relay { to: Recipient, message: Vec<u8> },
     /// A request to the receiving node itself.
@@ -68,52 +57,13 @@ pub(crate) struct ToRecover {
     pub(crate) by: String,
 }
 
-/// A request to the meta group on behalf of another node.
-#[derive(Clone, Debug, Encode, Decode)]
-pub(crate) enum ToMeta {
-    /// A shard's totals. Safe to lose.
-    Report { shard: ShardId, generation: u64, reports: Vec<EscrowReport> },
-    /// Change the catalogue.
-    Change(Vec<Command>),
-    /// The ledger's side of an offer's accounts.
-    Budget { tenant: TenantId, offer: OfferKey },
-    /// A node joins, or has started again.
-    Enroll(NodeInfo),
-    /// A node has given up what it held of groups, through these replicas.
-    Replace { disk: u128, given_up: BTreeMap<Group, u64> },
-    /// A node says which feature level it can. Safe to lose.
-    Able { disk: u128, level: Level },
-    /// A group's leader says how its members stand. Safe to lose.
-    Configured(Configured),
-    /// An operator's request.
-    Operate(Operation),
-    /// A node asks to renew its catalogue lease.
-    Renew(Renew),
-    /// A report of what has come into force on a node. Safe to lose.
-    InForce(Report),
-    /// Answer when a revision is applied on every node that may decide, and compiled there for these tenants.
-    Everywhere(Revision, TenantSet),
-    /// Return the units that shards were granted and have not counted.
-    Grants,
-}
-
 /// The answer to a message.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Answer {
     /// It was heard.
     Heard,
-    /// The result of each change.
-    Changed(Vec<Result<Changed, Failure>>),
-    /// The ledger's rows.
-    Rows(Vec<LedgerRow>),
-    /// The node is of the cluster.
-    Enrolled { node: u64, replica: u64 },
-    /// It is refused for good, in words.
-    Barred(String),
-    /// Done, in words.
-    Operated(String),
-    /// The lease is renewed.
-    Granted(Grant),
+    /// The answer of the meta group.
+    Meta(MetaAnswer),
     /// The survey of the node's replica, if it has one.
     ReplicaSurvey(Option<ReplicaSurvey>),
     /// The shards' counts, and whether there are more than fit in the answer.
@@ -128,8 +78,6 @@ pub(crate) enum Answer {
     Marked(Position),
     /// Hash of the state after a mark.
     Hash(u128),
-    /// The units that shards were granted and have not counted.
-    Grants(Grants),
     /// The answer of a shard.
     Shard(ShardAnswer),
 }
@@ -142,21 +90,25 @@ impl TryFrom<Answer> for ShardAnswer {
     }
 }
 
+impl TryFrom<Answer> for MetaAnswer {
+    type Error = ();
+
+    fn try_from(answer: Answer) -> Result<Self, ()> {
+        if let Answer::Meta(answer) = answer { Ok(answer) } else { Err(()) }
+    }
+}
+
 /// An answer's bytes.
 pub(crate) fn encode_answer(answer: Result<Answer, Error>) -> Vec<u8> {
-    codec::encode(&answer.map_err(|error| Failure::from(&error)))
+    codec::encode(&answer)
 }
 
 /// Decodes an answer.
 pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
-    let read: Result<Result<Answer, Failure>, DecodeError> = codec::decode("an answer of another node", bytes);
-    match read {
-        Ok(answer) => answer.map_err(Error::from),
-        Err(error) => {
-            tracing::warn!(%error, "another node's answer cannot be read");
-            Err(Error::Unknown)
-        }
-    }
+    codec::decode("an answer of another node", bytes).unwrap_or_else(|error| {
+        tracing::warn!(%error, "another node's answer cannot be read");
+        Err(Error::Unknown)
+    })
 }
 
 /// A node's health, as reported by the node itself.

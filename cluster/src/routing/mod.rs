@@ -1,7 +1,7 @@
 //! Routes the cluster's own requests to the node that leads a group, or to a given node. Raft's messages only pass through.
 //!
 //! * `call` is the one loop that finds a leader and retries.
-//! * `message` holds the requests and answers between nodes, and `failure` their errors.
+//! * `message` holds the requests and answers between nodes.
 //! * `directory` knows who leads each group, and `leadership_gossip` announces what this node leads.
 //! * `local` serves requests for the groups that this node leads, and `node_request` those of backups, health checks and recoveries.
 //! * `undelivered` forwards what waits in a local inbox for a remote leader.
@@ -12,7 +12,6 @@ mod call;
 mod carrier;
 pub(crate) mod consistent_snapshot;
 pub(crate) mod directory;
-mod failure;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
@@ -32,6 +31,7 @@ use arc_swap::ArcSwapOption;
 use proffer_engine::codec;
 use tokio::time::Instant;
 
+use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::shard_request::{Lookup, ShardRequest, TrafficClass};
 use crate::requests::Forwarded;
 use crate::routing::directory::Directory;
@@ -47,7 +47,7 @@ pub(crate) use grantor::NearestGrantor;
 pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
-pub(crate) use message::{Answer, Message, Recipient, ToMeta, ToRecover};
+pub(crate) use message::{Answer, Message, Recipient, ToRecover};
 pub(crate) use node_request::{ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
@@ -211,7 +211,7 @@ fn lane_of(message: &Message) -> Lane {
             _,
             ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Lookup(_, Lookup::Transfer { .. }),
         )
-        | Message::Meta(ToMeta::Change(_) | ToMeta::Budget { .. } | ToMeta::Grants)
+        | Message::Meta(MetaRequest::Change(_) | MetaRequest::Budget { .. } | MetaRequest::Grants)
         | Message::Node(ToNode::Fetch { .. }) => Lane::Bulk,
         Message::Shard(_, _)
         | Message::Meta(_)

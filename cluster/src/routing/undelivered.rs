@@ -7,7 +7,8 @@ use proffer_engine::keys::ShardId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{LeaderClient, ToMeta, not_led};
+use super::{LeaderClient, not_led};
+use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::ShardRequest;
 use crate::types::group::Group;
@@ -36,7 +37,8 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
             let leader_client = leader_client.clone();
             task::spawn(async move {
                 // A shard reports again what it is not told to be booked.
-                let _ = leader_client.call(Group::Meta, &ToMeta::Report { shard, generation, reports }, soon()).await;
+                let _ =
+                    leader_client.call(Group::Meta, &MetaRequest::Report { shard, generation, reports }, soon()).await;
             });
         }
     }

@@ -1,5 +1,8 @@
 //! Errors of calls to the cluster, and what is known about their effect.
 
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
+use bincode::{Decode, Encode};
 use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
@@ -19,7 +22,7 @@ pub enum Outcome {
 }
 
 /// The reason why a call failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, thiserror::Error)]
 pub enum Error {
     /// The catalogue refused a change.
     #[error(transparent)]
@@ -206,6 +209,51 @@ impl Error {
     }
 }
 
+/// An error inside [`Error::Partial`]. It is never partial itself, so a peer's bytes cannot nest deeply enough to overflow the stack.
+struct Cause(Error);
+
+impl<C> Decode<C> for Cause {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        decode_error(decoder, false).map(Cause)
+    }
+}
+
+impl<C> Decode<C> for Error {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        decode_error(decoder, true)
+    }
+}
+
+bincode::impl_borrow_decode!(Error);
+
+/// Reads what the derived `Encode` writes: the position of the variant, then its fields.
+fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error, DecodeError> {
+    Ok(match u32::decode(from)? {
+        0 => Error::Refused(Decode::decode(from)?),
+        1 => Error::UnknownTenant(Decode::decode(from)?),
+        2 => Error::NotFound(Decode::decode(from)?),
+        3 => Error::Invalid(Decode::decode(from)?),
+        4 => Error::KeyReused,
+        5 => Error::KeysFull,
+        6 => Error::QuotaExceeded(Decode::decode(from)?),
+        7 => Error::OverBudget { rule: Decode::decode(from)?, message: Decode::decode(from)? },
+        8 => Error::Overloaded { retry_after_ms: Decode::decode(from)? },
+        9 => Error::Unavailable { reason: Decode::decode(from)?, retry_after_ms: Decode::decode(from)? },
+        10 => Error::NotLed { reason: Decode::decode(from)? },
+        11 => Error::Expired,
+        12 => Error::Unknown,
+        13 if may_be_partial => {
+            let (applied, asked, refused, Cause(cause)): (_, _, Vec<(usize, Cause)>, _) = Decode::decode(from)?;
+            let refused = refused.into_iter().map(|(index, Cause(error))| (index, error)).collect();
+            Error::Partial { applied, asked, refused, cause: Box::new(cause) }
+        }
+        14 => Error::Moved { into: Decode::decode(from)? },
+        15 => Error::Unmergeable(Decode::decode(from)?),
+        16 => Error::Poisonous,
+        _ => return Err(DecodeError::Other("an unknown kind of error, or a partial failure inside another")),
+    })
+}
+
 /// The reason why a node could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -234,4 +282,26 @@ pub enum StartError {
         /// The reason why it did not start.
         reason: String,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::codec::{decode, encode};
+
+    use super::*;
+
+    #[test]
+    fn partial_failure_is_decoded_but_not_inside_another() {
+        let partial = |refused, cause| Error::Partial {
+            applied: 3,
+            asked: 5,
+            refused: vec![(4, refused)],
+            cause: Box::new(cause),
+        };
+        let read = |error: &Error| decode::<Error>("an error", &encode(error)).ok();
+        let flat = partial(Error::Invalid("why".to_owned()), Error::Expired);
+        assert_eq!(read(&flat), Some(flat.clone()));
+        assert_eq!(read(&partial(flat.clone(), Error::Expired)), None);
+        assert_eq!(read(&partial(Error::Expired, flat)), None);
+    }
 }

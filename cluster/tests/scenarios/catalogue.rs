@@ -9,7 +9,6 @@ use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::world::*;
@@ -18,8 +17,8 @@ use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
 use crate::inbox::background::Background;
-use crate::inbox::meta::MetaInbox;
-use crate::inbox::meta_request::MetaRequest;
+use crate::inbox::meta::{Awaited, MetaInbox};
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
 use crate::lease::LeaseHolder;
 use crate::meta::leader::{Context, MetaLeader};
@@ -39,7 +38,11 @@ struct Bench {
     index: u64,
 }
 
-type Answers<T> = oneshot::Receiver<Result<Vec<T>, Error>>;
+/// Returns the result of each change in an answer.
+fn results(answer: Result<MetaAnswer, Error>) -> Vec<Result<Changed, Error>> {
+    let Ok(MetaAnswer::Changed(results)) = answer else { panic!("{answer:?}") };
+    results
+}
 
 impl Bench {
     async fn new(commands: Vec<catalog::Command>) -> Self {
@@ -74,10 +77,8 @@ impl Bench {
         bench
     }
 
-    fn change(&self, commands: Vec<catalog::Command>) -> Answers<Result<Changed, Error>> {
-        let (reply, answer) = oneshot::channel();
-        self.inbox.send(MetaRequest::Change { commands, deadline: soon(), reply }).unwrap();
-        answer
+    fn change(&self, commands: Vec<catalog::Command>) -> Awaited {
+        self.inbox.send(MetaRequest::Change(commands), soon()).unwrap()
     }
 
     fn run_batch(&mut self) -> Option<Vec<Command>> {
@@ -155,9 +156,9 @@ async fn a_call_of_nothing_but_mistakes_does_not_hold_a_turn() {
         assert!(bench.run_batch().is_none());
     }
     for ready in bench.leader.acknowledgements() {
-        let _ = ready.reply.send(Ok(ready.answers));
+        ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
     }
-    let answers = wrong.await.unwrap().unwrap();
+    let answers = results(wrong.await.unwrap());
     assert_eq!(answers.len(), count);
     assert!(answers.iter().all(Result::is_err));
 }
@@ -197,9 +198,9 @@ async fn a_change_that_cannot_be_compiled_is_not_said_to_be_in_force() {
     bench.leader.compiled(compile.run_with(|_| panic!("a fault of the test's making")));
     assert!(bench.leader.next_compiles().is_empty());
     for ready in bench.leader.acknowledgements() {
-        let _ = ready.reply.send(Ok(ready.answers));
+        ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
     }
-    assert_eq!(changed.await.unwrap().unwrap()[0].as_ref().unwrap_err(), &Error::Unknown);
+    assert_eq!(results(changed.await.unwrap())[0].as_ref().unwrap_err(), &Error::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,10 +212,10 @@ async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
     bench.leader.follow(None);
     bench.leader.proposed(Proposed::Refused(Reason::NotLeader(None)));
     for ready in bench.leader.acknowledgements() {
-        let _ = ready.reply.send(Ok(ready.answers));
+        ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
     }
     for answer in [&mut begun, &mut queued] {
-        let answers = answer.try_recv().expect("it is answered now").unwrap();
+        let answers = results(answer.try_recv().expect("it is answered now"));
         assert!(matches!(answers[0], Err(Error::NotLed { .. })), "{answers:?}");
     }
     assert!(!bench.leader.has_work(), "nothing of it is begun again");

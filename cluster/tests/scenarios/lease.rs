@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use super::world::*;
 use crate::catalogue::roster::NodeInfo;
 use crate::client::handle::Handle;
-use crate::inbox::meta_request::{Enrolled, LeaseRequest, MetaRequest};
+use crate::inbox::meta::LeaseRequest;
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::lease::{Grant, Renew, Report};
 use crate::node::start::start;
 use crate::ports::memory_disk::MemoryDisk;
@@ -49,7 +50,6 @@ struct Other {
 
 impl Other {
     async fn join(handle: &Handle) -> Other {
-        let (reply, answer) = oneshot::channel();
         let info = NodeInfo {
             disk: 99,
             boots: 1,
@@ -57,8 +57,8 @@ impl Other {
             http_address: "other:7070".to_owned(),
             zone: String::new(),
         };
-        handle.inner.meta.send(MetaRequest::Enroll { info, reply }).unwrap();
-        let Enrolled { node, .. } = answer.await.unwrap().unwrap().unwrap();
+        let answer = handle.inner.meta.call(MetaRequest::Enroll(info), soon()).await;
+        let Ok(MetaAnswer::Enrolled { node, .. }) = answer else { panic!("{answer:?}") };
         Other { handle: handle.clone(), node }
     }
 

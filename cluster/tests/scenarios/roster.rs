@@ -7,7 +7,8 @@ use std::time::Duration;
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::world::TokioClock;
 use crate::catalogue::command::{Command, MetaOutcome};
@@ -15,8 +16,8 @@ use crate::catalogue::roster::{Configured, NodeInfo, NodeStanding, Roster};
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::Views;
 use crate::inbox::background::Background;
-use crate::inbox::meta::MetaInbox;
-use crate::inbox::meta_request::{Enrolled, MetaRequest, Verdict};
+use crate::inbox::meta::{Awaited, MetaInbox};
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
 use crate::lease::LeaseHolder;
 use crate::meta::failure_detector::Heartbeats;
@@ -37,7 +38,12 @@ fn says(disk: u128, boots: u64) -> NodeInfo {
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
 }
 
-type Answer<T> = oneshot::Receiver<Result<Verdict<T>, Error>>;
+/// Returns the node and its replica of the meta group, from the answer to an enrolment.
+fn enrolled(mut answer: Awaited) -> (u64, u64) {
+    let answer = answer.try_recv().unwrap();
+    let Ok(MetaAnswer::Enrolled { node, replica }) = answer else { panic!("{answer:?}") };
+    (node, replica)
+}
 
 /// A leader whose entries are committed at once, and groups that become what they should when told to.
 struct Bench {
@@ -109,29 +115,26 @@ impl Bench {
                 self.index += 1;
                 let at = Position { leader: LED, index: self.index };
                 let report = Configured { group, members: record.meant().clone(), at, targets: record.targets };
-                self.inbox.send(MetaRequest::Configured(report)).unwrap();
+                self.inbox.send(MetaRequest::Configured(report), Instant::now()).unwrap();
             }
             self.run_until_idle();
         }
     }
 
-    fn ask_to_join(&mut self, info: NodeInfo) -> Answer<Enrolled> {
-        let (reply, answer) = oneshot::channel();
-        self.inbox.send(MetaRequest::Enroll { info, reply }).unwrap();
-        answer
+    fn ask_to_join(&mut self, info: NodeInfo) -> Awaited {
+        self.inbox.send(MetaRequest::Enroll(info), Instant::now()).unwrap()
     }
 
     fn join(&mut self, disk: u128) -> u64 {
-        let mut answer = self.ask_to_join(says(disk, 1));
+        let answer = self.ask_to_join(says(disk, 1));
         self.run_until_idle();
-        answer.try_recv().unwrap().unwrap().unwrap().node
+        enrolled(answer).0
     }
 
-    fn operate(&mut self, operation: Operation) -> Verdict<String> {
-        let (reply, mut answer) = oneshot::channel();
-        self.inbox.send(MetaRequest::Operate { operation, reply }).unwrap();
+    fn operate(&mut self, operation: Operation) -> Result<String, String> {
+        let mut answer = self.inbox.send(MetaRequest::Operate(operation), Instant::now()).unwrap();
         self.run_until_idle();
-        answer.try_recv().unwrap().unwrap()
+        answer.try_recv().unwrap().unwrap().into_verdict().unwrap()
     }
 
     fn led_by(&self, node: u64) -> BTreeSet<Group> {
@@ -160,14 +163,14 @@ async fn the_founder_enrols_itself_and_says_each_start_once() {
 #[tokio::test(start_paused = true)]
 async fn who_joins_is_told_its_id_or_why_not() {
     let mut bench = Bench::new(MetaState::new(), 0, says(101, 1));
-    let mut early = bench.ask_to_join(says(102, 1));
+    let early = bench.ask_to_join(says(102, 1));
     bench.run_until_idle();
-    let Enrolled { node, replica } = early.try_recv().unwrap().unwrap().unwrap();
+    let (node, replica) = enrolled(early);
     assert_eq!(bench.roster().node_of_disk(101), Some(1), "the founder is the first, whoever asks meanwhile");
     assert_eq!(bench.roster().replica_on(Group::Meta, node), Some(replica));
     let mut wrong = bench.ask_to_join(NodeInfo { peer_address: "nowhere".to_owned(), ..says(103, 1) });
     bench.run_until_idle();
-    assert!(wrong.try_recv().unwrap().unwrap().unwrap_err().contains("address"));
+    assert!(wrong.try_recv().unwrap().unwrap().into_verdict().unwrap().unwrap_err().contains("address"));
     let mut late = bench.ask_to_join(says(104, 1));
     let (commands, _) = bench.leader.next_entry().unwrap();
     assert_eq!(commands.len(), 1);
@@ -204,7 +207,7 @@ async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_dr
     assert_eq!(bench.roster().nodes().map(|(node, _)| node).collect::<Vec<_>>(), [1, two, four]);
     let mut back = bench.ask_to_join(says(103, 2));
     bench.run_until_idle();
-    assert!(back.try_recv().unwrap().unwrap().unwrap_err().contains("was removed"));
+    assert!(back.try_recv().unwrap().unwrap().into_verdict().unwrap().unwrap_err().contains("was removed"));
 }
 
 #[tokio::test(start_paused = true)]

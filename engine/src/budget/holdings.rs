@@ -10,7 +10,7 @@ use crate::keys::ShardId;
 
 /// Sums over the accounts of a ledger in which something can still move, in whole actions: units and money add up in these.
 /// What shards hold is by their last reports.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Holdings {
     /// Number of accounts.
     pub accounts: u64,

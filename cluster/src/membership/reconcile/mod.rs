@@ -16,8 +16,9 @@ use tokio::time::Instant;
 
 use crate::actors::root::Supervisor;
 use crate::catalogue::roster::{Configured, Roster};
+use crate::inbox::meta_request::MetaRequest;
 use crate::raft::groups::RaftGroups;
-use crate::routing::{LeaderClient, ToMeta};
+use crate::routing::LeaderClient;
 use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, FILLING_MAX, RECONCILE_MS, SETTLED_MS};
 use crate::types::task;
@@ -90,7 +91,7 @@ impl Reconcile {
 /// Takes a report to the meta group's leader. One that is lost is told again while the roster does not say so.
 async fn tell(leader_client: LeaderClient, report: Configured) {
     let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
-    if let Err(error) = leader_client.call(Group::Meta, &ToMeta::Configured(report), deadline).await {
+    if let Err(error) = leader_client.call(Group::Meta, &MetaRequest::Configured(report), deadline).await {
         tracing::debug!(%error, "a report of a group's members was lost");
     }
 }

@@ -18,8 +18,9 @@ use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, Met
 use crate::catalogue::period_opening::to_open;
 use crate::catalogue::state::touched_offers;
 use crate::inbox::meta::Admitted;
-use crate::inbox::meta_request::{LedgerRow, MetaRequest};
+use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::meta::job::{Acknowledgement, Duties, Job, Part, Space};
+use crate::meta::membership_coordinator::Queued;
 use crate::requests::Changed;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -57,7 +58,7 @@ impl MetaLeader {
         ids.into_iter()
             .filter_map(|id| self.jobs.remove(&id))
             .map(|job| {
-                let Job { answers, reply, duties, room, .. } = job;
+                let Job { answers, reply, duties, .. } = job;
                 // Stored, but what decides is an older catalogue: nobody is told that the change is in force.
                 let stuck = duties.tenants.iter().any(|tenant| broken.contains_key(tenant));
                 let known =
@@ -69,7 +70,7 @@ impl MetaLeader {
                 let told = duties.told.iter().map(|(shard, _)| *shard);
                 let generations = told.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
                 let generations = generations.collect();
-                Acknowledgement { answers, reply, duties, generations, room, fence, fenced }
+                Acknowledgement { answers, reply, duties, generations, fence, fenced }
             })
             .collect()
     }
@@ -157,46 +158,44 @@ impl MetaLeader {
     }
 
     pub(super) fn begin(&mut self, admitted: Admitted) {
-        let Admitted { request, room } = admitted;
+        let Admitted { request, deadline, reply } = admitted;
         match request {
-            MetaRequest::Change { commands, deadline, reply } => {
+            MetaRequest::Change(commands) => {
                 if deadline <= Instant::now() {
-                    let _ = reply.send(Err(Error::Expired));
-                    return;
+                    return reply.send(Err(Error::Expired));
                 }
                 let answers = commands.iter().map(|_| None).collect();
                 let urgent = commands.iter().all(is_exclusion);
                 let todo = commands.into_iter().enumerate().collect();
-                let job = Job { todo, answers, reply, tries: 0, duties: Duties::default(), urgent, room };
+                let job = Job { todo, answers, reply, tries: 0, duties: Duties::default(), urgent };
                 self.jobs.insert(self.next_job, job);
                 let queue = if urgent { &mut self.urgent } else { &mut self.open };
                 queue.push_back(self.next_job);
                 self.next_job += 1;
             }
-            MetaRequest::Budget { tenant, offer, reply } => {
-                let _ = reply.send(Ok(self.rows(&tenant, offer)));
+            MetaRequest::Budget { tenant, offer } => reply.send(Ok(MetaAnswer::Rows(self.rows(&tenant, offer)))),
+            MetaRequest::Holdings => reply.send(Ok(MetaAnswer::Holdings(self.holdings()))),
+            MetaRequest::Grants => {
+                reply.send(Ok(MetaAnswer::Grants(Grants::of(self.state.ledger(), UNSEEN_GRANTS_MAX))))
             }
-            MetaRequest::Holdings(reply) => {
-                let _ = reply.send(Ok(self.holdings()));
-            }
-            MetaRequest::Grants(reply) => {
-                let _ = reply.send(Ok(Grants::of(self.state.ledger(), UNSEEN_GRANTS_MAX)));
-            }
-            MetaRequest::Over { accounts, reply } => {
+            MetaRequest::Over(accounts) => {
                 let ledger = self.state.ledger();
                 let over = accounts.iter().filter_map(|id| ledger.account(*id)).map(|account| account.over_by());
-                let _ = reply.send(Ok(over.sum()));
+                reply.send(Ok(MetaAnswer::Over(over.fold(0, u64::saturating_add))));
             }
-            MetaRequest::Enroll { info, reply } => self.coordinator.enroll(MetaOp::Enroll(info), reply, room),
-            MetaRequest::Able { disk, level } => self.coordinator.enable(MetaOp::Able { disk, level }, room),
-            MetaRequest::Replace { disk, given_up, reply } => {
-                self.coordinator.enroll(MetaOp::Replace { disk, given_up }, reply, room);
+            MetaRequest::Enroll(info) => self.coordinator.queue(Queued::Op(MetaOp::Enroll(info)), reply),
+            MetaRequest::Able { disk, level } => {
+                self.coordinator.queue(Queued::Op(MetaOp::Able { disk, level }), reply)
             }
-            MetaRequest::Configured(report) => self.coordinator.report(report, room),
-            MetaRequest::Recover { recover, reply } => self.coordinator.recover(recover, reply, room),
-            MetaRequest::Operate { operation, reply } => self.coordinator.operate(operation, reply, room),
-            MetaRequest::Everywhere { revision, tenants, reply } => {
-                self.lease_granter.everywhere((revision, tenants), reply, room)
+            MetaRequest::Replace { disk, given_up } => {
+                self.coordinator.queue(Queued::Op(MetaOp::Replace { disk, given_up }), reply);
+            }
+            MetaRequest::Configured(report) => self.coordinator.queue(Queued::Report(report), reply),
+            MetaRequest::Recover(recover) => self.coordinator.queue(Queued::Recover(recover), reply),
+            MetaRequest::Operate(operation) => self.coordinator.queue(Queued::Operate(operation), reply),
+            MetaRequest::Everywhere(revision, tenants) => self.lease_granter.everywhere(revision, tenants, reply),
+            MetaRequest::Report { .. } | MetaRequest::Renew(_) | MetaRequest::InForce(_) => {
+                reply.send(Err(Error::Invalid("reports and leases have their own queues".to_owned())));
             }
         }
     }

@@ -218,8 +218,8 @@ impl MetaLeader {
 
     /// Fails the calls that were admitted before the inbox closed.
     pub(crate) fn turn_away(&self) {
-        while let Some(Admitted { request, room: _room }) = self.context.inbox.next_call() {
-            request.fail(Error::NotLed { reason: "the catalogue".to_owned() });
+        while let Some(Admitted { reply, .. }) = self.context.inbox.next_call() {
+            reply.send(Err(Error::NotLed { reason: "the catalogue".to_owned() }));
         }
     }
 
