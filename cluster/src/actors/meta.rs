@@ -10,14 +10,15 @@ use tokio::task::JoinSet;
 use crate::actors::acknowledge::acknowledge;
 use crate::actors::check_level;
 use crate::actors::fences::Fences;
+use crate::actors::log_adapter::{LogAdapter, LogMsg};
 use crate::actors::timer::Alarm;
-use crate::catalogue::command::{Command, MetaOutcome};
+use crate::catalogue::command::MetaOutcome;
 use crate::catalogue::compile::Compiled;
 use crate::catalogue::state::MetaState;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Offload, Pool};
-use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
+use crate::ports::propose::Proposed;
 use crate::raft::groups::{Groups, ProposeMeta};
 use crate::types::task;
 
@@ -25,24 +26,16 @@ use crate::types::task;
 pub(crate) enum MetaMsg {
     /// Something waits in the inbox.
     Work,
-    /// Apply a committed entry.
-    Apply { position: Position, commands: Vec<Command>, reply: oneshot::Sender<Vec<MetaOutcome>> },
+    /// A message from the log.
+    Log(LogMsg<MetaState>),
     /// The entry under way has been answered.
     Proposed(Proposed<MetaOutcome>),
-    /// This replica leads, or does not.
-    Leads(Option<Leader>),
     /// The round has ended that confirms the leader, or does not.
     Confirmed(bool),
     /// A compile has ended.
     Compiled(Box<Compiled>),
     /// The alarm rang.
     Ring,
-    /// The committed state, shared.
-    Share(oneshot::Sender<MetaState>),
-    /// A state from elsewhere, in place of this one.
-    Install { state: Box<MetaState>, position: Position, reply: oneshot::Sender<()> },
-    /// Its log has ended: so must it.
-    Abandon(String),
     /// Whether nothing is under way.
     IsIdle(oneshot::Sender<bool>),
 }
@@ -74,45 +67,6 @@ pub(crate) struct MetaBody {
     summoned: bool,
 }
 
-struct MetaMachine(ActorRef<MetaMsg>);
-
-impl Machine<Command, MetaOutcome> for MetaMachine {
-    fn apply(&self, position: Position, commands: Vec<Command>) -> Pending<'_, Result<Vec<MetaOutcome>, Gone>> {
-        Box::pin(async move {
-            let (reply, answer) = oneshot::channel();
-            self.0.cast(MetaMsg::Apply { position, commands, reply }).map_err(|_| Gone)?;
-            answer.await.map_err(|_| Gone)
-        })
-    }
-}
-
-impl Replicated<Command, MetaOutcome> for MetaMachine {
-    fn share(&self) -> Pending<'_, Result<Pieces, Gone>> {
-        Box::pin(async move {
-            let (reply, answer) = oneshot::channel();
-            self.0.cast(MetaMsg::Share(reply)).map_err(|_| Gone)?;
-            let state = answer.await.map_err(|_| Gone)?;
-            let pieces: Pieces = Box::new(move || state.encode_chunks().collect());
-            Ok(pieces)
-        })
-    }
-
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>> {
-        Box::pin(async move {
-            let state = MetaState::decode_chunks(pieces.into_iter());
-            let state = Box::new(state.map_err(|error| InstallError::Unreadable(error.to_string()))?);
-            let (reply, answer) = oneshot::channel();
-            self.0.cast(MetaMsg::Install { state, position, reply }).map_err(|_| Gone)?;
-            answer.await.map_err(|_| Gone)?;
-            Ok(())
-        })
-    }
-
-    fn abandon(&self, reason: &str) {
-        let _ = self.0.cast(MetaMsg::Abandon(reason.to_owned()));
-    }
-}
-
 impl Actor for MetaActor {
     type Msg = MetaMsg;
     type State = MetaBody;
@@ -120,18 +74,11 @@ impl Actor for MetaActor {
 
     async fn pre_start(&self, myself: ActorRef<MetaMsg>, start: MetaStart) -> Result<MetaBody, ActorProcessingErr> {
         let MetaStart { context, groups, offload, fatal, state, applied } = start;
-        let propose = groups.meta(Arc::new(MetaMachine(myself.clone())));
+        let adapter = Arc::new(LogAdapter { actor: myself.clone(), wrap: MetaMsg::Log });
+        let propose = groups.meta(Arc::clone(&adapter) as _);
         let mut tasks = JoinSet::new();
-        let mut leads = propose.leader();
-        let follower = myself.clone();
-        task::spawn_in(&mut tasks, async move {
-            loop {
-                let leader = *leads.borrow_and_update();
-                if follower.cast(MetaMsg::Leads(leader)).is_err() || leads.changed().await.is_err() {
-                    break;
-                }
-            }
-        });
+        let leads = propose.leader();
+        task::spawn_in(&mut tasks, async move { adapter.follow(leads).await });
         let (views, waker) = (Arc::clone(&context.views), myself.clone());
         task::spawn_in(&mut tasks, async move {
             // Once it is known how far the catalogue goes, what is recovered may be worth compiling.
@@ -162,7 +109,7 @@ impl Actor for MetaActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             MetaMsg::Work => body.summoned = false,
-            MetaMsg::Apply { position, commands, reply } => {
+            MetaMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let outcomes = body.leader.apply(position, &commands);
                 check_level(body.leader.level(), body.context.can)?;
                 // Whoever proposed may have gone; the entry is applied all the same.
@@ -174,20 +121,20 @@ impl Actor for MetaActor {
                 let leader = *body.propose.leader().borrow();
                 body.follow(leader, &myself);
             }
-            MetaMsg::Leads(leader) => body.follow(leader, &myself),
+            MetaMsg::Log(LogMsg::Leads(leader)) => body.follow(leader, &myself),
             MetaMsg::Confirmed(is_leader) => body.leader.confirmed(is_leader),
             MetaMsg::Compiled(compiled) => body.leader.compiled(*compiled),
             MetaMsg::Ring => body.alarm.rang(),
-            MetaMsg::Share(reply) => {
+            MetaMsg::Log(LogMsg::Share(reply)) => {
                 let _ = reply.send(body.leader.share());
                 return Ok(());
             }
-            MetaMsg::Install { state, position, reply } => {
+            MetaMsg::Log(LogMsg::Install { state, position, reply }) => {
                 body.leader.install(*state, position);
                 check_level(body.leader.level(), body.context.can)?;
                 let _ = reply.send(());
             }
-            MetaMsg::Abandon(reason) => return Err(reason.into()),
+            MetaMsg::Log(LogMsg::Abandon(reason)) => return Err(reason.into()),
             MetaMsg::IsIdle(reply) => {
                 let _ = reply.send(body.leader.is_idle());
                 return Ok(());

@@ -2,6 +2,7 @@
 
 mod acknowledge;
 mod fences;
+mod log_adapter;
 mod meta;
 pub(crate) mod root;
 pub(crate) mod shard;

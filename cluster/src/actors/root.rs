@@ -11,6 +11,7 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, Supervisio
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use crate::actors::log_adapter::LogMsg;
 use crate::actors::meta::{MetaActor, MetaMsg, MetaStart};
 use crate::actors::shard::{ShardActor, ShardContext, ShardMsg, ShardStart};
 use crate::catalogue::state::MetaState;
@@ -208,7 +209,7 @@ impl Actor for Root {
             }
             RootMsg::ShareMeta(reply) => {
                 if let Some(meta) = &body.meta {
-                    let _ = meta.cast(MetaMsg::Share(reply));
+                    let _ = meta.cast(MetaMsg::Log(LogMsg::Share(reply)));
                 }
             }
             RootMsg::Restart(group) => {

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::actors::check_level;
+use crate::actors::log_adapter::{LogAdapter, LogMsg};
 use crate::actors::timer::Alarm;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
@@ -23,35 +24,26 @@ use crate::inbox::shard_request::ShardRequest;
 use crate::learning::Posting;
 use crate::ports::clock::Clock;
 use crate::ports::entropy::Entropy;
-use crate::ports::propose::{self, Gone, InstallError, Machine, Pieces, Proposed, Replicated};
+use crate::ports::propose::Proposed;
 use crate::raft::groups::{Groups, ProposeShard};
 use crate::shard::leader::{Context, Effect, Now, ShardLeader};
 use crate::shard::plan::PlanJob;
 use crate::types::config::Reads;
 use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, LEASE_RETRY_MS};
-use crate::types::shard_command::Command;
 use crate::types::task;
 
 /// Messages of a shard's actor.
 pub(crate) enum ShardMsg {
     /// Something waits in the inbox, or is to be gone on with.
     Work,
-    /// Apply a committed entry.
-    Apply { position: Position, commands: Vec<Command>, reply: oneshot::Sender<Vec<Outcome>> },
+    /// A message from the log.
+    Log(LogMsg<ShardState>),
     /// The entry under way has been answered.
     Proposed(Proposed<Outcome>),
-    /// This replica leads, or does not.
-    Leads(Option<Leader>),
     /// The alarm rang.
     Ring,
     /// A quorum has confirmed that this replica leads under that leader, or not.
     Confirmed(Leader, bool),
-    /// The committed state, shared.
-    Share(oneshot::Sender<ShardState>),
-    /// A state from elsewhere, in place of this one.
-    Install { state: Box<ShardState>, position: Position, reply: oneshot::Sender<()> },
-    /// Its log has ended: so must it.
-    Abandon(String),
     /// Asks whether nothing is under way.
     IsIdle(oneshot::Sender<bool>),
 }
@@ -132,46 +124,6 @@ pub(crate) struct ShardBody {
     summoned: bool,
 }
 
-/// The actor as its log sees it.
-struct ShardMachine(ActorRef<ShardMsg>);
-
-impl Machine<Command, Outcome> for ShardMachine {
-    fn apply(&self, position: Position, commands: Vec<Command>) -> propose::Pending<'_, Result<Vec<Outcome>, Gone>> {
-        Box::pin(async move {
-            let (reply, answer) = oneshot::channel();
-            self.0.cast(ShardMsg::Apply { position, commands, reply }).map_err(|_| Gone)?;
-            answer.await.map_err(|_| Gone)
-        })
-    }
-}
-
-impl Replicated<Command, Outcome> for ShardMachine {
-    fn share(&self) -> propose::Pending<'_, Result<Pieces, Gone>> {
-        Box::pin(async move {
-            let (reply, answer) = oneshot::channel();
-            self.0.cast(ShardMsg::Share(reply)).map_err(|_| Gone)?;
-            let state = answer.await.map_err(|_| Gone)?;
-            let pieces: Pieces = Box::new(move || state.encode_chunks().collect());
-            Ok(pieces)
-        })
-    }
-
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> propose::Pending<'_, Result<(), InstallError>> {
-        Box::pin(async move {
-            let state = ShardState::decode_chunks(pieces);
-            let state = Box::new(state.map_err(|error| InstallError::Unreadable(error.to_string()))?);
-            let (reply, answer) = oneshot::channel();
-            self.0.cast(ShardMsg::Install { state, position, reply }).map_err(|_| Gone)?;
-            answer.await.map_err(|_| Gone)?;
-            Ok(())
-        })
-    }
-
-    fn abandon(&self, reason: &str) {
-        let _ = self.0.cast(ShardMsg::Abandon(reason.to_owned()));
-    }
-}
-
 impl Actor for ShardActor {
     type Msg = ShardMsg;
     type State = ShardBody;
@@ -179,19 +131,11 @@ impl Actor for ShardActor {
 
     async fn pre_start(&self, myself: ActorRef<ShardMsg>, start: ShardStart) -> Result<ShardBody, ActorProcessingErr> {
         let ShardStart { context, groups, state, applied } = start;
-        let machine = Arc::new(ShardMachine(myself.clone()));
-        let propose = groups.shard(context.leader.shard, machine);
+        let adapter = Arc::new(LogAdapter { actor: myself.clone(), wrap: ShardMsg::Log });
+        let propose = groups.shard(context.leader.shard, Arc::clone(&adapter) as _);
         let mut proposals = JoinSet::new();
-        let mut leads = propose.leader();
-        let follower = myself.clone();
-        task::spawn_in(&mut proposals, async move {
-            loop {
-                let leader = *leads.borrow_and_update();
-                if follower.cast(ShardMsg::Leads(leader)).is_err() || leads.changed().await.is_err() {
-                    break;
-                }
-            }
-        });
+        let leads = propose.leader();
+        task::spawn_in(&mut proposals, async move { adapter.follow(leads).await });
         let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
         let (alarm, posting) = Default::default();
         let mut body =
@@ -209,7 +153,7 @@ impl Actor for ShardActor {
         body.leader.set_time(body.context.now());
         match message {
             ShardMsg::Work => body.summoned = false,
-            ShardMsg::Apply { position, commands, reply } => {
+            ShardMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let outcomes = body.leader.apply(position, &commands);
                 body.publish_state()?;
                 // The proposer may have gone. The entry is applied all the same.
@@ -221,7 +165,7 @@ impl Actor for ShardActor {
                 let leader = *body.propose.leader().borrow();
                 body.follow(leader, &myself);
             }
-            ShardMsg::Leads(leader) => body.follow(leader, &myself),
+            ShardMsg::Log(LogMsg::Leads(leader)) => body.follow(leader, &myself),
             ShardMsg::Ring => {
                 body.alarm.rang();
                 if body.posting.due().is_some_and(|due| due <= Instant::now()) {
@@ -238,16 +182,16 @@ impl Actor for ShardActor {
                     }
                 }
             }
-            ShardMsg::Share(reply) => {
+            ShardMsg::Log(LogMsg::Share(reply)) => {
                 let _ = reply.send(body.leader.state().clone());
                 return Ok(());
             }
-            ShardMsg::Install { state, position, reply } => {
+            ShardMsg::Log(LogMsg::Install { state, position, reply }) => {
                 body.leader.install(*state, position);
                 body.publish_state()?;
                 let _ = reply.send(());
             }
-            ShardMsg::Abandon(reason) => return Err(reason.into()),
+            ShardMsg::Log(LogMsg::Abandon(reason)) => return Err(reason.into()),
             ShardMsg::IsIdle(reply) => {
                 let _ = reply.send(body.leader.is_idle() && body.context.inbox.waiting() == 0);
                 return Ok(());

@@ -1,0 +1,121 @@
+//! Connects a group's log to its actor. Each call of the log becomes a message, so that the actor alone touches the state.
+
+use proffer_engine::profile::apply::Outcome;
+use proffer_engine::profile::command::{Leader, Position};
+use proffer_engine::profile::shard::ShardState;
+use ractor::{ActorRef, Message};
+use tokio::sync::{oneshot, watch};
+
+use crate::catalogue::command::{self, MetaOutcome};
+use crate::catalogue::state::MetaState;
+use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Replicated};
+use crate::types::shard_command;
+
+/// The replicated state of a group.
+pub(crate) trait GroupState: Sized + Send + 'static {
+    /// A command in the group's log.
+    type Command: Send;
+    /// The result of applying a command.
+    type Outcome: Send;
+
+    /// Returns the pieces of the state's snapshot.
+    fn encode(&self) -> Vec<Vec<u8>>;
+
+    /// Reads the pieces of a snapshot.
+    fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String>;
+}
+
+impl GroupState for ShardState {
+    type Command = shard_command::Command;
+    type Outcome = Outcome;
+
+    fn encode(&self) -> Vec<Vec<u8>> {
+        self.encode_chunks().collect()
+    }
+
+    fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String> {
+        Self::decode_chunks(pieces).map_err(|error| error.to_string())
+    }
+}
+
+impl GroupState for MetaState {
+    type Command = command::Command;
+    type Outcome = MetaOutcome;
+
+    fn encode(&self) -> Vec<Vec<u8>> {
+        self.encode_chunks().collect()
+    }
+
+    fn decode(pieces: Vec<Vec<u8>>) -> Result<Self, String> {
+        Self::decode_chunks(pieces.into_iter()).map_err(|error| error.to_string())
+    }
+}
+
+/// A message from a group's log to its actor.
+pub(crate) enum LogMsg<S: GroupState> {
+    /// Apply a committed entry.
+    Apply { position: Position, commands: Vec<S::Command>, reply: oneshot::Sender<Vec<S::Outcome>> },
+    /// This replica leads, or does not.
+    Leads(Option<Leader>),
+    /// Share the committed state.
+    Share(oneshot::Sender<S>),
+    /// Replace the state with one from another replica.
+    Install { state: Box<S>, position: Position, reply: oneshot::Sender<()> },
+    /// The log has ended, so the actor must end too.
+    Abandon(String),
+}
+
+/// An actor as its log sees it.
+pub(super) struct LogAdapter<S: GroupState, M> {
+    pub(super) actor: ActorRef<M>,
+    /// Makes a message of the actor.
+    pub(super) wrap: fn(LogMsg<S>) -> M,
+}
+
+impl<S: GroupState, M: Message> LogAdapter<S, M> {
+    /// Tells the actor of the current leadership and of every change, until the actor or the log ends.
+    pub(super) async fn follow(&self, mut leads: watch::Receiver<Option<Leader>>) {
+        loop {
+            let leader = *leads.borrow_and_update();
+            if self.send(LogMsg::Leads(leader)).is_err() || leads.changed().await.is_err() {
+                break;
+            }
+        }
+    }
+
+    fn send(&self, message: LogMsg<S>) -> Result<(), Gone> {
+        self.actor.cast((self.wrap)(message)).map_err(|_| Gone)
+    }
+
+    async fn ask<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> LogMsg<S>) -> Result<T, Gone> {
+        let (reply, answer) = oneshot::channel();
+        self.send(message(reply))?;
+        answer.await.map_err(|_| Gone)
+    }
+}
+
+impl<S: GroupState, M: Message> Machine<S::Command, S::Outcome> for LogAdapter<S, M> {
+    fn apply(&self, position: Position, commands: Vec<S::Command>) -> Pending<'_, Result<Vec<S::Outcome>, Gone>> {
+        Box::pin(self.ask(move |reply| LogMsg::Apply { position, commands, reply }))
+    }
+}
+
+impl<S: GroupState, M: Message> Replicated<S::Command, S::Outcome> for LogAdapter<S, M> {
+    fn share(&self) -> Pending<'_, Result<Pieces, Gone>> {
+        Box::pin(async move {
+            let state = self.ask(LogMsg::Share).await?;
+            Ok(Box::new(move || state.encode()) as Pieces)
+        })
+    }
+
+    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>> {
+        Box::pin(async move {
+            let state = Box::new(S::decode(pieces).map_err(InstallError::Unreadable)?);
+            Ok(self.ask(|reply| LogMsg::Install { state, position, reply }).await?)
+        })
+    }
+
+    fn abandon(&self, reason: &str) {
+        let _ = self.send(LogMsg::Abandon(reason.to_owned()));
+    }
+}
