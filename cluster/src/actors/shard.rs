@@ -29,6 +29,7 @@ use crate::raft::groups::{Groups, ProposeShard};
 use crate::shard::leader::{Context, Effect, Now, ShardLeader};
 use crate::shard::plan::PlanJob;
 use crate::types::config::Reads;
+use crate::types::invariants::{Violation, Violations};
 use crate::types::limits::{BATCH_REQUESTS_MAX, CONFIRM_MS_MAX, LEASE_RETRY_MS};
 use crate::types::task;
 
@@ -58,6 +59,7 @@ pub(crate) struct ShardContext {
     pub(crate) inbox: Arc<ShardInbox>,
     pub(crate) meta: Arc<MetaInbox>,
     pub(crate) background: Arc<Background>,
+    pub(crate) violations: Arc<Violations>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     /// The mechanism that keeps reads linearizable.
@@ -69,6 +71,13 @@ pub(crate) struct ShardContext {
 impl ShardContext {
     fn now(&self) -> Now {
         Now { instant: Instant::now(), wall: self.clock.wall() }
+    }
+
+    /// Records a violation, and returns the error that ends the actor. Its successor recovers the state from the disk.
+    fn violated(&self, violation: Violation) -> ActorProcessingErr {
+        let error = violation.to_string().into();
+        self.violations.record(violation);
+        error
     }
 
     fn perform(&self, effect: Effect) {
@@ -151,17 +160,18 @@ impl Actor for ShardActor {
         body: &mut ShardBody,
     ) -> Result<(), ActorProcessingErr> {
         body.leader.set_time(body.context.now());
+        let violated = |violation| body.context.violated(violation);
         match message {
             ShardMsg::Work => body.summoned = false,
             ShardMsg::Log(LogMsg::Apply { position, commands, reply }) => {
-                let outcomes = body.leader.apply(position, &commands);
+                let outcomes = body.leader.apply(position, &commands).map_err(violated)?;
                 body.publish_state()?;
                 // The proposer may have gone. The entry is applied all the same.
                 let _ = reply.send(outcomes);
             }
             ShardMsg::Proposed(proposed) => {
-                body.leader.proposed(proposed);
-                // What the answer said of the leader may be older than what the port says by now.
+                body.leader.proposed(proposed).map_err(violated)?;
+                // The port may know of a newer leader than the result does.
                 let leader = *body.propose.leader().borrow();
                 body.follow(leader, &myself);
             }
@@ -187,7 +197,7 @@ impl Actor for ShardActor {
                 return Ok(());
             }
             ShardMsg::Log(LogMsg::Install { state, position, reply }) => {
-                body.leader.install(*state, position);
+                body.leader.install(*state, position).map_err(violated)?;
                 body.publish_state()?;
                 let _ = reply.send(());
             }
@@ -293,7 +303,7 @@ impl ShardBody {
 
     fn run_batch(&mut self, myself: &ActorRef<ShardMsg>) {
         self.perform_effects();
-        // Looked at before the state is: what is read then was the newest when it was looked at.
+        // The lease is checked before the state is read, so the state is at least as new as the check.
         let may_read = match self.context.reads {
             Reads::Lease => self.propose.may_read(),
             Reads::Quorum => {
@@ -317,7 +327,7 @@ impl ShardBody {
             });
         }
         self.perform_effects();
-        // Only now is the inbox's next call a reason to come again: what came before has been looked at.
+        // From here on, a new call wakes the actor again.
         let has_more = self.context.inbox.rest() || !self.leader.ready().is_empty();
         if has_more && !self.summoned && may_read && !self.leader.is_held_up() {
             self.summoned = true;

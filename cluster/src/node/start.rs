@@ -265,6 +265,7 @@ async fn build(
             learning: Arc::clone(&learning),
             timing: config.timing,
         },
+        violations: Arc::clone(&violations),
         background: Arc::clone(&background),
         inbox: Arc::clone(inbox),
         meta: Arc::clone(&meta),

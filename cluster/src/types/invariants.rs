@@ -17,11 +17,13 @@ pub enum Invariant {
     Escrow,
     /// The catalogue revision in force on a node only grows.
     Revision,
+    /// A shard's applied position and fence only grow, and its log returns one outcome for each command.
+    Log,
 }
 
 impl Invariant {
     /// All invariants.
-    pub const ALL: [Invariant; 3] = [Invariant::Ledger, Invariant::Escrow, Invariant::Revision];
+    pub const ALL: [Invariant; 4] = [Invariant::Ledger, Invariant::Escrow, Invariant::Revision, Invariant::Log];
 
     /// Returns the name that logs and metrics use.
     pub fn name(self) -> &'static str {
@@ -29,6 +31,7 @@ impl Invariant {
             Invariant::Ledger => "ledger",
             Invariant::Escrow => "escrow",
             Invariant::Revision => "revision",
+            Invariant::Log => "log",
         }
     }
 }
@@ -124,7 +127,7 @@ mod tests {
             }
         });
         assert_eq!(errors.0.get(), 2);
-        assert_eq!(Invariant::ALL.map(|invariant| violations.count(invariant)), [0, 3, 0]);
+        assert_eq!(Invariant::ALL.map(|invariant| violations.count(invariant)), [0, 3, 0, 0]);
         assert_eq!(
             violations.findings(),
             [

@@ -123,7 +123,7 @@ impl Bench {
     }
 
     pub(super) fn proposed(&mut self, proposed: Proposed<Outcome>) {
-        self.feed(|leader| leader.proposed(proposed));
+        self.feed(|leader| leader.proposed(proposed)).unwrap();
     }
 
     /// Begins all calls that wait, and returns the next entry.
@@ -142,7 +142,7 @@ impl Bench {
     pub(super) fn apply(&mut self, commands: &[Command]) -> Proposed<Outcome> {
         self.index += 1;
         let position = Position { leader: LED, index: self.index };
-        let results = self.feed(|leader| leader.apply(position, commands));
+        let results = self.feed(|leader| leader.apply(position, commands)).unwrap();
         Proposed::Applied(Committed { position, results })
     }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
-use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::access::StateReader;
+use proffer_engine::profile::command::{Position, ShardOp};
+use proffer_engine::profile::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
@@ -12,6 +14,7 @@ use super::world::*;
 use crate::catalogue::view::InForce;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
+use crate::ports::propose::{Committed, Proposed};
 use crate::requests::Call;
 use crate::shard::leader::Effect;
 use crate::types::error::Error;
@@ -30,7 +33,7 @@ async fn a_decision_yields_an_entry_and_its_answer_only_after_the_commit() {
     assert!(matches!(&entry[..], [command] if matches!(op_of(command), ShardOp::Take(_))) && leader == LED);
     assert!(effects(&mut bench).is_empty());
     let applied = bench.apply(&entry);
-    bench.leader.proposed(applied);
+    bench.leader.proposed(applied).unwrap();
     let [Effect::Answer(_, Ok(Served::Decision(draft)))] = &effects(&mut bench)[..] else { panic!("one answer") };
     assert_eq!((draft.decided.seed, draft.decided.at.0), (7, NOON), "seed and time are those that it was given");
     assert!(caller.is_empty(), "the leader itself sends nothing");
@@ -100,4 +103,36 @@ async fn a_decision_takes_nothing_while_its_view_lacks_an_exclusion() {
     hold([].into());
     bench.wake();
     assert_eq!(bench.run_batch().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_goes_back_is_a_violation_and_changes_nothing() {
+    let mut bench = capped();
+    let (at, fence) = (|index| Position { leader: LED, index }, bench.views.revision());
+    bench.write(vec![ShardOp::Fence(fence)]);
+    bench.run_until_idle();
+    bench.write(vec![put(1, [])]);
+    let entry = bench.run_batch();
+    let state = bench.leader.state().clone();
+    assert_eq!(
+        bench.leader.apply(at(1), &entry).unwrap_err().details,
+        "the applied index must be at least 2, but is 1"
+    );
+    assert_eq!(
+        bench.leader.install(state, at(0)).unwrap_err().details,
+        "the applied index must be at least 1, but is 0"
+    );
+    assert!(bench.leader.install(ShardState::new(), at(9)).unwrap_err().details.starts_with("the fence"));
+    assert_eq!((bench.leader.state().fence(), bench.leader.state().profile_count()), (fence, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_without_its_outcomes_is_a_violation_and_answers_nobody() {
+    let mut bench = capped();
+    bench.write(vec![put(1, [])]);
+    bench.run_batch();
+    let committed = Committed { position: Position { leader: LED, index: 1 }, results: Vec::new() };
+    let violation = bench.leader.proposed(Proposed::Applied(committed)).unwrap_err();
+    assert_eq!(violation.details, "an entry of 1 commands has 0 outcomes");
+    assert!(effects(&mut bench).is_empty());
 }

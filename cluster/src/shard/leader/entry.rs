@@ -19,6 +19,7 @@ use crate::ports::propose::{Proposed, Reason};
 use crate::requests::Responded;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::invariants::Violation;
 use crate::types::limits::{
     ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, ENTRY_OVERHEAD_BYTES, EVIDENCE_TRIM_PAUSE, PROPOSE_TRIES, RETRY_AFTER_BUSY_MS,
     RETRY_AFTER_START_MS,
@@ -152,9 +153,13 @@ impl ShardLeader {
     }
 
     /// Handles the log's result for the entry in flight.
-    pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) {
+    pub(crate) fn proposed(&mut self, proposed: Proposed<Outcome>) -> Result<(), Violation> {
         let entry = std::mem::take(&mut self.in_flight);
         match proposed {
+            Proposed::Applied(committed) if committed.results.len() != entry.len() => {
+                let (commands, outcomes) = (entry.len(), committed.results.len());
+                return Err(self.violation(format!("an entry of {commands} commands has {outcomes} outcomes")));
+            }
             Proposed::Applied(committed) => {
                 let as_expected = entry.iter().map(|proposal| &proposal.expected).eq(&committed.results);
                 let through = entry.last().map(|proposal| proposal.sequence).filter(|_| as_expected);
@@ -190,6 +195,7 @@ impl ShardLeader {
             }
         }
         self.refuse_unless_leading();
+        Ok(())
     }
 
     /// Fails the queued calls, so that they do not wait behind an entry that the log cannot write.

@@ -38,6 +38,8 @@ use crate::shard::plan::{Caches, PlanJob};
 use crate::shard::reading::look_up;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
+use crate::types::group::Group;
+use crate::types::invariants::{Invariant, Violation};
 use crate::types::limits::{QUEUED_BYTES_MAX, TICK_DUE_MAX};
 use crate::types::memory::Memory;
 use crate::types::metrics::Stage;
@@ -254,7 +256,9 @@ impl ShardLeader {
     }
 
     /// Applies a committed entry, and returns the outcome of each command.
-    pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<Outcome> {
+    pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Result<Vec<Outcome>, Violation> {
+        let fence = self.state.fence();
+        self.check_growth("the applied index", self.applied.index + 1, position.index)?;
         let is_ours =
             self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
         let mut outcomes = Vec::with_capacity(commands.len());
@@ -265,6 +269,7 @@ impl ShardLeader {
                 || !matches!(op_of(command), ShardOp::Escrow(_) | ShardOp::EscrowOf { .. });
             outcomes.push(if is_kept { apply(&mut self.state, position, command) } else { Outcome::Done });
         }
+        self.check_growth("the fence", fence.0, self.state.fence().0)?;
         (self.applied, self.due) = (position, self.state.next_due());
         if !is_ours {
             // The overlay was built on the state before this entry.
@@ -274,14 +279,30 @@ impl ShardLeader {
             self.report_changes();
             self.give_back();
         }
-        outcomes
+        Ok(outcomes)
     }
 
     /// Replaces the state with a snapshot from another replica.
-    pub(crate) fn install(&mut self, state: ShardState, applied: Position) {
+    pub(crate) fn install(&mut self, state: ShardState, applied: Position) -> Result<(), Violation> {
+        self.check_growth("the applied index", self.applied.index, applied.index)?;
+        self.check_growth("the fence", self.state.fence().0, state.fence().0)?;
         (self.due, self.state, self.applied) = (state.next_due(), state, applied);
         self.escrow_client = EscrowClient::new(self.now.instant);
         self.start_over();
+        Ok(())
+    }
+
+    fn check_growth(&self, what: &str, least: u64, next: u64) -> Result<(), Violation> {
+        if next < least {
+            Err(self.violation(format!("{what} must be at least {least}, but is {next}")))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns a violation of the log's contract. The leader must not be used after one.
+    fn violation(&self, details: String) -> Violation {
+        Violation { invariant: Invariant::Log, group: Group::Shard(self.context.shard), details }
     }
 
     /// Notes that this replica leads in a term, or does not lead.
