@@ -1,6 +1,5 @@
-//! Inputs that channels may send: bodies, lines and ids, and the forms in which nodes forward them. They are valid, invalid, or have faults.
+//! Inputs that channels may send: bodies, lines and ids. They are valid, invalid, or have faults.
 
-use axum::http::{HeaderMap, Method};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, Op};
@@ -13,7 +12,6 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use proffer_fuzz::Choices;
 
-use crate::forwarding::wire::{ForwardedAnswer, ForwardedCall, Forwarding};
 use crate::handlers::catalogue::import::read_catalogue;
 use crate::limits::{BULK_LINES_MAX, RECOMMENDATION_ID_BYTES_MAX};
 use crate::problem::Problem;
@@ -24,7 +22,7 @@ use crate::wire::recommend::Recommend;
 use crate::wire::respond::{Release, Respond};
 use crate::wire::value::{self, Json};
 
-proffer_fuzz::targets!(json, bodies, catalogue, any_id, damaged_id, forwarded);
+proffer_fuzz::targets!(json, bodies, catalogue, any_id, damaged_id);
 
 /// Text that is nearly JSON: what is read is what another reader reads, and reads back as it is written.
 fn json(bytes: &[u8]) {
@@ -227,36 +225,6 @@ fn damaged_id(bytes: &[u8]) {
     let damaged = String::from_utf8_lossy(&damaged).into_owned();
     if damaged != id {
         assert_eq!(open(&damaged), Err(Refused::Foreign), "{damaged} for {id}");
-    }
-}
-
-/// Calls and answers between nodes.
-fn forwarded(bytes: &[u8]) {
-    let mut choices = Choices::new(bytes);
-    understand_forwarded(bytes.to_vec());
-    let target = choices.pick(&["/", "/api/v1/recommend?x=1", "/%20"]).parse().expect("a path");
-    let call = ForwardedCall {
-        forwards: choices.byte(),
-        least_revision: Revision(choices.number()),
-        method: Method::POST,
-        target,
-        headers: HeaderMap::new(),
-        body: vec![7; choices.below(40)].into(),
-        moved: None,
-    };
-    let mut bytes = call.encode().expect("it is small");
-    assert_eq!(Forwarding::decode(bytes.clone()), Ok(Forwarding::Call(Box::new(call))));
-    choices.damage(&mut bytes);
-    understand_forwarded(bytes);
-}
-
-fn understand_forwarded(bytes: Vec<u8>) {
-    if let Ok(Forwarding::Call(call)) = Forwarding::decode(bytes.clone()) {
-        let again = Forwarding::decode(call.encode().expect("it was small"));
-        assert_eq!(again, Ok(Forwarding::Call(call)));
-    }
-    if let Ok(answer) = ForwardedAnswer::decode(bytes) {
-        assert_eq!(ForwardedAnswer::decode(answer.encode()), Ok(answer));
     }
 }
 

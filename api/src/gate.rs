@@ -2,8 +2,7 @@
 //! and a time limit.
 
 use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -25,17 +24,14 @@ use crate::auth::jwt::{self, Issuer};
 use crate::auth::key::is_damaged;
 use crate::context::app::App;
 use crate::context::fairness;
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{QueryParams, RequestContext, discard, read_body, tenant_view};
+use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body, tenant_view};
 use crate::context::request_meters::RouteIndex;
-use crate::forwarding;
 use crate::limits::{
     AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
     KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, Pause};
-use crate::wire::forwarded::ForwardedFrom;
 use crate::wire::resolve;
 use crate::wire::value::parsed_bytes;
 
@@ -80,15 +76,11 @@ impl Routes {
             let handler = Arc::clone(&handler);
             async move {
                 let (parts, mut body) = request.into_parts();
-                let forwarded_from = parts.extensions.get::<ForwardedFrom>().cloned();
-                let (begun, is_forwarded) = (Instant::now(), forwarded_from.is_some());
+                let begun = Instant::now();
                 let deadline = begun + time_limit(&app, &route);
-                let deadline =
-                    forwarded_from.as_ref().map_or(deadline, |forwarded_from| forwarded_from.deadline.min(deadline));
                 let expects = waits_to_be_asked(&parts);
                 let answering = async {
-                    let mut ctx =
-                        pass(Arc::clone(&app), &route, deadline, forwarded_from, params, parts, &mut body).await?;
+                    let mut ctx = pass(Arc::clone(&app), &route, deadline, params, parts, &mut body).await?;
                     let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
                     ctx.query.only(route.contract.query)?;
                     let identity = Arc::clone(&ctx.identity);
@@ -115,9 +107,7 @@ impl Routes {
                 let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
                 discard(&app, expects, &mut body).await;
                 let response = finish(&route, answered);
-                if !is_forwarded {
-                    app.meters.requests.note(place, response.status(), begun.elapsed());
-                }
+                app.meters.requests.note(place, response.status(), begun.elapsed());
                 response
             }
         };
@@ -193,7 +183,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
         return Box::pin(answer_until_revoked(ctx, route, handler)).await;
     }
     let meter = ctx.ticket.as_ref().and_then(|ticket| ticket.meter(&ctx.app));
-    let mut answer = pin!(forwarding::answer(ctx, route, handler));
+    let mut answer = handler(Arc::new(ctx));
     match meter {
         Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await,
         None => answer.await,
@@ -219,7 +209,7 @@ async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Hand
             retry_after_ms: LOST_RETRY_AFTER_MS,
             outcome: Outcome::Unknown,
         }),
-        answer = forwarding::answer(ctx, route, handler) => answer,
+        answer = handler(Arc::new(ctx)) => answer,
     }
 }
 
@@ -266,16 +256,10 @@ async fn pass(
     app: Arc<App>,
     route: &Route,
     deadline: Instant,
-    forwarded_from: Option<ForwardedFrom>,
     params: Result<RawPathParams, RawPathParamsRejection>,
     parts: Parts,
     body: &mut Body,
 ) -> Result<RequestContext, Problem> {
-    if let Some(forwarded_from) = &forwarded_from {
-        // The node before has let the caller in by this catalogue: one without it might not.
-        let before = Revision(forwarded_from.least_revision.0.saturating_sub(1));
-        app.handle.revision_passes(before).await;
-    }
     if !route.works_without_lease {
         app.handle.leased(deadline).await?;
     }
@@ -301,8 +285,7 @@ async fn pass(
     let mut path: Vec<(String, String)> =
         params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let query = QueryParams::read(&parts.uri)?;
-    let least_revision = least_revision(&parts.headers)?;
-    if let Some(revision) = least_revision.max(forwarded_from.as_ref().map(|from| from.least_revision)) {
+    if let Some(revision) = least_revision(&parts.headers)? {
         app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
     }
     // Writes and operators show no offer, and are needed to repair a tenant that is held.
@@ -324,27 +307,8 @@ async fn pass(
     {
         *reference = resolve::id_of(&view.catalog, kind, reference)?;
     }
-    let Parts { method, uri, headers, .. } = parts;
-    let about = OnceLock::new();
-    let moved = forwarded_from.as_ref().and_then(|forwarded_from| forwarded_from.moved.clone());
-    let mut ctx = RequestContext {
-        app,
-        identity,
-        view,
-        deadline,
-        path,
-        query,
-        headers,
-        body,
-        method,
-        uri,
-        least_revision,
-        forwarded_from,
-        moved,
-        about,
-        keyed: OnceLock::new(),
-        ticket: None,
-    };
+    let mut ctx =
+        RequestContext { app, identity, view, deadline, path, query, headers: parts.headers, body, ticket: None };
     ctx.app.fairness.schedule(&mut ticket, route, &ctx).await?;
     if ticket.may_have_waited() {
         // Its key and its catalogue have to be those of now.

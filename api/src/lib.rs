@@ -14,7 +14,6 @@
 //! | [`auth`] | API keys, JWTs, and the roles that each route needs |
 //! | [`admission`] | limits on connections, rates and load |
 //! | [`context`] | the node's shared state, the admitted request, each tenant's share of the node |
-//! | [`forwarding`] | calls that the leader of a customer's shard answers |
 //! | `gate` | authenticates, admits and times a call before its handler runs |
 //! | `handlers` | one folder for each subject, with its routes |
 //! | `metrics`, `openapi` | the Prometheus page and the OpenAPI document |
@@ -26,7 +25,6 @@
 pub mod admission;
 pub mod auth;
 pub mod context;
-pub mod forwarding;
 #[cfg(test)]
 mod fuzz;
 mod gate;
@@ -47,22 +45,15 @@ use std::sync::Arc;
 use proffer_cluster::Handle;
 
 use crate::context::app::App;
-use crate::context::leader_directory::LeaderDirectory;
-use crate::server::answering::Answering;
 use crate::server::routes::routes;
 
 pub use context::config::Config;
 pub use server::interface::Interface;
 
-/// The interface of a node. It answers what other nodes forward, too.
+/// Returns the HTTP interface of a node.
 pub fn interface(handle: Handle, config: Config) -> Interface {
-    let start = config.entropy.u64();
-    let interface = Interface::new(Arc::new(App::new(handle.clone(), config, routes())));
-    handle.on_forwarded(Arc::new(Answering::new(interface.clone(), start)));
-    interface
-}
-
-/// The interface of a node that reaches others by `leaders` of its own: for tests and simulations.
-pub fn interface_with_leaders(handle: Handle, leaders: Arc<dyn LeaderDirectory>, config: Config) -> Interface {
-    Interface::new(Arc::new(App { leaders, ..App::new(handle, config, routes()) }))
+    if let Some(spans) = &config.spans {
+        handle.propagate_spans(Arc::clone(spans) as _);
+    }
+    Interface::new(Arc::new(App::new(handle, config, routes())))
 }

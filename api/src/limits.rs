@@ -47,8 +47,6 @@ pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
 pub const OVERFLOW_CALLS_PER_PROCESSOR: usize = 32;
 /// Calls of a tenant with a large body, or about no customer, that work at a time while another tenant is active.
 pub const HEAVY_CALLS_PER_TENANT: usize = 2;
-/// Longest wait of a call for one of these places. Then it is refused.
-pub const TURN_WAIT: Duration = Duration::from_secs(1);
 /// Time between two catalogue writes of a tenant while another tenant is active.
 pub const EDIT_PAUSE: Duration = Duration::from_millis(25);
 /// Processor time that an import may take between two pauses while another tenant is active.
@@ -85,28 +83,12 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_000);
 pub const KEY_CHECK_FRESH: Duration = Duration::from_micros(200);
 /// Timeout multiplier for catalogue changes. An exclusion waits for the lease of a stopped node, and for an election if that node led the catalogue.
 pub const AUTHOR_PATIENCE: u32 = 3;
-/// Most times that a call is passed from node to node: to the one that leads, or to one that knows it.
-pub const FORWARDS_MAX: u8 = 2;
-/// Maximum number of times a call is retried against the profile that its customer's profile was merged into.
-pub const MOVES_MAX: u8 = 3;
-/// Largest call or answer that travels between nodes.
-pub const FORWARDED_BYTES_MAX: usize = 15 * 1024 * 1024;
-/// Bytes of answers that wait to be fetched by the nodes that asked, being too large to stand before a heartbeat.
-pub const KEPT_ANSWERS_BYTES_MAX: usize = 4 * FORWARDED_BYTES_MAX;
-/// Largest head of one: all but its body.
-pub const FORWARDED_HEAD_BYTES_MAX: usize = 128 * 1024;
-/// Most headers in one.
-pub const FORWARDED_HEADERS_MAX: usize = 32;
-/// Shortest time between two attempts to find who answers a call.
-pub const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// Time before its deadline at which a call that found no leader is abandoned. This leaves time to report that nothing was started.
+/// Time before its deadline at which a write stops waiting for other nodes. This leaves time to report that it is written.
 pub const LAST_WORD: Duration = Duration::from_millis(20);
 /// Suggested retry delay for a call that was lost in transit.
 pub const LOST_RETRY_AFTER_MS: u64 = 100;
 /// Time that a profile which has been written may take to be read back for the answer.
 pub const READ_BACK_TIMEOUT: Duration = Duration::from_millis(200);
-/// Time that other nodes may take to forget the traces of a customer who is deleted.
-pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// Suggested retry delay when a node is recovering.
 pub const STARTING_RETRY_AFTER_MS: u64 = 1_000;
 /// Longest time from when a token was issued to when it expires: nothing else takes it back.
@@ -154,16 +136,8 @@ pub const BULK_LINES_MAX: usize = 500_000;
 /// Maximum time by which the timestamp of an outcome may be ahead of the cluster's clock.
 pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
 
-/// Characters of a trace that an answer carries; a larger one is kept on the node that decided.
-pub const TRACE_BYTES_ANSWERED: usize = 128 * 1024;
-/// Traces that a node keeps.
-pub const TRACES_KEPT: usize = 1_000;
-/// Characters of them together.
-pub const TRACE_BYTES_KEPT: usize = 16 * 1024 * 1024;
 /// Traces that are listed at once.
 pub const PAGE_TRACES_MAX: usize = 100;
-/// Characters of traces in the export of a profile; older ones are only named.
-pub const EXPORTED_TRACE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Entries of the audit trail that are answered at once.
 pub const AUDIT_PAGE_MAX: u64 = 1_000;
 /// Changes that are tried out at once.

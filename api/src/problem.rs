@@ -436,6 +436,7 @@ impl From<Error> for Problem {
             Error::NotFound(_) => Problem::NotFound(message),
             Error::Invalid(message) => Problem::invalid("", message),
             Error::OverBudget { .. } => Problem::OverBudget(message),
+            Error::AnswerTooLarge => Problem::AnswerTooLarge,
             Error::KeyReused => Problem::KeyReused,
             Error::QuotaExceeded(table) if !table.expires() => Problem::QuotaExceeded(message),
             Error::KeysFull | Error::QuotaExceeded(_) => Problem::Busy { message, retry_after_ms: retry },

@@ -4,13 +4,10 @@
 //! begun, is for the composition root to say.
 
 use axum::Router;
-use axum::http::HeaderMap;
+use proffer_cluster::ports::spans::SpanPropagator;
 
 /// Has calls followed.
-pub trait Spans: std::fmt::Debug + Send + Sync {
-    /// The router of this node, with a span around each call that it answers, be it a client's or another node's.
+pub trait Spans: SpanPropagator + std::fmt::Debug {
+    /// Returns the router of this node, with a span around each call that it answers.
     fn around(&self, node: u64, router: Router) -> Router;
-
-    /// Has a call to another node, with these headers, continue the span that it is made in.
-    fn hand_on(&self, headers: &mut HeaderMap);
 }

@@ -11,6 +11,7 @@
 //! | [`storage`] | write-ahead log, snapshots, node identity file |
 //! | [`catalogue`] | the replicated catalogue state, cluster roster, placement planner, compiled views |
 //! | [`requests`] | the requests and results of the [`Handle`] |
+//! | [`traces`] | the traces of decisions that a node keeps |
 //! | `learning` | merged tallies |
 //! | [`raft`] | replicas, log store, state-machine adapter |
 //! | [`transport`] | connections between nodes |
@@ -19,7 +20,7 @@
 //! | `shard` | the shard leader: decide, apply, escrow client |
 //! | `meta` | the catalogue leader: writes, membership coordinator, lease granter |
 //! | `actors` | the actors that run both kinds of leader |
-//! | [`routing`] | finding leaders, forwarding, retries |
+//! | [`routing`] | finding leaders, sending requests, retries |
 //! | [`membership`] | joining, peer admission, reconciliation, replica repair |
 //! | [`client`] | the [`Handle`] that `api` sees |
 //! | [`maintenance`] | backup, doctor, forced recovery |
@@ -49,6 +50,7 @@ pub mod routing;
 mod scenarios;
 mod shard;
 pub mod storage;
+pub mod traces;
 pub mod transport;
 pub mod types;
 

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use proffer_engine::decide::comparisons::Comparison;
-use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
     ShardId, TenantId,
@@ -20,14 +18,14 @@ use proffer_engine::profile::experiment_tally::ExperimentTally;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::profile::shard::CHUNKS;
-use proffer_engine::profile::state::{Exposure, InteractionHistory};
+use proffer_engine::profile::state::Exposure;
+use proffer_engine::profile::whole::WholeHistory;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::catalogue::roster::NodeStanding;
 use crate::catalogue::view::TenantView;
-use crate::ports::propose::Pending;
 use crate::types::group::Group;
 
 /// Identifies a retried call: a 128-bit hash of the caller's key, XXH3-64 of the canonical body.
@@ -191,22 +189,16 @@ pub enum LeaderLocation {
     Nowhere,
 }
 
-/// Answers calls that other nodes forward.
-pub trait Forwarded: Send + Sync + 'static {
-    /// Answers `call`, what the other node's layer above made of it, within the time that is left of it.
-    fn answer(&self, call: Vec<u8>, within: Duration) -> Pending<'static, Vec<u8>>;
-}
-
 /// The reason why a decision is degraded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Degraded {
     /// Others took the last units three times in a row: what takes units of global caps was left out.
     Contention,
 }
 
-/// A decision with what the cluster knows of it.
-#[derive(Clone, Debug)]
-pub struct Decided {
+/// A decision with what the cluster knows of it. Between nodes, a revision stands for its view.
+#[derive(Clone, Debug, Encode, Decode)]
+pub struct Decided<View = Arc<TenantView>> {
     /// The decision.
     pub decision: Decision,
     /// Its id in the profile, also when nothing was taken.
@@ -223,12 +215,21 @@ pub struct Decided {
     pub comparisons: BTreeMap<OfferKey, Vec<Comparison>>,
     /// Less than it could have been.
     pub degraded: Option<Degraded>,
-    /// The catalogue it was decided under (of a duplicate: the newest one).
-    pub view: Arc<TenantView>,
+    /// The catalogue it was decided under (of a duplicate: the newest one), or another in which all that it shows is the same.
+    pub view: View,
     /// Expiry time of each proposition's reserved units; `None` for propositions that reserve none.
     pub expires: Vec<Option<Timestamp>>,
-    /// The inputs of the decision, if a trace was requested. A duplicate has none, because it was not decided again.
-    pub trace: Option<Box<Trace>>,
+    /// The encoded trace, if one was requested and an answer can carry it. A duplicate has none, because it was not decided again.
+    pub trace: Option<Vec<u8>>,
+}
+
+impl<View> Decided<View> {
+    /// Returns the same decision with another form of its view.
+    pub(crate) fn with_view<Other>(self, view: Other) -> Decided<Other> {
+        let Decided { decision, id, at, seed, duplicate, excluded, comparisons, degraded, expires, trace, view: _ } =
+            self;
+        Decided { decision, id, at, seed, duplicate, excluded, comparisons, degraded, view, expires, trace }
+    }
 }
 
 /// The progress of listing a shard's customers.
@@ -335,7 +336,18 @@ pub struct ProfileView {
     /// Impressions, oldest first.
     pub exposures: Vec<Exposure>,
     /// Outcomes, opt-outs, reservations, keys.
-    pub interactions: Option<Box<InteractionHistory>>,
+    pub interactions: Option<WholeHistory>,
+}
+
+/// The result of looking for a customer's profile.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The profile's id. It differs from the customer's if that profile was merged into another.
+    pub customer: CustomerId,
+    /// The profile; `None` for a customer never seen, or deleted.
+    pub profile: Option<ProfileView>,
+    /// A view that names the keys in the profile. On a node that lags, it may lack new ones, but never those of opt-outs.
+    pub view: Arc<TenantView>,
 }
 
 /// One customer's row of a schema.

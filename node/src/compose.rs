@@ -431,7 +431,6 @@ async fn recover(
     switch.starting.know(handle.clone());
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
-    // From here on the node answers what others forward: it may lead something that they wait for.
     let background = Some(offload.background().clone());
     let defaults = api::Config::new(clock.clone(), entropy, offload, token_keys);
     let config = api::Config { connections, background, rates, spans, issuer, ..defaults };

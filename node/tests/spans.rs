@@ -101,9 +101,9 @@ async fn a_call_that_another_node_answers_is_one_trace_with_spans_of_both() {
     }
     assert_eq!(span.parent_span_id, [0xcd; 8]);
     let [(answered, there, _), (forwarded, ..), (taken, here, _)] = &way[..] else { panic!("{way:?}") };
-    assert_eq!([*answered, *forwarded, *taken], ["POST /api/v1/recommend", "forward", "POST /api/v1/recommend"]);
+    assert_eq!([*answered, *forwarded, *taken], ["serve", "forward", "POST /api/v1/recommend"]);
     assert!(there != here && there.starts_with('n') && here.starts_with('n'), "{way:?}");
-    assert!(way[0].2.contains("200") && way[2].2.contains("200"), "{way:?}");
+    assert!(way[2].2.contains("200"), "{way:?}");
     let stages = spans.values().filter(|span| span.parent_span_id == answering).map(|span| span.name.as_str());
     assert_eq!(stages.collect::<BTreeSet<_>>(), BTreeSet::from(["commit", "decide", "queue"]));
     for secret in [customer, "proffer-dev-key", "once", "rare"] {

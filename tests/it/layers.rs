@@ -47,7 +47,7 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
 fn folders_of_the_cluster_import_only_earlier_ones() {
     assert_order(
         "cluster",
-        "types ports storage catalogue requests learning raft transport lease inbox shard meta actors routing
+        "types ports storage catalogue requests traces learning raft transport lease inbox shard meta actors routing
          membership client maintenance node",
     );
 }
@@ -56,7 +56,7 @@ fn folders_of_the_cluster_import_only_earlier_ones() {
 fn folders_of_the_api_import_only_earlier_ones() {
     assert_order(
         "api",
-        "limits problem ids response spans wire tokens auth admission context forwarding gate handlers
+        "limits problem ids response spans wire tokens auth admission context gate handlers
          metrics openapi server",
     );
 }

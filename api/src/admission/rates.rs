@@ -20,7 +20,6 @@ use proffer_cluster::types::metrics::Counter;
 use crate::auth::jwt::{self, Issuer};
 use crate::limits::RATES_FORGET_EVERY;
 use crate::problem::Problem;
-use crate::wire::forwarded::ForwardedFrom;
 
 /// Headers for a client's remaining quota and its limit, as defined in draft-ietf-httpapi-ratelimit-headers-10.
 const LEFT: HeaderName = HeaderName::from_static("ratelimit");
@@ -128,10 +127,9 @@ impl Throttle {
         }
     }
 
-    /// Counts a call; but not probes, nor what another node has counted.
+    /// Counts a call; but not probes.
     pub fn count(&self, request: &Request) -> Counted {
-        let is_probe = ["/livez", "/readyz"].contains(&request.uri().path());
-        if is_probe || request.extensions().get::<ForwardedFrom>().is_some() {
+        if ["/livez", "/readyz"].contains(&request.uri().path()) {
             return Counted::default();
         }
         let (mut left, mut policy, mut refused) = (Vec::new(), Vec::new(), None);
@@ -241,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_and_what_another_node_has_counted_are_free() {
+    fn probes_are_free() {
         let (throttle, _) = throttle(1, 1);
         let is_free = |request: &Request| {
             let Counted { headers, refused } = throttle.count(request);
@@ -250,11 +248,6 @@ mod tests {
         assert_eq!(count(&throttle, "10.0.0.1", "a").unwrap(), "\"address\";r=0, \"key\";r=0");
         assert!(count(&throttle, "10.0.0.1", "a").is_err());
         assert!(is_free(&request("10.0.0.1", "a", "/livez")));
-        let mut forwarded = request("10.0.0.1", "a", "/api/v1/recommend");
-        let least_revision = proffer_engine::keys::Revision(0);
-        let deadline = tokio::time::Instant::now();
-        forwarded.extensions_mut().insert(ForwardedFrom { forwards: 1, least_revision, deadline, moved: None });
-        assert!(is_free(&forwarded));
     }
 
     #[test]

@@ -26,26 +26,6 @@ pub enum Weight {
     Bulk,
 }
 
-/// The nodes that can answer a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Affinity {
-    /// Any: what it needs is known everywhere, or fetched.
-    Anywhere,
-    /// The leader of the shard of the call's customer.
-    Customer(RetryPolicy),
-}
-
-/// Whether a call may be made once more when it is not known whether it was begun.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RetryPolicy {
-    /// It changes nothing.
-    Read,
-    /// Twice is as good as once.
-    Harmless,
-    /// Only under an idempotency key: without one it would take units twice.
-    Keyed,
-}
-
 /// The public description of a route, for its callers.
 #[derive(Clone, Copy, Debug)]
 pub struct Contract {
@@ -128,8 +108,8 @@ pub struct Route {
     pub weight: Weight,
     /// Whether it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
     pub conditional: bool,
-    /// The nodes that can answer the route.
-    pub affinity: Affinity,
+    /// True if each call is about one customer. Such calls count towards the node's load and the tenant's rate.
+    pub is_of_customer: bool,
     /// True if the route is also answered without a catalogue lease. Callers are then authenticated against the last known state.
     pub works_without_lease: bool,
     /// Whether it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
@@ -212,7 +192,7 @@ pub(crate) const OPERATE: Access = Access::Roles(&[Role::Operator]);
 /// Metrics and status. They hold nothing of a customer.
 pub(crate) const MONITOR: Access = Access::Roles(&[Role::Monitor, Role::Operator]);
 
-/// A route that any node answers.
+/// A route with the defaults.
 pub(crate) const fn route(method: &'static str, path: &'static str, access: Access) -> Route {
     Route {
         method,
@@ -221,7 +201,7 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
         reads_customers: false,
         weight: Weight::Ordinary,
         conditional: false,
-        affinity: Affinity::Anywhere,
+        is_of_customer: false,
         works_without_lease: false,
         writes_catalogue: false,
         contract: Contract {
@@ -242,8 +222,8 @@ pub(crate) const fn write(method: &'static str, path: &'static str, access: Acce
 }
 
 /// A call about one customer.
-pub(crate) const fn customer(method: &'static str, path: &'static str, access: Access, repeat: RetryPolicy) -> Route {
-    Route { affinity: Affinity::Customer(repeat), ..route(method, path, access) }
+pub(crate) const fn customer(method: &'static str, path: &'static str, access: Access) -> Route {
+    Route { is_of_customer: true, ..route(method, path, access) }
 }
 
 /// An update that honours `If-Match`.

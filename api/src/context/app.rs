@@ -13,16 +13,12 @@ use crate::auth::access::Route;
 use crate::auth::key::Pepper;
 use crate::context::config::Config;
 use crate::context::fairness::Fairness;
-use crate::context::leader_directory::LeaderDirectory;
 use crate::context::request_meters::{Meters, Requests};
 use crate::ids::RequestIds;
-use crate::tokens::traces::Traces;
 
 /// State shared by all handlers.
 pub struct App {
     pub(crate) handle: Handle,
-    /// To the nodes that lead what this one does not.
-    pub(crate) leaders: Arc<dyn LeaderDirectory>,
     pub(crate) config: Config,
     pub(crate) request_ids: RequestIds,
     pub(crate) pepper: Pepper,
@@ -34,8 +30,6 @@ pub struct App {
     pub(crate) throttle: Throttle,
     /// Metrics for monitoring the node.
     pub(crate) meters: Meters,
-    /// Traces of decisions made here.
-    pub(crate) traces: Traces,
 }
 
 impl App {
@@ -43,16 +37,14 @@ impl App {
         let request_ids = RequestIds::new(&*config.entropy);
         let pepper = Pepper::of_cluster(&handle.secret());
         let fairness = Fairness::new(config.offload.processors());
-        let leaders = Arc::new(handle.clone());
         let meters = Meters { requests: Requests::new(routes), panics: Counter::default() };
-        let traces = Traces::default();
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        App { handle, leaders, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters, traces }
+        App { handle, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters }
     }
 
     /// Returns a tenant's use of the tables that each node has for itself.
     pub(crate) fn usage(&self, tenant: &TenantId) -> impl Iterator<Item = TableUse> {
-        self.fairness.usage(tenant).into_iter().chain([self.traces.usage(tenant)])
+        self.fairness.usage(tenant).into_iter().chain([self.handle.traces().usage(tenant)])
     }
 }
 

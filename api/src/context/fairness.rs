@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use proffer_cluster::ports::clock::Clock;
+use proffer_cluster::types::limits::TURN_WAIT;
 use proffer_cluster::types::metrics::Counter;
-use proffer_cluster::types::throttle::{Permit, Throttle, Work};
+use proffer_cluster::types::throttle::{Caller, Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::TableUse;
@@ -22,13 +23,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
 use crate::admission::load;
-use crate::auth::access::{ADMIN, Affinity, Route, Weight};
+use crate::auth::access::{ADMIN, Route, Weight};
 use crate::context::app::App;
 use crate::context::request::RequestContext;
 use crate::limits::{
     BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, DISCARD_TIME_PER_MIB,
     EDIT_PAUSE, FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT,
-    OVERFLOW_CALLS_PER_PROCESSOR, SMALL_BODY_BYTES, TURN_WAIT, UPLOADS_PER_TENANT,
+    OVERFLOW_CALLS_PER_PROCESSOR, SMALL_BODY_BYTES, UPLOADS_PER_TENANT,
 };
 use crate::problem::Problem;
 
@@ -245,8 +246,7 @@ impl Fairness {
 
     /// Waits until a call whose body has arrived may work, and sets its priority.
     pub async fn schedule(&self, ticket: &mut Ticket, route: &Route, ctx: &RequestContext) -> Result<(), Problem> {
-        let (share, activity, is_of_customer) =
-            (&*ticket.share, ctx.handle().activity(), route.affinity != Affinity::Anywhere);
+        let (share, activity, is_of_customer) = (&*ticket.share, ctx.handle().activity(), route.is_of_customer);
         if !route.is_of_tenant() {
             return Ok(());
         }
@@ -265,9 +265,7 @@ impl Fairness {
             return Ok(());
         }
         ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalogue;
-        // A forwarded call was counted and has waited at its first node. Two nodes that waited for each other's places would stop.
-        let is_forwarded = ctx.forwarded_from.is_some();
-        if is_of_customer && !is_forwarded && quotas.calls_per_second > 0 {
+        if is_of_customer && quotas.calls_per_second > 0 {
             share
                 .count_against(quotas.calls_per_second)
                 .map_err(|wait| self.over_rate(quotas.calls_per_second, wait))?;
@@ -279,9 +277,9 @@ impl Fairness {
             if is_of_customer { activity.note(ctx.view.number) } else { activity.is_contended(ctx.view.number) };
         if is_contended && is_of_customer && !ticket.is_background {
             ticket.is_metered = true;
-            ticket.turn = Box::pin(self.wait(throttle.admit_call(is_forwarded))).await?;
+            ticket.turn = Box::pin(self.wait(throttle.admit_call(Caller::Client))).await?;
         }
-        if is_contended && !is_forwarded {
+        if is_contended {
             if !route.writes_catalogue && ticket.is_background {
                 ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
             }

@@ -3,7 +3,5 @@
 pub(crate) mod app;
 pub mod config;
 pub(crate) mod fairness;
-pub(crate) mod handler_error;
-pub mod leader_directory;
 pub(crate) mod request;
 pub(crate) mod request_meters;

@@ -1,21 +1,21 @@
 //! A request that has passed the gate: its caller is known and allowed, its catalogue is new enough, its time is limited.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Query;
-use axum::http::{HeaderMap, Method, Uri, header};
+use axum::http::{HeaderMap, Uri, header};
+use axum::response::Response;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use proffer_cluster::Handle;
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::view::TenantView;
-use proffer_cluster::requests::{CallKey, LeaderLocation};
+use proffer_cluster::requests::CallKey;
 use proffer_engine::catalog::{Actor, Command, CommandV1, Op, Role};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
-use proffer_engine::keys::{CustomerId, Revision, TenantId};
-use proffer_engine::profile::merging::key_scope;
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
@@ -23,11 +23,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::auth::access::{CHANNEL, allows};
 use crate::context::app::App;
 use crate::context::fairness::Ticket;
-use crate::context::handler_error::HandlerError;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT, PACED_DISCARD_TIMEOUT};
 use crate::problem::Problem;
-use crate::wire::forwarded::ForwardedFrom;
 use crate::wire::value;
+
+/// The result of a handler.
+pub type HandlerResult = Result<Response, Problem>;
 
 /// One admitted request.
 #[derive(Clone, Debug)]
@@ -48,20 +49,6 @@ pub struct RequestContext {
     pub headers: HeaderMap,
     /// The whole body, within its limit.
     pub body: Bytes,
-    /// Method.
-    pub method: Method,
-    /// Path and query, as they came.
-    pub uri: Uri,
-    /// The catalogue revision that the client asks for at least.
-    pub least_revision: Option<Revision>,
-    /// Another node forwarded it.
-    pub forwarded_from: Option<ForwardedFrom>,
-    /// The profile that the customer's was merged into.
-    pub moved: Option<CustomerId>,
-    /// The customer it is about, once that is known, and where calls about them were answered then.
-    pub about: OnceLock<(CustomerId, LeaderLocation)>,
-    /// The body has an idempotency key.
-    pub keyed: OnceLock<()>,
     /// The places that the call holds, left when the last of it is dropped.
     pub ticket: Option<Arc<Ticket>>,
 }
@@ -147,38 +134,9 @@ impl RequestContext {
         &self.identity.tenant
     }
 
-    /// Records the call's customer and checks that this node leads their shard. Returns the customer's current id, which differs from the given one
-    /// if the profile was merged.
-    ///
-    /// # Errors
-    /// It does, or nobody is known to: the call is not answered here.
-    pub fn require_leader(&self, named: &CustomerId) -> Result<CustomerId, HandlerError> {
-        let customer = self.moved.as_ref().unwrap_or(named);
-        let place = self.app.leaders.place(self.tenant(), customer);
-        let _ = self.about.set((customer.clone(), place));
-        match place {
-            LeaderLocation::Here => Ok(customer.clone()),
-            LeaderLocation::At(node) => Err(HandlerError::Elsewhere(node)),
-            LeaderLocation::Nowhere => {
-                Err(HandlerError::NotLed("nobody is known to lead the customer's shard".to_owned()))
-            }
-        }
-    }
-
-    /// The key of a decision for the customer `named`, as their shard knows it: keys are told apart by the id that they were given under.
-    pub fn key_of(&self, named: &CustomerId, key: CallKey) -> CallKey {
-        let scope = if self.moved.is_some() { key_scope(named) } else { 0 };
-        CallKey { key: key.key ^ scope, ..key }
-    }
-
     /// Returns the key of an outcome, event or patch. Its hash is keyed, so nobody can aim at another call's entry in the shard's table.
     pub fn table_key_of(&self, named: &CustomerId, key: CallKey) -> CallKey {
         CallKey { key: self.app.pepper.digest(self.tenant(), named, key.key), ..key }
-    }
-
-    /// Says that the body has an idempotency key: twice is as good as once.
-    pub fn note_key(&self) {
-        let _ = self.keyed.set(());
     }
 
     /// The same request, of the same caller, under the catalogue of now.
@@ -186,8 +144,7 @@ impl RequestContext {
     /// # Errors
     /// The tenant is gone.
     pub fn renewed(&self) -> Result<RequestContext, Problem> {
-        let view = tenant_view(&self.app, &self.identity)?;
-        Ok(RequestContext { view, about: OnceLock::new(), ..self.clone() })
+        Ok(RequestContext { view: tenant_view(&self.app, &self.identity)?, ..self.clone() })
     }
 
     /// Returns true if the caller may write single profiles.

@@ -17,8 +17,7 @@ use prometheus_client::registry::Registry;
 
 use crate::auth::access::{Content, MONITOR, Route, route};
 use crate::context::app::App;
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use encoder::MetricsEncoder;
 

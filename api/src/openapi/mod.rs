@@ -15,7 +15,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::auth::access::{Access, Affinity, Content, RetryPolicy, Route, Takes};
+use crate::auth::access::{Access, Content, Route, Takes};
 use crate::context::app::App;
 use crate::context::request::QueryParams;
 use crate::handlers::admin::cluster::META;
@@ -245,7 +245,7 @@ fn parameters(route: &Route) -> Vec<Value> {
             revision,
         );
     }
-    if route.contract.keyed || matches!(route.affinity, Affinity::Customer(RetryPolicy::Keyed)) {
+    if route.contract.keyed {
         let key = json!({"type": "string", "pattern": format!(r"^[\t -~]{{1,{IDEMPOTENCY_KEY_BYTES_MAX}}}$")});
         header("Idempotency-Key", "The same key gives the same answer, and takes nothing twice.", key);
     }

@@ -15,7 +15,7 @@ use futures_util::future::{BoxFuture, Either};
 use tokio::time::Instant;
 use tower::Service;
 
-use crate::auth::access::{Affinity, Route};
+use crate::auth::access::Route;
 use crate::context::app::App;
 use crate::context::request_meters::RouteIndex;
 use crate::gate::unwanted;
@@ -24,7 +24,6 @@ use crate::limits::BUSY_PAUSE;
 use crate::response::Pause;
 use crate::server::middleware::{label, surround};
 use crate::server::routes::{all, routes};
-use crate::wire::forwarded::ForwardedFrom;
 
 /// The HTTP interface of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -50,7 +49,7 @@ impl Interface {
         /// The customer routes. Routes with a customer in the path are left to the gate.
         static ROUTES: LazyLock<Vec<(&Route, RouteIndex)>> = LazyLock::new(|| {
             let routes = routes().iter().zip((0..).map(RouteIndex));
-            routes.filter(|(route, _)| route.affinity != Affinity::Anywhere && !route.path.contains('{')).collect()
+            routes.filter(|(route, _)| route.is_of_customer && !route.path.contains('{')).collect()
         });
         let is_asked = |route: &Route| request.uri().path() == route.path && request.method().as_str() == route.method;
         let asked = || ROUTES.iter().find(|(route, _)| is_asked(route)).map(|(_, place)| *place);
@@ -70,15 +69,12 @@ impl Service<Request> for Interface {
     fn call(&mut self, request: Request) -> Self::Future {
         let Some(place) = self.refuses(&request) else { return Either::Left(self.router.call(request)) };
         let (app, begun) = (Arc::clone(&self.app), Instant::now());
-        let is_forwarded = request.extensions().get::<ForwardedFrom>().is_some();
         Either::Right(Box::pin(async move {
             let id = app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
             let mut response = unwanted(&app, request, app.load.refuse()).await.into_response();
             label(id, &mut response);
             response.extensions_mut().insert(Pause(BUSY_PAUSE));
-            if !is_forwarded {
-                app.meters.requests.note(place, response.status(), begun.elapsed());
-            }
+            app.meters.requests.note(place, response.status(), begun.elapsed());
             Ok(response)
         }))
     }

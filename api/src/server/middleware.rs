@@ -18,13 +18,10 @@ use crate::context::app::App;
 use crate::gate::unwanted;
 use crate::ids::REQUEST_ID;
 use crate::problem::Problem;
-use crate::wire::forwarded::Reroute;
 
 /// The outermost layer.
 pub async fn surround(State(app): State<Arc<App>>, mut request: Request, next: Next) -> Response {
     let id = app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
-    // Another node that answers it is to know it by the same name.
-    request.headers_mut().insert(REQUEST_ID, id.clone());
     key::take_bearer(request.headers_mut());
     let Counted { headers, refused } = app.throttle.count(&request);
     let mut answer = pin!(async {
@@ -45,8 +42,7 @@ pub async fn surround(State(app): State<Arc<App>>, mut request: Request, next: N
         tracing::error!(request_id = id.to_str().unwrap_or_default(), "a handler panicked");
         Problem::Internal.into_response()
     });
-    let is_passed_back = response.extensions().get::<Reroute>().is_some();
-    if response.status().is_server_error() && !is_passed_back {
+    if response.status().is_server_error() {
         let request_id = id.to_str().unwrap_or_default();
         tracing::warn!(request_id, status = response.status().as_u16(), "failed");
     }

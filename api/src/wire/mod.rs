@@ -8,7 +8,6 @@ pub mod comparison;
 pub mod erasures;
 pub mod event;
 pub mod field;
-pub mod forwarded;
 pub mod lines;
 pub mod profile;
 pub mod recommend;

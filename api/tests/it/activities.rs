@@ -123,8 +123,8 @@ async fn a_rule_on_the_channel_takes_one_offer_off_it() {
     for channel in ["web", "email"] {
         node.create("channels", &json!({"name": channel}).to_string()).await;
     }
-    for offer in ["Card", "Loan"] {
-        node.create("offers", &json!({"name": offer, "status": "active"}).to_string()).await;
+    for (offer, priority) in [("Card", 60), ("Loan", 50)] {
+        node.create("offers", &json!({"name": offer, "status": "active", "priority": priority}).to_string()).await;
     }
     let rule = json!({"name": "not by email", "ruleType": "attribute_condition", "scope": "offer", "scopeId": "Card",
         "config": {"attribute": "attributes.channel", "operator": "neq", "value": "email"}});

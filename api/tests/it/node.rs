@@ -6,9 +6,8 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
 use proffer_api::auth::jwt::Issuer;
 use proffer_api::auth::key::Pepper;
-use proffer_api::context::leader_directory::LeaderDirectory;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
-use proffer_api::{Config, Interface, interface, interface_with_leaders};
+use proffer_api::{Config, Interface, interface};
 use proffer_cluster::catalogue::state::MetaState;
 use proffer_cluster::ports::clock::ManualClock;
 use proffer_cluster::ports::entropy::SeededEntropy;
@@ -18,7 +17,7 @@ use proffer_cluster::ports::memory_network::MemoryNetwork;
 use proffer_cluster::ports::offload::InlineOffload;
 use proffer_cluster::types::config::Durability;
 use proffer_cluster::types::group::Group;
-use proffer_cluster::{Handle, Ports, start};
+use proffer_cluster::{Begin, Handle, Ports, start};
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::{Actor, Command, CommandV1, NewApiKey, Op, Role};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
@@ -45,7 +44,6 @@ pub struct Node {
     pub interface: Interface,
     pub clock: Arc<ManualClock>,
     pub handle: Handle,
-    issuer: Option<Arc<ArcSwap<Issuer>>>,
 }
 
 /// What shards and catalogue hold, but for what they do among themselves after a call is answered: a shard tells the ledger what it has used of global
@@ -89,8 +87,20 @@ pub fn key_of(role: Role) -> String {
 
 impl Node {
     pub async fn start() -> Node {
+        Node::found(&MemoryNetwork::new(), "127.0.0.1:7170").await
+    }
+
+    /// Starts a cluster of two nodes at these addresses.
+    pub async fn cluster(network: &MemoryNetwork, [first, second]: [&str; 2]) -> [Node; 2] {
+        let founder = Node::found(network, first).await;
+        let clock = Arc::clone(&founder.clock);
+        let handle = handle(&clock, network, second, Begin::Join(vec![first.to_owned()])).await;
+        [founder, Node { interface: interface(handle.clone(), config(&clock, 6)), clock, handle }]
+    }
+
+    async fn found(network: &MemoryNetwork, address: &str) -> Node {
         let clock = Arc::new(ManualClock::new(NOON));
-        let handle = handle(&clock).await;
+        let handle = handle(&clock, network, address, Begin::Bootstrap { shards: SHARDS }).await;
         let mut ops = vec![Op::CreateTenant];
         let pepper = Pepper::of_cluster(&handle.secret());
         ops.extend(Role::ALL.iter().map(|role| {
@@ -103,7 +113,7 @@ impl Node {
                 is_from_file: false,
             })
         }));
-        let node = Node { interface: interface(handle.clone(), config(&clock, 5)), clock, handle, issuer: None };
+        let node = Node { interface: interface(handle.clone(), config(&clock, 5)), clock, handle };
         for op in ops {
             node.author(op).await;
         }
@@ -129,22 +139,10 @@ impl Node {
         self.author(Op::RevokeApiKey { id: format!("key_{}", role.as_str()) }).await;
     }
 
-    /// The same node as one that reaches others by `leaders`, and waits for so long.
-    pub fn with_leaders(&self, leaders: Arc<dyn LeaderDirectory>, request_timeout: Duration) -> Node {
-        let config = Config { request_timeout, issuer: self.issuer.clone(), ..config(&self.clock, 6) };
-        let (clock, handle) = (Arc::clone(&self.clock), self.handle.clone());
-        Node {
-            interface: interface_with_leaders(handle.clone(), leaders, config),
-            clock,
-            handle,
-            issuer: self.issuer.clone(),
-        }
-    }
-
     /// The same node as one that takes tokens.
     pub fn taking(self, issuer: Arc<ArcSwap<Issuer>>) -> Node {
-        let config = Config { issuer: Some(Arc::clone(&issuer)), ..config(&self.clock, 7) };
-        Node { interface: interface(self.handle.clone(), config), issuer: Some(issuer), ..self }
+        let config = Config { issuer: Some(issuer), ..config(&self.clock, 7) };
+        Node { interface: interface(self.handle.clone(), config), ..self }
     }
 
     /// Ends what is behind the interface.
@@ -228,11 +226,13 @@ pub fn token_keys() -> TokenKeys {
     TokenKeys::new(TokenKey::new(1, &[7; 32]), Vec::new())
 }
 
-async fn handle(clock: &Arc<ManualClock>) -> Handle {
+async fn handle(clock: &Arc<ManualClock>, network: &MemoryNetwork, address: &str, begin: Begin) -> Handle {
     // Actor names are unique in the process, and tests share it.
     static NODES: AtomicU64 = AtomicU64::new(0);
     let number = NODES.fetch_add(1, Ordering::Relaxed);
     let config = proffer_cluster::Config {
+        begin,
+        peer_address: address.to_owned(),
         durability: Durability::Memory,
         ..proffer_cluster::Config::founding(&format!("n{number}"), SHARDS)
     };
@@ -241,7 +241,7 @@ async fn handle(clock: &Arc<ManualClock>) -> Handle {
         offload: Arc::new(InlineOffload),
         clock: clock.clone(),
         entropy: Arc::new(SeededEntropy::new(number)),
-        network: Arc::new(MemoryNetwork::new().host("here")),
+        network: Arc::new(network.host(address)),
         fatal: Arc::new(RecordedFatal::default()),
     };
     let handle = start(config, ports).await.unwrap();

@@ -1,25 +1,34 @@
-//! Calls about one customer: each is for the leader of the customer's shard.
+//! Calls about one customer. Any node takes them, and the leader of the customer's shard serves them (docs/adr/0046).
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::limits::EVENT_STEPS_MAX;
 use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
 use proffer_engine::profile::measuring::{EventRequest, metric_over_budget};
+use proffer_engine::profile::merging::key_scope;
 use proffer_engine::profile::patch::ProfilePatch;
+use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
+use crate::catalogue::view::TenantView;
 use crate::client::handle::Handle;
-use crate::inbox::pending::Served;
 use crate::inbox::reply::of_generation;
-use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
-use crate::requests::{Call, Decided, ProfileView, ProfileWrite, ReleaseRequest, RespondRequest, Responded};
+use crate::requests::{
+    Call, CallKey, Decided, Found, ProfileView, ProfileWrite, ReleaseRequest, RespondRequest, Responded,
+};
+use crate::routing::{Answer, CallResult, CustomerCall, ExportTraces, Retry, ToNode, is_unchanged, repeat};
+use crate::traces::{KeptTrace, Traces};
 use crate::types::error::Error;
-use crate::types::limits::EXCLUDED_TRIES;
+use crate::types::limits::{EXCLUDED_TRIES, FORGET_TIMEOUT, MOVES_MAX, REVISION_WAIT};
+
+/// Makes the request about a customer, for one attempt.
+type MakeRequest<'a> = &'a (dyn Fn(&CustomerId) -> ShardRequest + Sync);
 
 impl Handle {
     /// Decides, and takes what is proposed (unless it is a dry run). The answer stands: what it took is committed.
@@ -28,49 +37,82 @@ impl Handle {
     /// See [`Error`]; [`Error::Unknown`] if the deadline passed while its units were being taken.
     pub async fn decide(&self, request: Request, call: Call) -> Result<Decided, Error> {
         self.leased_for(&request.tenant, call.deadline).await?;
-        self.known(&request.tenant)?;
-        let shard = self.shard_of(&request.tenant, &request.customer);
-        let mut decide = Arc::new(DecideRequest { request, call });
-        let (mut tries, founder) = (0, shard.founder());
+        let view = self.known(&request.tenant)?;
+        let retry = match (call.dry_run, call.idempotency) {
+            (true, _) => Retry::Read,
+            (false, Some(_)) => Retry::Idempotent,
+            (false, None) => Retry::IfNotApplied,
+        };
+        // Once the shard has decided, its units are taken, whatever fails afterwards.
+        let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
+        let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call }), 0);
+        let inbox = self.inner.leader_client.local.inbox(self.shard_number(&view.tenant, &decide.request.customer))?;
+        let founder = inbox.founder();
         loop {
-            // What the answer that was overtaken took is held still.
-            let doubt = |error: Error| if tries > 0 { error.in_doubt() } else { error };
-            let served = self.call_shard(shard, ShardRequest::Decide(Arc::clone(&decide)), call.deadline).await;
-            let tenant = &decide.request.tenant;
-            let draft = match served.map_err(doubt)? {
-                Served::Decision(draft) => draft,
-                Served::DryRun(inputs) => {
-                    let decided = Box::pin(self.inner.background.run(tenant, move || inputs.try_out(&call))).await??;
-                    shard.meter.tried.add(1);
-                    return self.leased_for(tenant, call.deadline).await.map(|()| decided);
+            let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
+            let called = self.call_merged(&view, &decide.request.customer, retry, &request, call.deadline).await;
+            let decided = match called.map_err(|error| if tries > 0 { doubt(error) } else { error })?.1 {
+                CallResult::Decided(decided) => decided,
+                CallResult::DecidedElsewhere(decided) => {
+                    let view = Box::pin(self.view_of(&decided, &view, call.deadline)).await.map_err(doubt)?;
+                    decided.with_view(view)
                 }
-                Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
+                CallResult::Answered(..) => return Err(Error::Unknown),
             };
-            // A node that was stopped meanwhile may not know what has been excluded since; and what was taken is taken.
-            self.leased_for(tenant, call.deadline).await.map_err(Error::in_doubt)?;
-            of_generation(shard, founder)?;
-            if tries < EXCLUDED_TRIES && self.excludes(tenant, &draft.decided) {
-                // Excluded since it was decided: decided again, and what was taken for it is given back. A key leads to
-                // the first answer, without the offer.
-                Arc::make_mut(&mut decide).call.supersedes = Some(draft.decided.id);
-                tries += 1;
-                continue;
+            // A node that was stopped meanwhile may not know what has been excluded or recovered since.
+            self.leased_for(&view.tenant, call.deadline).await.map_err(doubt)?;
+            of_generation(inbox, founder)?;
+            if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
+                return Ok(decided);
             }
-            let (decided, took) = if draft.inputs.is_some() {
-                Box::pin(self.inner.background.run(tenant, || draft.finish())).await.map_err(Error::in_doubt)?
-            } else {
-                draft.finish()
-            };
-            shard.meter.note_decided(&decided, &took);
-            return Ok(decided);
+            // The next decision gives the units of this one back. A key leads to the first answer, without the offer.
+            Arc::make_mut(&mut decide).call.supersedes = Some(decided.id);
+            tries += 1;
         }
     }
 
-    /// Whether the catalogue now in force excludes an offer that the answer proposes and shows.
-    fn excludes(&self, tenant: &TenantId, decided: &Decided) -> bool {
-        let Some(newest) = self.inner.views.tenant(tenant) else { return false };
+    /// Returns a view that renders another node's decision as that node's own view would. `before` was in force when the call began.
+    pub(crate) async fn view_of(
+        &self,
+        decided: &Decided<Revision>,
+        before: &Arc<TenantView>,
+        deadline: Instant,
+    ) -> Result<Arc<TenantView>, Error> {
+        let (tenant, revision) = (&before.tenant, decided.view);
+        let view = self.view_since(before, revision, deadline).await?;
+        if view.revision == revision
+            || view.revision > revision && is_unchanged(&decided.decision, &view.catalog, revision)
+        {
+            return Ok(view);
+        }
+        let past = self.catalogue_at(tenant, revision).ok_or(Error::Unknown)?;
+        let (catalog, snapshot) =
+            self.inner.background.run(tenant, move || past.open()).await?.ok_or(Error::Unknown)?;
+        Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))
+    }
+
+    /// Returns `view` if it has `revision`, or else waits for a view of its tenant that has.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if none arrives in time.
+    pub async fn view_since(
+        &self,
+        view: &Arc<TenantView>,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<Arc<TenantView>, Error> {
+        if view.revision >= revision {
+            return Ok(Arc::clone(view));
+        }
+        self.wait_for_revision(&view.tenant, revision, deadline).await?;
+        self.known(&view.tenant)
+    }
+
+    /// Returns true if the catalogue now in force excludes an offer that the answer shows.
+    fn excludes(&self, decided: &Decided) -> bool {
+        let Some(newest) = self.tenant(&decided.view.tenant) else { return false };
         let shown = |rank: &u16| !decided.excluded.contains_key(rank);
-        !Arc::ptr_eq(&newest, &decided.view)
+        newest.revision != decided.decision.revision
             && (decided.decision.propositions.iter().zip(1..))
                 .any(|(proposition, rank)| shown(&rank) && newest.snapshot.is_excluded(proposition.offer))
     }
@@ -83,8 +125,7 @@ impl Handle {
         self.record(CustomerEvent::Outcome(request), call).await
     }
 
-    /// Records an event: what the tenant's metrics make of it. Whether it was recorded before under the same key is answered.
-    /// `call.idempotency` is required.
+    /// Records what the tenant's metrics make of an event. Returns true if it was recorded before. `call.idempotency` is required.
     ///
     /// # Errors
     /// See [`Error`].
@@ -101,18 +142,15 @@ impl Handle {
 
     async fn record(&self, event: CustomerEvent, call: Call) -> Result<Responded, Error> {
         self.leased(call.deadline).await?;
-        self.known(event.tenant())?;
+        let view = self.known(event.tenant())?;
         if call.idempotency.is_none() {
             return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
         }
-        let shard = self.shard_of(event.tenant(), event.customer());
-        let is_outcome = matches!(event, CustomerEvent::Outcome(_));
-        let request = ShardRequest::Record(Arc::new(RecordRequest { event, call }));
-        let answer = self.call_shard(shard, request, call.deadline).await?.into_answer()?;
-        let ShardAnswer::Recorded(responded) = answer else { return Err(Error::Unknown) };
-        if is_outcome {
-            shard.meter.note_responded(&responded);
-        }
+        let record = Arc::new(RecordRequest { event, call });
+        let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, customer));
+        let (_, result) =
+            self.call_merged(&view, record.event.customer(), Retry::Idempotent, &request, call.deadline).await?;
+        let CallResult::Answered(ShardAnswer::Recorded(responded), _) = result else { return Err(Error::Unknown) };
         Ok(responded)
     }
 
@@ -121,63 +159,23 @@ impl Handle {
     /// # Errors
     /// See [`Error`].
     pub async fn release(&self, request: ReleaseRequest, call: Call) -> Result<(), Error> {
-        let ReleaseRequest { tenant, customer, decision, ranks } = request;
-        let op = ShardOp::Release(Release { tenant: tenant.clone(), customer: customer.clone(), decision, ranks });
-        self.write_one(tenant, customer, op, call.deadline).await
+        let ReleaseRequest { tenant, customer, decision, ranks } = &request;
+        let op = |tenant, customer| {
+            ShardOp::Release(Release { tenant, customer, decision: *decision, ranks: ranks.clone() })
+        };
+        self.write_merged(tenant, customer, &op, call.deadline).await.map(drop)
     }
 
-    /// Replaces attributes and segments of a profile. Visible to the next decision once answered.
+    /// Replaces attributes and segments of a profile, for the next decision. Returns the profile's id, which a merge may have changed.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn put_profile(&self, write: ProfileWrite, deadline: Instant) -> Result<(), Error> {
-        let ProfileWrite { tenant, customer, attributes, segments } = write;
-        let op = ShardOp::PutProfile(PutProfile {
-            tenant: tenant.clone(),
-            customer: customer.clone(),
-            attributes,
-            segments,
-        });
-        self.write_one(tenant, customer, op, deadline).await
-    }
-
-    /// A profile; `None` for a customer never seen, or deleted.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn get_profile(
-        &self,
-        tenant: &TenantId,
-        customer: &CustomerId,
-        deadline: Instant,
-    ) -> Result<Option<ProfileView>, Error> {
-        self.known(tenant)?;
-        let shard = self.shard_of(tenant, customer);
-        let request = ShardRequest::Profile { tenant: tenant.clone(), customer: customer.clone() };
-        let answer = self.call_shard(shard, request, deadline).await?.into_answer()?;
-        if let ShardAnswer::Profile(profile) = answer {
-            Ok(profile.map(|profile| *profile))
-        } else {
-            Err(Error::Unknown)
-        }
-    }
-
-    /// Removes a profile with all it owns, and other ids that lead to it, which are returned; of such an id that alone. Harmless when
-    /// repeated.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn delete_profile(
-        &self,
-        tenant: &TenantId,
-        customer: &CustomerId,
-        deadline: Instant,
-    ) -> Result<Vec<CustomerId>, Error> {
-        let others = self.forget_merged(tenant, customer, deadline).await?;
-        self.list_erasures(tenant, customer, [customer], deadline).await?;
-        let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone() };
-        self.write_one(tenant.clone(), customer.clone(), op, deadline).await?;
-        Ok(others)
+    pub async fn put_profile(&self, write: &ProfileWrite, deadline: Instant) -> Result<CustomerId, Error> {
+        let op = |tenant, customer| {
+            let (attributes, segments) = (write.attributes.clone(), write.segments.clone());
+            ShardOp::PutProfile(PutProfile { tenant, customer, attributes, segments })
+        };
+        self.write_merged(&write.tenant, &write.customer, &op, deadline).await
     }
 
     /// Changes some attributes, segments or opt-outs of a profile. Harmless when repeated.
@@ -191,29 +189,180 @@ impl Handle {
         patch: ProfilePatch,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let op = ShardOp::PatchProfile { tenant: tenant.clone(), customer: customer.clone(), patch: Box::new(patch) };
-        self.write_one(tenant.clone(), customer.clone(), op, deadline).await
+        let op = |tenant, customer| ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch.clone()) };
+        self.write_merged(tenant, customer, &op, deadline).await.map(drop)
     }
 
-    fn shard_of(&self, tenant: &TenantId, customer: &CustomerId) -> &Arc<ShardInbox> {
-        &self.inner.shards[usize::from(self.inner.router.shard(tenant, customer).0)]
+    /// Returns the profile of a customer, or the profile that it was merged into.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn find_profile(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        deadline: Instant,
+    ) -> Result<Found, Error> {
+        let view = self.known(tenant)?;
+        let request = |id: &CustomerId| ShardRequest::Profile { tenant: tenant.clone(), customer: id.clone() };
+        let (customer, result) = self.call_merged(&view, customer, Retry::Read, &request, deadline).await?;
+        let CallResult::Answered(ShardAnswer::Profile(profile), revision) = result else { return Err(Error::Unknown) };
+        let view = match self.view_since(&view, revision, deadline.min(Instant::now() + REVISION_WAIT)).await {
+            Ok(newer) => newer,
+            // A node that lags shows new keys without their names. But an opt-out must not go missing.
+            Err(_) if profile.iter().flat_map(|profile| &profile.interactions).all(|of| of.opt_outs.is_empty()) => view,
+            Err(_) => self.view_since(&view, revision, deadline).await?,
+        };
+        Ok(Found { customer, profile: profile.map(|profile| *profile), view })
     }
 
-    async fn call_shard(&self, shard: &ShardInbox, request: ShardRequest, deadline: Instant) -> Result<Served, Error> {
-        self.open()?;
-        shard.call(request, deadline).await
+    /// Returns the profile with exactly this id; `None` for a customer never seen, or deleted.
+    ///
+    /// # Errors
+    /// [`Error::Moved`] if it was merged into another; and see [`Error`].
+    pub(crate) async fn get_profile(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        deadline: Instant,
+    ) -> Result<Option<ProfileView>, Error> {
+        let request = |id: &CustomerId| ShardRequest::Profile { tenant: tenant.clone(), customer: id.clone() };
+        let result = self.call(&*self.known(tenant)?, customer, Retry::Read, &request, deadline).await?;
+        let CallResult::Answered(ShardAnswer::Profile(profile), _) = result else { return Err(Error::Unknown) };
+        Ok(profile.map(|profile| *profile))
     }
 
+    /// Removes a profile with all it owns, the other ids that lead to it, and their traces on all reachable nodes.
+    /// Of an id that leads to another profile, it removes only that id. Harmless when repeated.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn delete_profile(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let mut ids = repeat(deadline, || self.forget_merged(tenant, customer, deadline)).await?;
+        self.list_erasures(tenant, customer, [customer], deadline).await?;
+        let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone() };
+        self.write_one(tenant, customer, op, deadline).await?;
+        ids.push(customer.clone());
+        // Every node that once led the shard may keep traces.
+        self.traces().forget(tenant, &ids);
+        let patience = deadline.min(Instant::now() + FORGET_TIMEOUT);
+        join_all(self.other_nodes().into_iter().map(|node| {
+            let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.clone() };
+            async move {
+                if let Err(error) = self.inner.leader_client.call_node(node, forget, patience).await {
+                    tracing::info!(node, %error, "another node was not told to forget traces");
+                }
+            }
+        }))
+        .await;
+        Ok(())
+    }
+
+    /// Returns the traces that this node keeps.
+    pub fn traces(&self) -> &Traces {
+        &self.inner.leader_client.local.traces
+    }
+
+    /// Returns the newest traces that the leader of a profile's shard keeps of it.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn traces_of(&self, found: &Found, deadline: Instant) -> Result<Vec<KeptTrace>, Error> {
+        let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
+        // Under an id that was merged into this one, somebody else may have been decided for since.
+        let merged = interactions.flat_map(|history| history.merges.joined()).map(|from| (from.from.clone(), from.at));
+        let customers = merged.chain([(found.customer.clone(), Timestamp::FOREVER)]).collect();
+        let request = ExportTraces { tenant: found.view.tenant.clone(), customers };
+        let shard = self.shard_number(&request.tenant, &found.customer);
+        let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
+        if let Answer::Traces(traces) = answer { Ok(traces) } else { Err(Error::Unknown) }
+    }
+
+    /// Applies a command to the profile with exactly this id. The command must be harmless when repeated.
     pub(crate) async fn write_one(
         &self,
-        tenant: TenantId,
-        customer: CustomerId,
+        tenant: &TenantId,
+        customer: &CustomerId,
         op: ShardOp,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.known(&tenant)?;
-        let shard = self.shard_of(&tenant, &customer);
-        let request = ShardRequest::Write { class: TrafficClass::Interactive(tenant), ops: vec![op] };
-        self.call_shard(shard, request, deadline).await.map(drop)
+        let request = |_: &CustomerId| write_request(tenant, op.clone());
+        self.call(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await.map(drop)
     }
+
+    /// Applies such a command to a customer's profile, or to the one that it was merged into. Returns that profile's id.
+    async fn write_merged(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        op: &(dyn Fn(TenantId, CustomerId) -> ShardOp + Sync),
+        deadline: Instant,
+    ) -> Result<CustomerId, Error> {
+        let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()));
+        Ok(self.call_merged(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await?.0)
+    }
+
+    /// As [`Handle::call`], but follows a profile that was merged into another. Returns the id that answered, with the result.
+    async fn call_merged(
+        &self,
+        view: &TenantView,
+        named: &CustomerId,
+        retry: Retry,
+        request: MakeRequest<'_>,
+        deadline: Instant,
+    ) -> Result<(CustomerId, CallResult), Error> {
+        let (mut customer, mut moves) = (named.clone(), 0);
+        loop {
+            match self.call(view, &customer, retry, request, deadline).await {
+                Err(Error::Moved { into }) if moves < MOVES_MAX => (customer, moves) = (into, moves + 1),
+                result => return result.map(|result| (customer, result)),
+            }
+        }
+    }
+
+    /// Brings a request to the leader of a customer's shard.
+    async fn call(
+        &self,
+        view: &TenantView,
+        customer: &CustomerId,
+        retry: Retry,
+        request: MakeRequest<'_>,
+        deadline: Instant,
+    ) -> Result<CallResult, Error> {
+        let client = &self.inner.leader_client;
+        let call = CustomerCall { local: &client.local, view, retry, request: &|| request(customer) };
+        client.call(self.shard_number(&view.tenant, customer), &call, deadline).await
+    }
+}
+
+fn write_request(tenant: &TenantId, op: ShardOp) -> ShardRequest {
+    ShardRequest::Write { class: TrafficClass::Interactive(tenant.clone()), ops: vec![op] }
+}
+
+/// Returns the same decision for the profile `customer`. A merged profile tells keys apart by the id that they were given under.
+fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideRequest> {
+    let (named, mut decide) = (&decide.request.customer, Arc::clone(decide));
+    if named != customer {
+        let DecideRequest { request, call } = Arc::make_mut(&mut decide);
+        request.customer = customer.clone();
+        call.idempotency = call.idempotency.map(|key| CallKey { key: key.key ^ key_scope(named), ..key });
+    }
+    decide
+}
+
+/// Returns the same outcome or event for the profile `customer`.
+fn record_for(record: &Arc<RecordRequest>, customer: &CustomerId) -> Arc<RecordRequest> {
+    let mut record = Arc::clone(record);
+    if record.event.customer() != customer {
+        match &mut Arc::make_mut(&mut record).event {
+            CustomerEvent::Outcome(request) => request.customer = customer.clone(),
+            CustomerEvent::Event(request) => request.customer = customer.clone(),
+        }
+    }
+    record
 }

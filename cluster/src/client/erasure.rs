@@ -75,7 +75,7 @@ impl Handle {
             return Ok(());
         }
         let op = ShardOp::ListErasures { tenant: tenant.clone(), digests };
-        self.write_one(tenant.clone(), customer.clone(), op, deadline).await
+        self.write_one(tenant, customer, op, deadline).await
     }
 }
 

@@ -30,16 +30,15 @@ use crate::learning::Learning;
 use crate::lease::LeaseHolder;
 use crate::membership::step_down::StepDown;
 use crate::ports::entropy::Entropy;
+use crate::ports::spans::SpanPropagator;
 use crate::raft::groups::Groups;
-use crate::requests::{BudgetReport, Changed, Examined, Forwarded, LeaderLocation, Status};
+use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation, Status};
 use crate::routing::LeaderClient;
-use crate::transport;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{
-    BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, PLACE_LOOK_MS, RETRY_AFTER_START_MS,
-    THROTTLED_PART_BYTES,
+    BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, RETRY_AFTER_START_MS, THROTTLED_PART_BYTES,
 };
 use crate::types::memory::Memory;
 use crate::types::sharding::Router;
@@ -209,50 +208,14 @@ impl Handle {
             .map_or(LeaderLocation::Nowhere, LeaderLocation::At)
     }
 
-    /// Returns when calls about a customer may be answered elsewhere than at `was`, a moment later in any case, and at the deadline at
-    /// the latest.
-    pub async fn place_changes(
-        &self,
-        tenant: &TenantId,
-        customer: &CustomerId,
-        was: LeaderLocation,
-        deadline: Instant,
-    ) {
-        let mut changes = self.inner.leader_client.directory.watch();
-        let until = deadline.min(Instant::now() + Duration::from_millis(PLACE_LOOK_MS));
-        while self.place(tenant, customer) == was {
-            if !matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
-                break;
-            }
-        }
-    }
-
     /// All nodes but this one, as far as it knows them.
     pub fn other_nodes(&self) -> Vec<u64> {
         self.inner.leader_client.ways.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
     }
 
-    /// Asks another node to answer a call, which the layer above made into bytes and will read there; through a third node if there is
-    /// no way to that one, unless the call came here from another node already. The lane has to take call and answer
-    /// ([`crate::transport::Lane::body_bytes_max`]).
-    ///
-    /// # Errors
-    /// [`Error::NotLed`] if it was provably not begun, [`Error::Unknown`] if it may have been.
-    pub async fn forward(
-        &self,
-        node: u64,
-        lane: transport::Lane,
-        call: Vec<u8>,
-        came: bool,
-        deadline: Instant,
-    ) -> Result<Vec<u8>, Error> {
-        self.open()?;
-        self.inner.leader_client.forward(node, lane, call, came, deadline).await
-    }
-
-    /// From now on calls that other nodes forward are answered by `answerer`. Only the first one is taken.
-    pub fn on_forwarded(&self, answerer: Arc<dyn Forwarded>) {
-        self.inner.leader_client.answer_with(answerer);
+    /// Continues the spans of calls across nodes from now on. Only the first propagator is taken.
+    pub fn propagate_spans(&self, spans: Arc<dyn SpanPropagator>) {
+        let _ = self.inner.leader_client.local.spans.set(spans);
     }
 
     /// Changes the catalogue. Answered when the snapshot that holds the change decides (and, for an emergency exclusion, when no
@@ -477,7 +440,7 @@ impl Handle {
         let mut drained = self.inner.drained.clone();
         // An error means that the supervisor is gone: then there is nothing left to wait for.
         let _ = drained.wait_for(|drained| *drained).await;
-        self.inner.leader_client.close();
+        self.inner.leader_client.ways.store(None);
         self.inner.tasks.lock().expect("no holder panics").abort_all();
     }
 
@@ -496,12 +459,10 @@ impl Handle {
         Ok(())
     }
 
-    pub(crate) fn known(&self, tenant: &TenantId) -> Result<(), Error> {
+    /// Returns the view of a tenant, if this node takes calls for it.
+    pub(crate) fn known(&self, tenant: &TenantId) -> Result<Arc<TenantView>, Error> {
         self.open()?;
-        match self.inner.views.tenant(tenant) {
-            Some(_) => Ok(()),
-            None => Err(Error::UnknownTenant(tenant.to_string())),
-        }
+        self.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
-use crate::routing::LeaderClient;
+use crate::routing::{LeaderClient, repeat};
 use crate::types::error::Error;
 use crate::types::limits::{DELIVERY_MS, MERGES_AT_ONCE, MERGES_ROUND_MS};
 use crate::types::sharding::Router;
@@ -192,11 +192,21 @@ impl Handle {
         from: &CustomerId,
         deadline: Instant,
     ) -> Result<(), Error> {
+        repeat(deadline, || self.try_to_merge(tenant, customer, from, deadline)).await
+    }
+
+    async fn try_to_merge(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        from: &CustomerId,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let (merge, arriving) = loop {
             let merge = MergeId(self.inner.entropy.u64());
             let step = MergeStep::Expect { from: from.clone() };
             let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
-            self.write_one(tenant.clone(), customer.clone(), ShardOp::Merge(Box::new(merge)), deadline).await?;
+            self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), deadline).await?;
             // An earlier call may have begun the same.
             let known = self.get_profile(tenant, customer, deadline).await?;
             let merges = known.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));

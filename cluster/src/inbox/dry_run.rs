@@ -51,6 +51,8 @@ pub(crate) struct Draft {
     pub(crate) decided: Decided,
     /// The inputs of the decision, if it still has to be explained.
     pub(crate) inputs: Option<Box<Inputs>>,
+    /// The trace, if one was asked for. It is encoded outside the shard's batch.
+    pub(crate) trace: Option<Box<Trace>>,
     /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
 }
@@ -152,7 +154,7 @@ impl Inputs {
     }
 
     /// Decides, takes nothing, and notes what is read if that is asked for.
-    pub(crate) fn try_out(mut self, call: &Call) -> Result<Decided, Error> {
+    pub(crate) fn try_out(mut self, call: &Call) -> Result<Box<Draft>, Error> {
         if let Some(now) = call.at {
             self.present = Some(self.at.now);
             self.at = Moment { now, frame: self.view.snapshot.calendar().frame(now) };
@@ -169,7 +171,7 @@ impl Inputs {
             explanation.removed.retain(|removed| removed.offer == offer);
         }
         let expires = vec![None; decision.propositions.len()];
-        Ok(Decided {
+        let decided = Decided {
             comparisons: self.comparisons(&decision),
             decision,
             id: DecisionId(self.seed),
@@ -180,21 +182,21 @@ impl Inputs {
             degraded: None,
             view: self.view,
             expires,
-            trace,
-        })
+            trace: None,
+        };
+        Ok(Box::new(Draft { decided, inputs: None, trace, took: Times::default() }))
     }
 }
 
 impl Draft {
-    /// The decision, explained if that was asked for, and how long it all took.
-    pub(crate) fn finish(self) -> (Decided, Times) {
-        let Draft { mut decided, inputs, mut took } = self;
-        if let Some(inputs) = inputs {
-            let begun = Instant::now();
+    /// Adds the explanation, if one was asked for.
+    pub(crate) fn explain(mut self: Box<Self>) -> Box<Self> {
+        if let Some(inputs) = self.inputs.take() {
+            let (begun, decided) = (Instant::now(), &mut self.decided);
             decided.decision.explanation = inputs.explain(&decided.decision);
             decided.comparisons = inputs.comparisons(&decided.decision);
-            took[Stage::Explain as usize] = Some(begun.elapsed());
+            self.took[Stage::Explain as usize] = Some(begun.elapsed());
         }
-        (decided, took)
+        self
     }
 }

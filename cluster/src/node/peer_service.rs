@@ -41,8 +41,9 @@ impl PeerService {
     }
 
     /// Answers a message, or relays it. Returns the encoded answer.
-    async fn receive(&self, from: u64, lane: Lane, body: &[u8], deadline: Instant) -> Result<Vec<u8>, Error> {
-        let mut message = decode(body)?;
+    async fn receive(&self, from: u64, request: Request, deadline: Instant) -> Result<Vec<u8>, Error> {
+        let Request { class, lane, body, .. } = request;
+        let mut message = decode(&body)?;
         if let Message::Relay { to, message: relayed } = message {
             let recipient = match to {
                 Recipient::Node(node) => LeaderLocation::At(node),
@@ -50,11 +51,27 @@ impl PeerService {
             };
             message = match recipient {
                 LeaderLocation::Here => decode(&relayed)?,
-                LeaderLocation::At(node) => return self.leader_client.pass_on(node, lane, relayed, deadline).await,
+                LeaderLocation::At(node) => {
+                    return self.leader_client.pass_on(node, (lane, class), relayed, deadline).await;
+                }
                 LeaderLocation::Nowhere => return Err(not_led("the relay knows no leader")),
             };
         }
-        Ok(encode_answer(self.answer(from, lane, message, deadline).await))
+        let local = &self.leader_client.local;
+        if let Message::Fetch(number) = message {
+            return local.large_answers.take(number).ok_or(Error::Unknown);
+        }
+        let answer = encode_answer(self.answer(from, lane, message, deadline).await);
+        match answer.len() {
+            bytes if bytes <= lane.body_bytes_max() => Ok(answer),
+            bytes if bytes <= Lane::Bulk.body_bytes_max() => {
+                let number = local.entropy.u64();
+                local.large_answers.keep(number, answer);
+                Ok(encode_answer(Ok(Answer::Kept(number))))
+            }
+            _ if class == Class::Call => Err(Error::AnswerTooLarge),
+            _ => Err(Error::Unknown),
+        }
     }
 
     /// Answers a message on this node. A request for a group that is not led here fails: its sender looks for the leader.
@@ -84,7 +101,10 @@ impl PeerService {
             Message::Recover(request) => request.serve(client, Group::Meta, deadline).await.map(Answer::Meta),
             Message::Leader(group, request) => request.serve(client, group, deadline).await,
             Message::Node(request) => request.serve(&client.local, deadline).await,
-            Message::Relay { .. } => Err(Error::Invalid("a message passes through one relay at most".to_owned())),
+            Message::Call(shard, call) => call.serve(client, shard, deadline).await,
+            Message::Relay { .. } | Message::Fetch(_) => {
+                Err(Error::Invalid("a message passes through one relay at most".to_owned()))
+            }
         }
     }
 }
@@ -92,33 +112,31 @@ impl PeerService {
 impl Service for PeerService {
     fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>> {
         let deadline = Instant::now() + request.within;
-        let (node, leader_client) = (from.node, self.leader_client.clone());
+        let node = from.node;
         self.heartbeats.hear(node);
         if node != 0 && self.leader_client.directory.hear_start(node, from.boots) {
             self.meet_again(node, &from.address);
         }
-        let Request { class, lane, within, body } = request;
         if node == 0 {
             // Who is of no cluster yet has one thing to ask.
             let admission = Arc::clone(&self.admission);
-            return Box::pin(async move { admission.answer(&body, deadline).await });
+            return Box::pin(async move { admission.answer(&request.body, deadline).await });
         }
-        match class {
+        match request.class {
             Class::Raft => {
                 let groups = Arc::clone(&self.groups);
                 Box::pin(async move {
-                    let answer = match codec::decode("a message between replicas", &body) {
+                    let answer = match codec::decode("a message between replicas", &request.body) {
                         Ok((to, message)) => groups.answer(to, message).await,
                         Err(error) => crate::raft::RaftAnswer::Failed(error.to_string()),
                     };
                     codec::encode(&answer)
                 })
             }
-            Class::Call => Box::pin(async move { leader_client.answerer().await.answer(body, within).await }),
-            Class::Own => {
+            Class::Own | Class::Call => {
                 let service = self.clone();
                 Box::pin(async move {
-                    service.receive(node, lane, &body, deadline).await.unwrap_or_else(|error| encode_answer(Err(error)))
+                    service.receive(node, request, deadline).await.unwrap_or_else(|error| encode_answer(Err(error)))
                 })
             }
         }

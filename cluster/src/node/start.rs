@@ -332,6 +332,12 @@ async fn build(
         lease_holder: Arc::clone(&lease_holder),
         memory: Arc::clone(&memory),
         violations,
+        views: Arc::clone(&views),
+        background: Arc::clone(&background),
+        entropy: Arc::clone(&ports.entropy),
+        traces: Default::default(),
+        large_answers: Default::default(),
+        spans: Default::default(),
     };
     let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
     let (kept, grantor) = (Arc::clone(&lease_holder), Arc::new(NearestGrantor::new(leader_client.clone())));

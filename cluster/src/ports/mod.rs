@@ -18,6 +18,7 @@ pub mod offload;
 pub mod pipe;
 pub mod propose;
 pub mod propose_conformance;
+pub mod spans;
 
 use std::sync::Arc;
 

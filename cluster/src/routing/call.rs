@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{Instrument, debug_span};
 
 use super::{Answer, LeaderClient, Message, not_led};
 use crate::requests::LeaderLocation;
@@ -87,8 +88,27 @@ impl Attempts {
             true => return Ok(Wait::Room),
             false => error,
         };
-        // A refusal for good is the leader's last word, also about the earlier attempt.
-        Err(if self.in_doubt && error.retryable() { error.in_doubt() } else { error })
+        // A refusal for good is the leader's last word, also about the earlier attempt. A merged profile is asked again.
+        let is_final = !error.retryable() && !matches!(error, Error::Moved { .. });
+        Err(if self.in_doubt && !is_final { error.in_doubt() } else { error })
+    }
+}
+
+/// Repeats an idempotent sequence of requests by the rules of [`Retry::Idempotent`].
+///
+/// # Errors
+/// As [`LeaderClient::call`].
+pub(crate) async fn repeat<T, F>(deadline: Instant, mut sequence: impl FnMut() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut attempts = Attempts { retry: Retry::Idempotent, waits_for_room: false, in_doubt: false };
+    loop {
+        match sequence().await {
+            Ok(result) => return Ok(result),
+            Err(error) => attempts.failed(error, deadline.saturating_duration_since(Instant::now()))?,
+        };
+        sleep(Duration::from_millis(PLACE_LOOK_MS)).await;
     }
 }
 
@@ -111,7 +131,9 @@ impl LeaderClient {
                 LeaderLocation::Here => request.serve(self, group, deadline).await,
                 LeaderLocation::At(node) => {
                     // Boxed, so that a local call does not carry this future's state.
-                    let answer = Box::pin(self.ask(node, &request.message(group), deadline)).await;
+                    let asking = Box::pin(async { self.ask(node, &request.message(group), deadline).await });
+                    let span = debug_span!("forward", otel.kind = "client", to = %format_args!("n{node}"));
+                    let answer = asking.instrument(span).await;
                     answer.and_then(|answer| answer.try_into().map_err(|_unexpected| Error::Unknown))
                 }
                 LeaderLocation::Nowhere => Err(not_led(&group.into().in_words())),
@@ -148,6 +170,8 @@ impl LeaderClient {
 
 #[cfg(test)]
 mod tests {
+    use proffer_engine::keys::CustomerId;
+
     use super::*;
 
     const LONG: Duration = Duration::from_secs(1);
@@ -182,7 +206,7 @@ mod tests {
             assert_eq!(attempts.failed(not_led("x"), LONG), Ok(Wait::Leader));
             attempts.failed(error, SHORT).unwrap_err()
         };
-        for error in [not_led("x"), BUSY, Error::Expired] {
+        for error in [not_led("x"), BUSY, Error::Expired, Error::Moved { into: CustomerId::new("ann") }] {
             assert_eq!(after_loss(Retry::Idempotent, error.clone()), Error::Unknown);
             assert_eq!(after_loss(Retry::Read, error.clone()), error);
         }

@@ -8,7 +8,9 @@ use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
+use proffer_engine::decide::comparisons::{Comparison, Test};
 use proffer_engine::decide::request::{Duplicates, Explain, Request};
+use proffer_engine::expr::{Name, Namespace};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
     ShardId, TenantId,
@@ -19,6 +21,7 @@ use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::attributes::AttributeType;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
+use proffer_engine::profile::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
@@ -28,6 +31,7 @@ use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::time::{Span, Timestamp};
+use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use super::message::{Answer, Message, Recipient, ToRecover};
@@ -40,11 +44,12 @@ use crate::inbox::shard_request::{
 use crate::learning::{Counted, Mark};
 use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
-use crate::requests::{Call, CallKey, Changed, Operation, RespondRequest, Responded};
+use crate::requests::{Call, CallKey, Changed, Decided, Degraded, Operation, ProfileView, RespondRequest, Responded};
 use crate::routing::directory::LeadershipGossip;
 use crate::routing::message::Condition;
-use crate::routing::{ToLeader, ToNode};
+use crate::routing::{ExportTraces, PeerCall, ToLeader, ToNode};
 use crate::storage::identity::Reach;
+use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
 
@@ -172,11 +177,15 @@ fn name(message: &Message) -> &'static str {
             ToNode::Hash { .. } => "hash",
             ToNode::Fetch { .. } => "fetch",
             ToNode::Survey(_) => "survey",
+            ToNode::ExportTraces(_) => "export traces",
+            ToNode::ForgetTraces { .. } => "forget traces",
         },
+        Message::Call(..) => "call",
+        Message::Fetch(_) => "fetch answer",
     }
 }
 
-fn messages() -> Vec<Message> {
+pub(super) fn messages() -> Vec<Message> {
     let claim = LeadershipGossip {
         node: 1,
         word: (2, 3),
@@ -312,6 +321,20 @@ fn messages() -> Vec<Message> {
         Message::Node(ToNode::Hash { group: GROUP, mark: AT }),
         Message::Node(ToNode::Fetch { backup: 7, group: GROUP, from: 2 }),
         Message::Node(ToNode::Survey(GROUP)),
+        Message::Node(ToNode::ExportTraces(ExportTraces {
+            tenant: tenant(),
+            customers: vec![(customer("c"), Timestamp(1))],
+        })),
+        Message::Node(ToNode::ForgetTraces { tenant: tenant(), customers: vec![customer("c")] }),
+        Message::Call(
+            ShardId(5),
+            PeerCall {
+                revision: Revision(7),
+                span: vec![("a".to_owned(), "b".to_owned())],
+                request: ShardRequest::Profile { tenant: tenant(), customer: customer("c") },
+            },
+        ),
+        Message::Fetch(7),
     ]
 }
 
@@ -339,6 +362,10 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Answer::Condition(_) => "condition",
             Answer::Marked(_) => "marked",
             Answer::Hash(_) => "hash",
+            Answer::Decided(_) => "decided",
+            Answer::Called(..) => "called",
+            Answer::Traces(_) => "traces",
+            Answer::Kept(_) => "kept",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",
@@ -374,11 +401,12 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Error::Unmergeable(_) => "unmergeable",
             Error::QuotaExceeded(_) => "quota exceeded",
             Error::OverBudget { .. } => "over budget",
+            Error::AnswerTooLarge => "answer too large",
         },
     }
 }
 
-fn answers() -> Vec<Result<Answer, Error>> {
+pub(super) fn answers() -> Vec<Result<Answer, Error>> {
     let held = Held {
         account: ACCOUNT,
         granted_seen: 10,
@@ -468,7 +496,61 @@ fn answers() -> Vec<Result<Answer, Error>> {
         Err(Error::Unmergeable(why())),
         Err(Error::QuotaExceeded(ShardTable::Names)),
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
+        Err(Error::AnswerTooLarge),
+        Ok(Answer::Decided(Box::new(decided()))),
+        Ok(Answer::Called(
+            ShardAnswer::Profile(Some(Box::new(ProfileView {
+                interactions: Some(Default::default()),
+                ..ProfileView::default()
+            }))),
+            Revision(7),
+        )),
+        Ok(Answer::Traces(vec![KeptTrace {
+            id: "i".to_owned(),
+            tenant: tenant(),
+            customer: customer("c"),
+            at: Timestamp(1),
+            revision: Revision(7),
+            record: [1, 2].into(),
+        }])),
+        Ok(Answer::Kept(7)),
     ]
+}
+
+/// Returns a result with all its parts. The bytes of a `Decision` are stored too, and have golden bytes of their own.
+fn decided() -> Decided<Revision> {
+    let decision = Decision {
+        revision: Revision(7),
+        flow: FlowChoice { key: None, version: 0, compact: false },
+        propositions: Vec::new(),
+        slots: Vec::new(),
+        empty: None,
+        funnel: Default::default(),
+        arm: None,
+        ghosts: Vec::new(),
+        feature_bins: Vec::new(),
+        remarks: Default::default(),
+        explanation: None,
+    };
+    let comparison = Comparison {
+        test: Test::Condition("gt".to_owned(), Value::Bool(true)),
+        inputs: vec![(Name { namespace: Namespace::Customer, path: "a".to_owned() }, Value::Null)],
+        result: None,
+        mismatch: Some((AttributeType::Text, AttributeType::Number)),
+    };
+    Decided {
+        decision,
+        id: DecisionId(1),
+        at: Timestamp(2),
+        seed: 3,
+        duplicate: true,
+        excluded: [(1, RemovalReason::OptOut)].into(),
+        comparisons: [(OfferKey(6), vec![comparison])].into(),
+        degraded: Some(Degraded::Contention),
+        view: Revision(8),
+        expires: vec![Some(Timestamp(4))],
+        trace: Some(vec![1, 2]),
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -488,8 +570,7 @@ fn table<T: bincode::Encode + bincode::Decode<()>>(said: &[T], name: impl Fn(&T)
 
 #[test]
 fn bytes_of_protocol_1() {
-    assert_eq!(table(&messages(), name), MESSAGES);
-    assert_eq!(table(&answers(), name_of), ANSWERS);
+    assert_eq!([table(&messages(), name), table(&answers(), name_of)], [MESSAGES, ANSWERS]);
 }
 
 const MESSAGES: &str = "\
@@ -544,6 +625,10 @@ condition 0400
 hash 04010105020304
 fetch 040207010502
 survey 04030105
+export traces 0404017401016302
+forget traces 04050174010163
+call 09050701016101620201740163
+fetch answer 0a07
 ";
 
 const ANSWERS: &str = "\
@@ -596,4 +681,9 @@ moved 010e0164
 unmergeable 010f026e6f
 quota exceeded 010602
 over budget 01070172026e6f
+answer too large 0111
+decided 000a070000000000000000000000000000000104030101010701060100026774010101020161000001000201000801010801020102
+called 000b01010000000001000000000000000000000000000000000000000000000007
+traces 000c010169017401630207020102
+kept 000d07
 ";

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{Answer, LeaderClient, Message};
 use crate::learning::Learning;
-use crate::transport::Lane;
+use crate::transport::{Class, Lane};
 use crate::types::limits::{DELIVERY_MS, LEARN_ASK_MS, LEARN_BULK_BYTES_MAX, LEARN_CONTROL_BYTES_MAX};
 
 /// Asks a few times a second. Runs for ever: stop it by dropping its task.
@@ -27,7 +27,9 @@ async fn learn_from(leader_client: &LeaderClient, learning: &Learning, node: u64
         let deadline = Instant::now() + Duration::from_millis(within);
         let message = Message::Learn(learning.marks());
         // Safe to lose: it is asked again.
-        let Ok(Answer::Learned(told, has_more)) = leader_client.send(node, lane, &message, deadline).await else {
+        let Ok(Answer::Learned(told, has_more)) =
+            leader_client.send(node, (lane, Class::Own), &message, deadline).await
+        else {
             return;
         };
         learning.hear(told);

@@ -1,6 +1,6 @@
 //! Asking what this node leads.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::merging::OpenMerge;
@@ -10,16 +10,22 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{LeaderClient, Message, Request, Retry};
 use crate::catalogue::roster::Roster;
+use crate::catalogue::view::Views;
+use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::lease::LeaseHolder;
 use crate::ports::disk::Disk;
+use crate::ports::entropy::Entropy;
 use crate::ports::offload::{self, Offload};
+use crate::ports::spans::SpanPropagator;
 use crate::raft::groups::Groups;
 use crate::routing::consistent_snapshot::ConsistentSnapshots;
+use crate::routing::large_answers::LargeAnswers;
 use crate::shard::reading::run_scan;
+use crate::traces::Traces;
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
@@ -39,6 +45,14 @@ pub(crate) struct Local {
     pub(crate) lease_holder: Arc<LeaseHolder>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) violations: Arc<Violations>,
+    pub(crate) views: Arc<Views>,
+    pub(crate) background: Arc<Background>,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    /// The traces of decisions made here.
+    pub(crate) traces: Traces,
+    pub(crate) large_answers: LargeAnswers,
+    /// Set if this node follows calls.
+    pub(crate) spans: OnceLock<Arc<dyn SpanPropagator>>,
 }
 
 impl Local {
@@ -66,7 +80,7 @@ impl Local {
         match request {
             ShardRequest::Scan(scan) => self.scan(inbox, scan, deadline).await,
             ShardRequest::Decide(_) | ShardRequest::State => {
-                Err(Error::Invalid("only the leader's own node makes this request".to_owned()))
+                Err(Error::Invalid("this is no request of the cluster to a shard".to_owned()))
             }
             ShardRequest::Record(_)
             | ShardRequest::Profile { .. }

@@ -2,16 +2,18 @@
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec;
-use proffer_engine::keys::ShardId;
+use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::command::Position;
 
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::learning::{Counted, Mark};
 use crate::raft::ReplicaSurvey;
+use crate::requests::Decided;
 use crate::routing::directory::LeadershipGossip;
-use crate::routing::{ToLeader, ToNode};
+use crate::routing::{PeerCall, ToLeader, ToNode};
 use crate::storage::identity::Reach;
+use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
 
@@ -36,6 +38,10 @@ pub(crate) enum Message {
     Learn(Vec<(ShardId, Mark)>),
     /// A request to the leader of any group.
     Leader(Group, ToLeader),
+    /// A client's call about a customer, to the leader of the customer's shard.
+    Call(ShardId, PeerCall),
+    /// Asks for the answer that is kept under this number.
+    Fetch(u64),
 }
 
 /// The recipient of a relayed message.
@@ -80,6 +86,14 @@ pub(crate) enum Answer {
     Hash(u128),
     /// The answer of a shard.
     Shard(ShardAnswer),
+    /// The decision for a client's call, with the revision of its view.
+    Decided(Box<Decided<Revision>>),
+    /// The answer to any other call of a client, with the revision of the leader's view.
+    Called(ShardAnswer, Revision),
+    /// The traces of a profile.
+    Traces(Vec<KeptTrace>),
+    /// The answer is too large for the control lane. It is kept under this number.
+    Kept(u64),
 }
 
 impl TryFrom<Answer> for ShardAnswer {

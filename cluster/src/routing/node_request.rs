@@ -1,7 +1,9 @@
-//! The requests of backups, health checks and recoveries. They concern a node or its replicas, so they pass no inbox.
+//! The requests of backups, health checks, recoveries and kept traces. They concern a node or its replicas, so they pass no inbox.
 
 use bincode::{Decode, Encode};
+use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::command::Position;
+use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::message::Condition;
@@ -22,7 +24,7 @@ pub(crate) enum ToLeader {
 }
 
 /// A request to a given node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum ToNode {
     /// Report the node's health.
     Condition,
@@ -32,6 +34,34 @@ pub(crate) enum ToNode {
     Fetch { backup: u64, group: Group, from: u64 },
     /// Report what remains of a group on the node.
     Survey(Group),
+    /// Return the traces of a profile.
+    ExportTraces(ExportTraces),
+    /// Forget the traces of these customers.
+    ForgetTraces { tenant: TenantId, customers: Vec<CustomerId> },
+}
+
+/// A request for the traces that a shard's leader keeps of some customers, each up to a time.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct ExportTraces {
+    pub(crate) tenant: TenantId,
+    pub(crate) customers: Vec<(CustomerId, Timestamp)>,
+}
+
+impl Request for ExportTraces {
+    type Group = ShardId;
+    type Answer = Answer;
+
+    fn retry(&self) -> Retry {
+        Retry::Read
+    }
+
+    async fn serve(&self, client: &LeaderClient, _: ShardId, deadline: Instant) -> Result<Answer, Error> {
+        ToNode::ExportTraces(self.clone()).serve(&client.local, deadline).await
+    }
+
+    fn message(&self, _: ShardId) -> Message {
+        Message::Node(ToNode::ExportTraces(self.clone()))
+    }
 }
 
 impl Request for ToLeader {
@@ -92,6 +122,11 @@ impl ToNode {
                 Ok(Answer::Pieces(pieces, left))
             }
             ToNode::Survey(group) => Ok(Answer::ReplicaSurvey(local.groups.survey_replica(group))),
+            ToNode::ExportTraces(export) => Ok(Answer::Traces(local.traces.export(&export.tenant, &export.customers))),
+            ToNode::ForgetTraces { tenant, customers } => {
+                local.traces.forget(&tenant, &customers);
+                Ok(Answer::Heard)
+            }
         }
     }
 }

@@ -206,8 +206,9 @@ impl Planner<'_> {
                 degraded: barren.then_some(Degraded::Contention),
                 view: Arc::clone(view),
                 decision,
-                trace,
+                trace: None,
             },
+            trace,
             inputs,
             took: Times::default(),
         };

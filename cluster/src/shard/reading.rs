@@ -11,6 +11,7 @@ use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::view::Instant as Moment;
+use proffer_engine::profile::whole::WholeHistory;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 
@@ -73,7 +74,7 @@ fn view_profile(state: &ShardState, id: &ProfileId) -> Option<ProfileView> {
         segments,
         rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
         exposures: profile.exposures.to_vec(),
-        interactions: profile.interactions.clone(),
+        interactions: profile.interactions.clone().map(WholeHistory),
     })
 }
 

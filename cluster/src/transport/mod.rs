@@ -57,7 +57,7 @@ pub enum Class {
     Raft,
     /// The cluster's internal requests: fences, totals, budgets.
     Own,
-    /// Calls of channels, forwarded.
+    /// Clients' calls about customers, on their way to the leader.
     Call,
 }
 

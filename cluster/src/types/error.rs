@@ -104,6 +104,9 @@ pub enum Error {
     /// The command cannot be applied: applying it panics. It did not enter the log.
     #[error("the command cannot be applied (a fault of this program, reported in its log)")]
     Poisonous,
+    /// The call was served, but its result is larger than a node can send to another.
+    #[error("the answer is too large to come from another node")]
+    AnswerTooLarge,
 }
 
 impl Error {
@@ -136,6 +139,7 @@ impl Error {
             | Error::Unknown
             | Error::Moved { .. }
             | Error::Unmergeable(_)
+            | Error::AnswerTooLarge
             | Error::Poisonous => Error::Unknown,
         }
     }
@@ -143,6 +147,7 @@ impl Error {
     /// Returns what is known about the call's effect.
     pub fn outcome(&self) -> Outcome {
         match self {
+            Error::AnswerTooLarge => Outcome::Applied,
             Error::Unknown => Outcome::Unknown,
             Error::Partial { applied: 0, cause, .. } => cause.outcome(),
             Error::Partial { .. } => Outcome::Unknown,
@@ -183,6 +188,7 @@ impl Error {
             | Error::OverBudget { .. }
             | Error::Moved { .. }
             | Error::Unmergeable(_)
+            | Error::AnswerTooLarge
             | Error::Poisonous => false,
         }
     }
@@ -204,6 +210,7 @@ impl Error {
             | Error::OverBudget { .. }
             | Error::Moved { .. }
             | Error::Unmergeable(_)
+            | Error::AnswerTooLarge
             | Error::Poisonous => None,
         }
     }
@@ -250,6 +257,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         14 => Error::Moved { into: Decode::decode(from)? },
         15 => Error::Unmergeable(Decode::decode(from)?),
         16 => Error::Poisonous,
+        17 => Error::AnswerTooLarge,
         _ => return Err(DecodeError::Other("an unknown kind of error, or a partial failure inside another")),
     })
 }

@@ -208,6 +208,27 @@ pub const DRAIN_POLL_MS: u64 = 5;
 pub const TICK_DUE_MAX: usize = 2_048;
 /// Maximum number of times a decision is retried because one of its offers was excluded before the response left the node.
 pub const EXCLUDED_TRIES: u8 = 3;
+/// Merges that one call follows, from the profile that it names to the one that has its data.
+pub const MOVES_MAX: u8 = 3;
+/// Longest wait of a call for its tenant's turn. Then it is refused.
+pub const TURN_WAIT: Duration = Duration::from_secs(1);
+/// Time that a shard's leader waits for the catalogue revision of a call. Then the asking node looks for the leader again.
+pub const REVISION_WAIT: Duration = Duration::from_millis(100);
+/// Bytes of answers that wait to be fetched, because they are too large for the control lane.
+pub const KEPT_ANSWERS_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Bytes of a trace that an answer carries, 128 KiB as signed text. A larger one is kept on the node that decided.
+pub const TRACE_BYTES_ANSWERED: usize = 96 * 1024 - 64;
+/// Traces that a node keeps.
+pub const TRACES_KEPT: usize = 1_000;
+/// Their bytes together, 16 MiB as text.
+pub const TRACE_BYTES_KEPT: usize = 12 * 1024 * 1024;
+/// Traces in the export of a profile.
+pub const EXPORTED_TRACES_MAX: usize = 100;
+/// Their bytes together, 4 MiB as text. Older ones are only named.
+pub const EXPORTED_TRACE_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Time that other nodes may take to forget the traces of a customer who is deleted.
+pub const FORGET_TIMEOUT: Duration = Duration::from_millis(200);
 /// Commands queued and not yet proposed: beyond, callers wait in the inbox.
 pub const QUEUED_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// Delay before a call that needs a newer catalogue checks again, in milliseconds.

@@ -53,6 +53,15 @@ impl Work {
     }
 }
 
+/// The origin of a call about a customer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// A client of this node.
+    Client,
+    /// Another node, on behalf of its client.
+    Peer,
+}
+
 /// The throttle of one tenant on one node.
 #[derive(Debug)]
 pub struct Throttle {
@@ -65,7 +74,7 @@ pub struct Throttle {
     queues: [Arc<Queue<()>>; Work::COUNT],
     processors: u32,
     call_debt: Mutex<CallDebt>,
-    /// For calls of clients, and for forwarded calls. With one queue, two nodes could wait for each other.
+    /// One for each [`Caller`]. With one queue, two nodes could wait for each other.
     call_queues: [Arc<Queue<()>>; 2],
 }
 
@@ -120,10 +129,10 @@ impl Throttle {
     /// Lets a call about a customer begin. While the tenant owes more than its credit, calls wait, and run one at a time.
     ///
     /// Hold the result until the call ends, and pass its processor time to [`Throttle::charge`].
-    pub async fn admit_call(&self, is_forwarded: bool) -> Option<OwnedMutexGuard<()>> {
+    pub async fn admit_call(&self, caller: Caller) -> Option<OwnedMutexGuard<()>> {
         let mut queued = None;
         if self.calls_paused_until().is_some() {
-            queued = Some(Arc::clone(&self.call_queues[usize::from(is_forwarded)]).lock_owned().await);
+            queued = Some(Arc::clone(&self.call_queues[caller as usize]).lock_owned().await);
             if let Some(end) = self.calls_paused_until() {
                 sleep_until(end).await;
             }
@@ -261,7 +270,7 @@ mod tests {
         let [own, other] = [(); 2].map(|()| Throttle::new(Arc::clone(&all), processors));
         let (begun, mut counted, mut calls) = (Instant::now(), 0, 0);
         while begun.elapsed() < Duration::from_secs(12) {
-            let _turn = own.admit_call(false).await;
+            let _turn = own.admit_call(Caller::Client).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
             while f64::from(counted) < f64::from(foreign) * begun.elapsed().as_secs_f64() {
                 other.count_call();

@@ -67,11 +67,11 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
         node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
     for number in 0..20 {
-        cluster.at(1, number, async |node| put(node, number, number as f64).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, number as f64).await).await.unwrap();
     }
     let working = async {
         for number in 0..30 {
-            cluster.at(1 + number % 3, number, async |node| decide(node, number).await).await.unwrap();
+            cluster.at(1 + number % 3, async |node| decide(node, number).await).await.unwrap();
         }
     };
     let (_, (file, contents)) = tokio::join!(working, take(cluster.node(2)));
@@ -137,7 +137,7 @@ async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
             sleep(Duration::from_millis(wait)).await;
             let (from, into) = (customer(*source), customer(*target));
             let merge = async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await;
-            cluster.at(1, *target, merge).await
+            cluster.at(1, merge).await
         }));
         let (_, (file, _)) = tokio::join!(merging, take(cluster.node(1)));
         let disk = Arc::new(MemoryDisk::new());

@@ -205,30 +205,17 @@ impl Cluster {
         }
     }
 
-    /// Does something at the node that leads a customer's shard, as the face of any node would.
+    /// Does something at a node, and again for five seconds while it finds no leader or lacks the tenant.
     pub(super) async fn at<T>(
         &self,
         entry: usize,
-        number: usize,
         deed: impl AsyncFn(&Handle) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + Duration::from_secs(5);
-        let entry = self.node(entry);
         loop {
-            let place = entry.place(&tenant(), &customer(number));
-            let result = match place {
-                LeaderLocation::Here => deed(entry).await,
-                LeaderLocation::At(node) => {
-                    match self.nodes.iter().zip(1..).find(|(handle, _)| handle.report().node == node) {
-                        Some((handle, number)) if !self.down.contains(&number) => deed(handle).await,
-                        Some(_) | None => Err(Error::NotLed { reason: "gone".to_owned() }),
-                    }
-                }
-                LeaderLocation::Nowhere => Err(Error::NotLed { reason: "nobody".to_owned() }),
-            };
-            match result {
-                Err(Error::NotLed { .. }) if Instant::now() < deadline => {
-                    entry.place_changes(&tenant(), &customer(number), place, deadline).await;
+            match deed(self.node(entry)).await {
+                Err(Error::NotLed { .. } | Error::UnknownTenant(_)) if Instant::now() < deadline => {
+                    sleep(Duration::from_millis(20)).await
                 }
                 result => return result,
             }
@@ -239,8 +226,9 @@ impl Cluster {
 pub(super) async fn put(handle: &Handle, number: usize, age: f64) -> Result<(), Error> {
     let attributes = Some(vec![("age".to_owned(), Value::Number(age))]);
     handle
-        .put_profile(ProfileWrite { tenant: tenant(), customer: customer(number), attributes, segments: None }, soon())
+        .put_profile(&ProfileWrite { tenant: tenant(), customer: customer(number), attributes, segments: None }, soon())
         .await
+        .map(drop)
 }
 
 pub(super) async fn age(handle: &Handle, number: usize) -> Result<Option<Value>, Error> {
@@ -258,12 +246,12 @@ async fn three_nodes_share_the_shards_and_any_of_them_takes_writes_and_sees_them
         }
     }
     for number in 0..12 {
-        cluster.at(1 + number % 3, number, async |node| put(node, number, 40.0).await).await.unwrap();
+        cluster.at(1 + number % 3, async |node| put(node, number, 40.0).await).await.unwrap();
     }
     for number in 0..12 {
-        let seen = cluster.at(1 + (number + 1) % 3, number, async |node| age(node, number).await).await.unwrap();
+        let seen = cluster.at(1 + (number + 1) % 3, async |node| age(node, number).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(40.0)));
-        let decided = cluster.at(1 + (number + 2) % 3, number, async |node| decide(node, number).await).await.unwrap();
+        let decided = cluster.at(1 + (number + 2) % 3, async |node| decide(node, number).await).await.unwrap();
         assert_eq!(decided.decision.propositions.len(), 1);
     }
     // Three shards and three nodes: each comes to lead one.
@@ -278,7 +266,7 @@ async fn three_nodes_share_the_shards_and_any_of_them_takes_writes_and_sees_them
     });
     assert!(spread.await.is_ok(), "{:#?}", cluster.node(1).report());
     for number in 0..12 {
-        let seen = cluster.at(1 + (number + 1) % 3, number, async |node| age(node, number).await).await.unwrap();
+        let seen = cluster.at(1 + (number + 1) % 3, async |node| age(node, number).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(40.0)), "nothing is lost when leaderships move");
     }
 }
@@ -288,14 +276,14 @@ async fn a_node_that_is_cut_off_leads_nothing_and_the_others_go_on() {
     let cluster = Cluster::of("cut", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
     for number in 0..6 {
-        cluster.at(1, number, async |node| put(node, number, 30.0).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, 30.0).await).await.unwrap();
     }
     for other in [1, 3] {
         cluster.network.cut(&address(2), &address(other));
     }
     for number in 0..6 {
-        cluster.at(1, number, async |node| put(node, number, 31.0).await).await.unwrap();
-        let seen = cluster.at(3, number, async |node| age(node, number).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, 31.0).await).await.unwrap();
+        let seen = cluster.at(3, async |node| age(node, number).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(31.0)));
         let lonely = put(cluster.node(2), number, 32.0).await;
         assert!(matches!(lonely, Err(Error::NotLed { .. } | Error::Unavailable { .. })), "{lonely:?}");
@@ -304,7 +292,7 @@ async fn a_node_that_is_cut_off_leads_nothing_and_the_others_go_on() {
         cluster.network.heal(&address(2), &address(other));
     }
     for number in 0..6 {
-        let seen = cluster.at(2, number, async |node| age(node, number).await).await.unwrap();
+        let seen = cluster.at(2, async |node| age(node, number).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(31.0)));
     }
     assert!(
@@ -322,8 +310,8 @@ async fn a_leader_that_was_just_cut_off_reads_under_its_lease_and_not_where_a_qu
         let cluster = Cluster::configured(name, 3, Config { reads, ..Config::default() }).await;
         change(cluster.node(1), command(Op::CreateTenant)).await;
         for number in 0..6 {
-            cluster.at(1, number, async |node| put(node, number, 30.0).await).await.unwrap();
-            let seen = cluster.at(2, number, async |node| age(node, number).await).await.unwrap();
+            cluster.at(1, async |node| put(node, number, 30.0).await).await.unwrap();
+            let seen = cluster.at(2, async |node| age(node, number).await).await.unwrap();
             assert_eq!(seen, Some(Value::Number(30.0)));
         }
         let leader =
@@ -339,7 +327,7 @@ async fn a_leader_that_was_just_cut_off_reads_under_its_lease_and_not_where_a_qu
         for other in (1..=3).filter(|other| *other != leader) {
             cluster.network.heal(&address(leader), &address(other));
         }
-        let seen = cluster.at(1, 1, async |node| age(node, 1).await).await.unwrap();
+        let seen = cluster.at(1, async |node| age(node, 1).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(30.0)));
     }
 }
@@ -351,7 +339,7 @@ async fn a_node_that_comes_back_at_another_address_is_found_and_catches_up() {
     cluster.node(3).shutdown().await;
     let changed = change(cluster.node(1), offer("one", 50, vec![])).await;
     for number in 0..6 {
-        cluster.at(1, number, async |node| put(node, number, 50.0).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, 50.0).await).await.unwrap();
     }
     cluster.nodes[2] = cluster.start(3, "host-33:1".to_owned()).await;
     cluster.node(3).wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
@@ -364,7 +352,7 @@ async fn a_node_that_comes_back_at_another_address_is_found_and_catches_up() {
     });
     assert!(found.await.is_ok(), "{:#?}", cluster.node(1).report());
     for number in 0..6 {
-        let seen = cluster.at(3, number, async |node| age(node, number).await).await.unwrap();
+        let seen = cluster.at(3, async |node| age(node, number).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(50.0)));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::Op;
 use proffer_engine::value::Value;
+use tokio::time::Instant;
 
 use super::world::*;
 use crate::client::handle::Handle;
@@ -77,7 +78,7 @@ impl Mortal {
     async fn die(&self) {
         self.entropy.deaths.store(1, Ordering::SeqCst);
         let dry_run = Call { dry_run: true, ..Call::until(soon()) };
-        assert_eq!(self.handle.decide(request(customer(999)), dry_run).await.unwrap_err(), Error::Unknown);
+        assert_eq!(decide_once(&self.handle, 999, dry_run).await.unwrap_err(), Error::Unknown);
         assert_eq!(self.entropy.deaths.load(Ordering::SeqCst), 0);
     }
 
@@ -103,7 +104,7 @@ async fn an_actor_that_dies_comes_back_with_everything_acknowledged() {
             node.die().await;
             let status = node.handle.status();
             assert!(!status.ready && status.reasons[0].contains("shard 0"), "{status:?}");
-            assert!(matches!(decide(&node.handle, number).await, Err(Error::NotLed { .. })));
+            assert!(matches!(decide_once(&node.handle, number, Call::until(soon())).await, Err(Error::NotLed { .. })));
             tokio::time::sleep(Duration::from_millis(500)).await;
             assert!(node.handle.status().ready, "{:?}", node.handle.status());
             assert!(!node.takes(number).await, "the unit is held still");
@@ -145,7 +146,8 @@ async fn an_entry_that_was_on_its_way_when_the_actor_died_is_found() {
     node.offload.log_ms.store(400, Ordering::SeqCst);
     let writing = tokio::spawn({
         let handle = node.handle.clone();
-        async move { handle.put_profile(profile(1), soon()).await }
+        // Too little time for a second attempt.
+        async move { handle.put_profile(&profile(1), Instant::now() + Duration::from_millis(25)).await }
     });
     tokio::time::sleep(Duration::from_millis(10)).await;
     // The recovery begins before that write has reached the disk.
@@ -153,7 +155,7 @@ async fn an_entry_that_was_on_its_way_when_the_actor_died_is_found() {
     assert_eq!(writing.await.unwrap(), Err(Error::Unknown));
     tokio::time::sleep(Duration::from_secs(3)).await;
     node.offload.log_ms.store(0, Ordering::SeqCst);
-    node.handle.put_profile(profile(2), soon()).await.unwrap();
+    node.handle.put_profile(&profile(2), soon()).await.unwrap();
     for number in 1..=2 {
         let found = node.handle.get_profile(&tenant(), &customer(number), soon()).await.unwrap();
         assert!(found.is_some(), "profile {number}");

@@ -30,8 +30,8 @@ async fn replicas_are_compared_while_calls_go_on_and_a_node_that_is_gone_is_told
     }
     let working = async {
         for number in 0..40 {
-            cluster.at(1 + number % 3, number, async |node| put(node, number, 40.0).await).await.unwrap();
-            cluster.at(1 + number % 3, number, async |node| decide(node, number).await).await.unwrap();
+            cluster.at(1 + number % 3, async |node| put(node, number, 40.0).await).await.unwrap();
+            cluster.at(1 + number % 3, async |node| decide(node, number).await).await.unwrap();
         }
     };
     let (diagnosis, ()) = tokio::join!(cluster.node(2).diagnose(later()), working);

@@ -58,7 +58,7 @@ async fn an_exclusion_is_in_force_on_every_node_when_it_is_answered_and_takes_no
         let changed = change(cluster.node(1 + (round + 1) % 3), excluded(false)).await;
         cluster.node(1 + (round + 2) % 3).wait_everywhere(Some(&tenant()), changed.revision, soon()).await.unwrap();
         assert!(cluster.nodes.iter().all(|node| node.revision() >= changed.revision));
-        let seen = cluster.at(1, round, async |node| proposes(node, round).await).await;
+        let seen = cluster.at(1, async |node| proposes(node, round).await).await;
         assert_eq!(seen, Ok(true), "round {round}");
     }
 }
@@ -195,7 +195,7 @@ async fn a_node_without_a_lease_leads_nothing_for_long() {
         let led =
             (0..40).filter(|number| cluster.node(sick).place(&tenant(), &customer(*number)) == LeaderLocation::Here);
         assert_eq!(led.count(), 0, "it is alive and well connected, and may not decide");
-        assert_eq!(cluster.at(sick, 1, async |node| proposes(node, 1).await).await, Ok(true), "others do");
+        assert_eq!(cluster.at(leader, async |node| proposes(node, 1).await).await, Ok(true), "others do");
         sleep(Duration::from_millis(500)).await;
     }
     cluster.clocks[sick - 1].races_ms.store(0, Ordering::SeqCst);
@@ -271,7 +271,7 @@ async fn nobody_sets_the_clusters_time_before_most_clocks_are_known_whoever_is_e
     change(cluster.node(1), offer("capped", 90, vec![profile_cap(1)])).await;
     let again = async |cluster: &Cluster| {
         let call = async |node: &Handle| node.decide(request(customer(3)), Call { deadline: soon(), ..key }).await;
-        cluster.at(1, 3, call).await.unwrap()
+        cluster.at(1, call).await.unwrap()
     };
     let first = again(&cluster).await;
     for wrong in 1..=3 {

@@ -71,9 +71,8 @@ impl Calls {
             let mut decided = None;
             for entry in entries {
                 let key = number as u128 * 10;
-                let again = twice(cluster, entry, number, async |node| {
-                    node.decide(request(customer(number)), keyed(key)).await
-                });
+                let again =
+                    twice(cluster, entry, async |node| node.decide(request(customer(number)), keyed(key)).await);
                 let again: Decided = again.await;
                 let control = again.decision.arm.as_ref().unwrap().control;
                 assert_eq!(decided.is_some() && control, again.duplicate, "customer {number}");
@@ -91,7 +90,7 @@ impl Calls {
                 bought = (what == offer).then_some(value);
                 for (entry, is_again) in entries.into_iter().zip([false, true]) {
                     let key = number as u128 * 10 + 1;
-                    let heard = twice(cluster, entry, number, async |node| buy(node, number, what, value, key).await);
+                    let heard = twice(cluster, entry, async |node| buy(node, number, what, value, key).await);
                     assert_eq!(heard.await.duplicate, is_again, "customer {number}");
                 }
             }
@@ -122,16 +121,11 @@ impl Calls {
     }
 }
 
-/// Does something at the node that leads the customer's shard; once more where it is not known what became of it.
-async fn twice<T>(
-    cluster: &Cluster,
-    entry: usize,
-    number: usize,
-    deed: impl AsyncFn(&Handle) -> Result<T, Error>,
-) -> T {
+/// Does something at a node; once more where it is not known what became of it.
+async fn twice<T>(cluster: &Cluster, entry: usize, deed: impl AsyncFn(&Handle) -> Result<T, Error>) -> T {
     let until = Instant::now() + Duration::from_secs(30);
     loop {
-        match cluster.at(entry, number, &deed).await {
+        match cluster.at(entry, &deed).await {
             Ok(done) => return done,
             Err(error) => assert!(error.retryable() && Instant::now() < until, "{error:?}"),
         }

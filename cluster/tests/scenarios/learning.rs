@@ -55,7 +55,7 @@ async fn show(cluster: &Cluster, entry: usize, customers: std::ops::Range<usize>
     for number in customers {
         let decided = Some((DecisionId(number as u64 + 1), Timestamp(NOON)));
         let key = number as u128 + 1;
-        let shown = cluster.at(entry, number, async |node| impression(node, number, offer, decided, key).await).await;
+        let shown = cluster.at(entry, async |node| impression(node, number, offer, decided, key).await).await;
         assert!(shown.unwrap().recorded);
     }
 }
@@ -70,7 +70,7 @@ fn knows(node: &Handle, offer: OfferKey, shown: u64) -> bool {
 async fn factors(cluster: &Cluster, entry: usize, number: usize) -> (OfferKey, Factors) {
     let asked = Request { explain: Explain::Full { limit: 5 }, ..request(customer(number)) };
     let decide = async |node: &Handle| node.decide(asked.clone(), Call::until(soon())).await;
-    let decided = cluster.at(entry, number, decide).await.unwrap();
+    let decided = cluster.at(entry, decide).await.unwrap();
     (decided.decision.propositions[0].offer, decided.decision.explanation.unwrap().factors[0])
 }
 

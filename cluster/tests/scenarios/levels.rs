@@ -34,7 +34,7 @@ async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_
         assert!(cluster.nodes.iter().all(|node| node.roster().level() == Level::NEWEST));
         cluster.crash(number, true).await;
         cluster.revive(number).await;
-        cluster.at(number, 1, async |node| put(node, 1, number as f64).await).await.unwrap();
+        cluster.at(number, async |node| put(node, 1, number as f64).await).await.unwrap();
         sleep(Duration::from_secs(3)).await;
     }
     cluster.at_level(newer).await;
@@ -50,7 +50,7 @@ async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_
     cluster.config.level = newer;
     cluster.revive(3).await;
     cluster.wait_for_placement(3).await;
-    let seen = cluster.at(3, 1, async |node| age(node, 1).await).await.unwrap();
+    let seen = cluster.at(3, async |node| age(node, 1).await).await.unwrap();
     assert_eq!(seen, Some(proffer_engine::value::Value::Number(3.0)));
 }
 

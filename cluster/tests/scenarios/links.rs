@@ -1,6 +1,5 @@
 //! One link is cut and every node lives: what two nodes cannot say to each other goes through the third.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::catalog::Op;
@@ -9,24 +8,36 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Cluster, address, age, put};
 use super::world::*;
-use crate::ports::propose::Pending;
-use crate::requests::{Forwarded, LeaderLocation};
-use crate::transport::Lane;
+use crate::client::handle::Handle;
+use crate::requests::{Call, LeaderLocation};
 use crate::types::error::Error;
 
 /// The nodes of a cluster of three by what they are.
 #[derive(Clone, Copy, Debug)]
-struct Parts {
+pub(super) struct Parts {
     /// Leads the catalogue.
-    leader: usize,
+    pub(super) leader: usize,
     /// Leads a shard, that of this customer.
-    far: usize,
-    customer: usize,
+    pub(super) far: usize,
+    pub(super) customer: usize,
     /// Hears both.
-    between: usize,
+    pub(super) between: usize,
 }
 
 impl Cluster {
+    /// As [`Cluster::parts`], once each node leads one shard and all nodes know it.
+    pub(super) async fn parts_at_rest(&self) -> Parts {
+        let leads_one = |node: &Handle| node.inner.shards.iter().filter(|inbox| inbox.is_up()).count() == 1;
+        let spread = timeout(Duration::from_secs(60), async {
+            while !self.nodes.iter().all(leads_one) {
+                sleep(Duration::from_millis(50)).await;
+            }
+        });
+        spread.await.expect("leaderships are spread");
+        sleep(Duration::from_millis(500)).await;
+        self.parts().await
+    }
+
     /// Waits until leaderships are spread: a node that does not lead the catalogue leads a shard.
     async fn parts(&self) -> Parts {
         let spread = timeout(Duration::from_secs(60), async {
@@ -47,7 +58,7 @@ impl Cluster {
 }
 
 async fn proposes(cluster: &Cluster, entry: usize, number: usize) -> Result<bool, Error> {
-    let decided = cluster.at(entry, number, async |node| decide(node, number).await).await;
+    let decided = cluster.at(entry, async |node| decide(node, number).await).await;
     decided.map(|decided| !decided.decision.propositions.is_empty())
 }
 
@@ -68,8 +79,8 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
         for entry in 1..=3 {
             let begun = Instant::now();
             let value = (number * 3 + entry) as f64;
-            cluster.at(entry, number, async |node| put(node, number, value).await).await.unwrap();
-            let seen = cluster.at(entry, number, async |node| age(node, number).await).await.unwrap();
+            cluster.at(entry, async |node| put(node, number, value).await).await.unwrap();
+            let seen = cluster.at(entry, async |node| age(node, number).await).await.unwrap();
             assert_eq!(seen, Some(Value::Number(value)));
             assert!(begun.elapsed() < Duration::from_millis(500), "node {entry}: {:?}, {parts:?}", begun.elapsed());
         }
@@ -104,7 +115,8 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     sleep(Duration::from_secs(5)).await;
     assert_ne!(cluster.node(parts.far).place(&tenant(), &customer(parts.customer)), LeaderLocation::Here, "{parts:?}");
     for number in 0..12 {
-        for entry in 1..=3 {
+        // The far node has no lease, so it admits no client.
+        for entry in [parts.leader, parts.between] {
             let begun = Instant::now();
             assert_eq!(proposes(&cluster, entry, number).await, Ok(true), "customer {number} at {entry}, {parts:?}");
             assert!(begun.elapsed() < Duration::from_millis(500), "node {entry}: {:?}", begun.elapsed());
@@ -115,34 +127,23 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     assert_eq!(cluster.node(parts.far).revision(), cluster.node(parts.leader).revision());
 }
 
-/// Says who answered.
-struct Says(u64);
-
-impl Forwarded for Says {
-    fn answer(&self, _: Vec<u8>, _: Duration) -> Pending<'static, Vec<u8>> {
-        let node = u8::try_from(self.0).unwrap_or(u8::MAX);
-        Box::pin(async move { vec![node] })
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_call_goes_through_a_third_node_once_and_to_nobody_who_is_gone() {
-    let cluster = Cluster::of("forward", 3).await;
-    for (number, node) in (0..).zip(&cluster.nodes) {
-        node.on_forwarded(Arc::new(Says(number)));
-    }
-    let far = cluster.node(3).report().node;
-    let forward = async |came| cluster.node(1).forward(far, Lane::Control, vec![7], came, soon()).await;
-    assert_eq!(forward(false).await, Ok(vec![2]), "directly, while there is a link");
-    cluster.network.cut(&address(1), &address(3));
+    let cluster = Cluster::of("relay", 3).await;
+    change(cluster.node(1), command(Op::CreateTenant)).await;
+    let Parts { leader, far, customer: number, between } = cluster.parts_at_rest().await;
+    let there = LeaderLocation::At(cluster.node(far).report().node);
+    let place = || cluster.node(between).place(&tenant(), &customer(number));
+    cluster.network.cut(&address(between), &address(far));
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(forward(false).await, Ok(vec![1]), "through the node that hears both");
-    assert!(matches!(forward(true).await, Err(Error::NotLed { .. })), "it has come from another node already");
-    cluster.network.cut(&address(2), &address(3));
+    assert_eq!(place(), there);
+    put(cluster.node(between), number, 7.0).await.unwrap();
+    assert_eq!(age(cluster.node(far), number).await, Ok(Some(Value::Number(7.0))), "through the node that hears both");
+    cluster.network.cut(&address(leader), &address(far));
+    sleep(Duration::from_millis(10)).await;
+    assert_eq!(place(), there);
+    let decided = decide_once(cluster.node(between), number, Call::until(soon())).await;
+    assert!(matches!(decided, Err(Error::NotLed { .. })), "the relay neither waits nor asks another");
     sleep(Duration::from_millis(700)).await;
-    let led_there =
-        (0..40).filter(|number| cluster.node(1).place(&tenant(), &customer(*number)) == LeaderLocation::At(far));
-    assert_eq!(led_there.count(), 0, "nobody hears it any more");
-    sleep(Duration::from_secs(1)).await;
-    assert!(matches!(forward(false).await, Err(Error::NotLed { .. })), "nobody has a way to it");
+    assert_ne!(place(), there, "nobody hears it any more");
 }

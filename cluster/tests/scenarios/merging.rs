@@ -11,7 +11,7 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 use super::cluster::{Cluster, address};
 use super::world::*;
 use crate::client::merging::Pair;
-use crate::requests::{LeaderLocation, ProfileWrite};
+use crate::requests::{Call, LeaderLocation, ProfileWrite};
 use crate::types::error::Error;
 
 async fn open(name: &'static str) -> Cluster {
@@ -36,13 +36,13 @@ pub(super) async fn show(cluster: &Cluster, entry: usize, number: usize, times: 
     let offer = key_of(cluster.node(entry), "one");
     for key in 0..times {
         let show = async |node: &crate::Handle| impression(node, number, offer, None, key).await;
-        assert!(!cluster.at(entry, number, show).await.unwrap().duplicate);
+        assert!(!cluster.at(entry, show).await.unwrap().duplicate);
     }
 }
 
 async fn shown(cluster: &Cluster, entry: usize, number: usize) -> Result<usize, Error> {
     let read = async |node: &crate::Handle| node.get_profile(&tenant(), &customer(number), soon()).await;
-    Ok(cluster.at(entry, number, read).await?.map_or(0, |profile| profile.exposures.len()))
+    Ok(cluster.at(entry, read).await?.map_or(0, |profile| profile.exposures.len()))
 }
 
 /// Waits until the source leads to the target, and that has what both were shown.
@@ -89,20 +89,20 @@ async fn two_profiles_of_different_shards_become_one_for_every_node_and_for_caps
     show(&cluster, 2, target, 1).await;
     let merge = async |from: usize, into: usize| {
         let (from, into_id) = (customer(from), customer(into));
-        cluster.at(3, into, async |node| node.merge_profiles(&tenant(), &into_id, &from, soon()).await).await
+        cluster.at(3, async |node| node.merge_profiles(&tenant(), &into_id, &from, soon()).await).await
     };
-    let decided = cluster.at(1, target, async |node| decide(node, target).await).await.unwrap();
+    let decided = cluster.at(1, async |node| decide(node, target).await).await.unwrap();
     assert_eq!(decided.decision.propositions.len(), 1, "one of three is used");
-    cluster.at(1, target, async |node| release(node, target, &decided).await).await.unwrap();
+    cluster.at(1, async |node| release(node, target, &decided).await).await.unwrap();
     for _ in 0..2 {
         merge(source, target).await.unwrap();
         is_merged(&cluster, 1, (source, target), 3).await;
     }
     for entry in 1..=3 {
-        let decided = cluster.at(entry, target, async |node| decide(node, target).await).await.unwrap();
+        let decided = cluster.at(entry, async |node| decide(node, target).await).await.unwrap();
         assert_eq!(decided.decision.propositions, [], "together they have used the cap up");
-        let moved = cluster.at(entry, source, async |node| decide(node, source).await).await;
-        assert_eq!(moved.unwrap_err(), Error::Moved { into: customer(target) });
+        let moved = cluster.at(entry, async |node| decide(node, source).await).await;
+        assert_eq!(moved.unwrap().decision.propositions, [], "the old id leads to the same profile");
     }
     let (other, _) = pair(&cluster, 2);
     assert!(matches!(merge(source, other).await, Err(Error::Unmergeable(_))), "it is merged elsewhere");
@@ -112,7 +112,7 @@ async fn two_profiles_of_different_shards_become_one_for_every_node_and_for_caps
     assert_eq!(shown(&cluster, 1, other).await, Ok(0), "it was left as it was");
 
     let deleted = customer(target);
-    cluster.at(2, target, async |node| node.delete_profile(&tenant(), &deleted, soon()).await).await.unwrap();
+    cluster.at(2, async |node| node.delete_profile(&tenant(), &deleted, soon()).await).await.unwrap();
     assert_eq!(
         (shown(&cluster, 1, source).await, shown(&cluster, 1, target).await),
         (Ok(0), Ok(0)),
@@ -131,12 +131,12 @@ async fn a_merge_that_cannot_be_is_refused_to_everybody_who_asks_for_it_and_the_
             attributes: Some(vec![(name.to_owned(), Value::text("x".repeat(ATTRIBUTE_BYTES * 2 / 3)))]),
             segments: None,
         };
-        cluster.at(1, number, async |node| node.put_profile(write.clone(), soon()).await).await.unwrap();
+        cluster.at(1, async |node| node.put_profile(&write, soon()).await).await.unwrap();
     }
     let (from, into) = (customer(source), customer(target));
     let merge = async |after: u64| {
         sleep(Duration::from_millis(after)).await;
-        cluster.at(1, target, async |node| node.merge_profiles(&tenant(), &into, &from, soon()).await).await
+        cluster.at(1, async |node| node.merge_profiles(&tenant(), &into, &from, soon()).await).await
     };
     for merged in join_all((0..40).map(merge)).await {
         assert!(matches!(merged, Err(Error::Unmergeable(_))), "{merged:?}");
@@ -154,20 +154,22 @@ async fn a_profile_that_cannot_be_deleted_now_keeps_the_ids_that_lead_to_it() {
     show(&cluster, 1, first, 2).await;
     let (from, into) = (customer(first), customer(target));
     let merge = async |node: &crate::Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await;
-    cluster.at(1, target, merge).await.unwrap();
+    cluster.at(1, merge).await.unwrap();
     begin(&cluster, (second, target), 0).await;
-    let deleted = cluster.node(leader(&cluster, target)).delete_profile(&tenant(), &into, soon()).await;
+    // With more time, the call would wait for the merge.
+    let at_once = Instant::now() + Duration::from_millis(15);
+    let deleted = cluster.node(leader(&cluster, target)).delete_profile(&tenant(), &into, at_once).await;
     assert!(matches!(deleted, Err(Error::NotLed { .. })), "{deleted:?}");
     assert_eq!(shown(&cluster, 1, first).await, Err(Error::Moved { into: into.clone() }));
     is_merged(&cluster, 1, (second, target), 2).await;
-    cluster.at(1, target, async |node| node.delete_profile(&tenant(), &into, soon()).await).await.unwrap();
+    cluster.at(1, async |node| node.delete_profile(&tenant(), &into, soon()).await).await.unwrap();
     assert_eq!(shown(&cluster, 1, first).await, Ok(0), "nothing leads there");
 }
 
 async fn release(node: &crate::Handle, number: usize, decided: &crate::requests::Decided) -> Result<(), Error> {
     let (tenant, customer) = (tenant(), customer(number));
     let request = crate::requests::ReleaseRequest { tenant, customer, decision: decided.id, ranks: Vec::new() };
-    node.release(request, crate::requests::Call::until(soon())).await
+    node.release(request, Call::until(soon())).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,7 +215,7 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     let others: Vec<usize> = (1..=3).filter(|node| *node != alone).collect();
     begin(&cluster, (source, target), 1).await;
     others.iter().for_each(|other| cluster.network.cut(&address(alone), &address(*other)));
-    let waits = cluster.at(others[0], source, async |node| decide(node, source).await).await;
+    let waits = cluster.at(others[0], async |node| decide_once(node, source, Call::until(soon())).await).await;
     assert!(matches!(waits, Err(Error::NotLed { .. } | Error::Moved { .. })), "{waits:?}");
     is_merged(&cluster, others[0], (source, target), 2).await;
     others.iter().for_each(|other| cluster.network.heal(&address(alone), &address(*other)));

@@ -1,6 +1,7 @@
 //! Whole nodes in one process, under paused time: what clients are promised, on good logs and on bad ones.
 
 mod backup;
+mod calls;
 mod catalogue;
 mod cluster;
 mod compiles;

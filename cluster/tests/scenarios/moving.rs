@@ -28,7 +28,7 @@ impl Cluster {
         let mut number = from;
         let written = timeout(Duration::from_secs(120), async {
             while !is_so(self) {
-                self.at(1, number, async |node| put(node, number, number as f64).await).await.unwrap();
+                self.at(1, async |node| put(node, number, number as f64).await).await.unwrap();
                 number += 1;
                 sleep(Duration::from_millis(20)).await;
             }
@@ -66,7 +66,7 @@ async fn a_node_that_is_drained_and_removed_costs_nobody_a_write() {
     };
     let written = cluster.write_until(written, is_led).await;
     for number in 0..written {
-        let seen = cluster.at(2, number, async |node| age(node, number).await).await.unwrap();
+        let seen = cluster.at(2, async |node| age(node, number).await).await.unwrap();
         assert_eq!(seen, Some(Value::Number(number as f64)));
     }
 }

@@ -20,8 +20,7 @@ use crate::catalogue::state::MetaState;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::propose::Pending;
-use crate::requests::{Call, CallKey, Forwarded, Operation, ProfileWrite};
+use crate::requests::{Call, CallKey, Operation, ProfileWrite};
 use crate::types::config::Config;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -31,7 +30,7 @@ async fn node(disk: &Arc<MemoryDisk>, shards: u16, name: &str) -> Handle {
     start(Config::founding(name, shards), ports).await.unwrap()
 }
 
-async fn with_tenant(name: &str, shards: u16) -> (Arc<MemoryDisk>, Handle) {
+pub(super) async fn with_tenant(name: &str, shards: u16) -> (Arc<MemoryDisk>, Handle) {
     let disk = Arc::new(MemoryDisk::new());
     let handle = node(&disk, shards, name).await;
     change(&handle, command(Op::CreateTenant)).await;
@@ -209,7 +208,7 @@ async fn a_start_finds_everything_acknowledged() {
             attributes: Some(vec![("number".to_owned(), Value::Number(number as f64))]),
             segments: Some(vec!["all".to_owned()]),
         };
-        handle.put_profile(write, soon()).await.unwrap();
+        handle.put_profile(&write, soon()).await.unwrap();
     }
     // A crash that keeps only what was synced (what ran before must not go on writing there); then a start that was shut down in order.
     handle.inner.groups.close().await;
@@ -358,19 +357,9 @@ async fn two_callers_that_change_one_thing_at_once_are_told_different_revisions(
     assert_eq!(first.revision, other.revision, "what does not touch it waits for nobody");
 }
 
-/// A face that asks the node that it answers for, as the one over HTTP does.
-struct Face(#[expect(dead_code, reason = "it is held")] Handle);
-
-impl Forwarded for Face {
-    fn answer(&self, call: Vec<u8>, _: Duration) -> Pending<'static, Vec<u8>> {
-        Box::pin(async move { call })
-    }
-}
-
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_shut_down_is_held_by_nobody_though_its_face_holds_it() {
+async fn a_node_that_was_shut_down_is_held_by_nobody() {
     let (_, handle) = with_tenant("freed", 2).await;
-    handle.on_forwarded(Arc::new(Face(handle.clone())));
     let inner = Arc::downgrade(&handle.inner);
     handle.shutdown().await;
     drop(handle);

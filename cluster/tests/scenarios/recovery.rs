@@ -103,7 +103,7 @@ impl Cluster {
 
 /// Whether a decision was given the one unit there is to give.
 async fn takes(cluster: &Cluster, entry: usize, number: usize) -> Result<u64, Error> {
-    let decided = cluster.at(entry, number, async |node| decide(node, number).await).await?;
+    let decided = cluster.at(entry, async |node| decide(node, number).await).await?;
     Ok(decided.decision.propositions.len() as u64)
 }
 
@@ -129,7 +129,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let left = cluster.others(loss.lost);
     let mut customers = cluster.customers_of(loss.shard);
     let known = customers.next().unwrap();
-    cluster.at(1, known, async |node| put(node, known, 40.0).await).await.unwrap();
+    cluster.at(1, async |node| put(node, known, 40.0).await).await.unwrap();
     let mut sold = takes(&cluster, leader, customers.next().unwrap()).await.unwrap();
     assert_eq!(sold, 1);
     let early = cluster.node(left[0]).recover(loss.shard, true, "me".to_owned(), soon()).await.unwrap();
@@ -142,7 +142,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let missed: Vec<usize> = customers.by_ref().take(4).collect();
     for number in &missed {
         sold += takes(&cluster, leader, *number).await.unwrap();
-        cluster.at(leader, *number, async |node| put(node, *number, 50.0).await).await.unwrap();
+        cluster.at(leader, async |node| put(node, *number, 50.0).await).await.unwrap();
     }
     assert!(sold > 1);
     cluster.lose(loss.lost);
@@ -172,7 +172,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     assert!(!matches!(again, Ok(Ok(_))), "it has its majority: {again:?}");
 
     // It is served, knows what the survivor knew, and sells what the lost cannot have sold.
-    let seen = cluster.at(left[0], known, async |node| age(node, known).await).await.unwrap();
+    let seen = cluster.at(left[0], async |node| age(node, known).await).await.unwrap();
     assert_eq!(seen, Some(proffer_engine::value::Value::Number(40.0)));
     let numbers: Vec<usize> = (10_000..10_400).collect();
     let mut left_empty = 0;
@@ -216,7 +216,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
         report.groups.iter().all(|group| group.target.is_none() && group.voters.len() >= 3 && group.leader.is_some())
     };
     until("there are three replicas again", || cluster.nodes.iter().all(is_whole)).await;
-    let seen = cluster.at(leader, known, async |node| age(node, known).await).await.unwrap();
+    let seen = cluster.at(leader, async |node| age(node, known).await).await.unwrap();
     assert_eq!(seen, Some(proffer_engine::value::Value::Number(40.0)));
     assert!(matches!(takes(&cluster, other, known).await, Ok(0)), "all is sold");
     let report = loop {
@@ -355,7 +355,7 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     }
     let (mut sold, mut customers) = (0, 0..);
     for number in customers.by_ref().take(20) {
-        cluster.at(1, number, async |node| put(node, number, number as f64).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, number as f64).await).await.unwrap();
         sold += takes(&cluster, 1, number).await.unwrap();
     }
     sleep(Duration::from_secs(2)).await;

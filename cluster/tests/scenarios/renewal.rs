@@ -47,13 +47,13 @@ fn frames(disk: &MemoryDisk) -> (String, Vec<(usize, Option<u64>)>) {
 impl Cluster {
     async fn write(&self, entry: usize, value: f64) {
         for number in 0..CUSTOMERS {
-            self.at(entry, number, async |node| put(node, number, value).await).await.unwrap();
+            self.at(entry, async |node| put(node, number, value).await).await.unwrap();
         }
     }
 
     async fn reads(&self, entry: usize, value: f64) {
         for number in 0..CUSTOMERS {
-            let seen = self.at(entry, number, async |node| age(node, number).await).await.unwrap();
+            let seen = self.at(entry, async |node| age(node, number).await).await.unwrap();
             assert_eq!(seen, Some(Value::Number(value)), "customer {number}");
         }
     }

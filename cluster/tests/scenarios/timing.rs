@@ -46,7 +46,7 @@ async fn a_node_with_another_timing_profile_is_not_let_in() {
     assert!(refused.to_string().contains("--timing"), "{refused}");
     cluster.config.timing = Timing::Fast;
     cluster.revive(3).await;
-    cluster.at(3, 1, async |node| put(node, 1, 40.0).await).await.unwrap();
+    cluster.at(3, async |node| put(node, 1, 40.0).await).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,7 +63,7 @@ async fn a_node_that_is_silent_for_800_ms_keeps_its_leaderships_in_a_slow_cluste
         sleep(Duration::from_secs(5)).await;
         assert_eq!(cluster.terms() == before, timing == Timing::Slow, "{timing}: {before:?}, {:?}", cluster.terms());
         for number in 0..6 {
-            cluster.at(1 + number % 3, number, async |node| put(node, number, 40.0).await).await.unwrap();
+            cluster.at(1 + number % 3, async |node| put(node, number, 40.0).await).await.unwrap();
         }
     }
 }
@@ -72,12 +72,12 @@ async fn a_node_that_is_silent_for_800_ms_keeps_its_leaderships_in_a_slow_cluste
 async fn a_slow_cluster_replaces_a_lost_leader_within_a_request() {
     let mut cluster = Cluster::timed("slow-loss", Timing::Slow).await;
     for number in 0..6 {
-        cluster.at(1, number, async |node| put(node, number, 30.0).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, 30.0).await).await.unwrap();
     }
     cluster.crash(2, true).await;
     let lost = Instant::now();
     for number in 0..6 {
-        cluster.at(1, number, async |node| put(node, number, 31.0).await).await.unwrap();
+        cluster.at(1, async |node| put(node, number, 31.0).await).await.unwrap();
     }
     assert!(lost.elapsed() < Duration::from_secs(2), "{:?}", lost.elapsed());
 }

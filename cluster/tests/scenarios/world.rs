@@ -13,6 +13,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
+use crate::inbox::shard_request::{DecideRequest, ShardRequest};
 use crate::ports::Ports;
 use crate::ports::clock::Clock;
 use crate::ports::disk::Disk;
@@ -21,6 +22,7 @@ use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_network::MemoryNetwork;
 use crate::ports::offload::InlineOffload;
 use crate::requests::{Call, CallKey, Changed, Decided, RespondRequest, Responded};
+use crate::routing::{CustomerCall, Retry};
 use crate::types::error::Error;
 
 /// Wall and boot time as tokio's paused clock has them.
@@ -178,6 +180,14 @@ pub(super) fn keyed(key: u128) -> Call {
 
 pub(super) async fn decide(handle: &Handle, number: usize) -> Result<Decided, Error> {
     handle.decide(request(customer(number)), Call::until(soon())).await
+}
+
+/// Makes one attempt at a decision, so that a test sees the failures that a call would retry.
+pub(super) async fn decide_once(handle: &Handle, number: usize, call: Call) -> Result<(), Error> {
+    let (client, view) = (&handle.inner.leader_client, &*handle.known(&tenant())?);
+    let request = &|| ShardRequest::Decide(Arc::new(DecideRequest { request: request(customer(number)), call }));
+    let attempt = CustomerCall { local: &client.local, view, retry: Retry::Never, request };
+    client.call(handle.shard_number(&tenant(), &customer(number)), &attempt, call.deadline).await.map(drop)
 }
 
 pub(super) async fn impression(

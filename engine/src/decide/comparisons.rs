@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use bincode::{Decode, Encode};
+
 use crate::catalog::TenantCatalog;
 use crate::decide::situation::Situation;
 use crate::expr::meter::condition_steps;
@@ -22,7 +24,7 @@ use crate::snapshot::slots::Names;
 use crate::value::Value;
 
 /// One test, such as `customer.age gte 18`, for one customer.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Comparison {
     /// The test, as it was authored.
     pub test: Test,
@@ -35,10 +37,10 @@ pub struct Comparison {
 }
 
 /// The authored side of a [`Comparison`].
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Test {
     /// An operator and its value.
-    Condition(&'static str, Value),
+    Condition(String, Value),
     /// One term of an expression, between its `&&` and `||`.
     Expression(String),
     /// Membership of a segment.
@@ -147,7 +149,7 @@ impl Probe<'_, '_, '_> {
         let left = if orders { std::slice::from_ref(&actual) } else { members(&actual) };
         let mismatch = mismatch(left, members(&condition.expected)).filter(|_| result.is_none());
         Comparison {
-            test: Test::Condition(condition.operator.as_str(), condition.expected),
+            test: Test::Condition(condition.operator.as_str().to_owned(), condition.expected),
             inputs: vec![(name, actual)],
             result,
             mismatch,
@@ -155,7 +157,8 @@ impl Probe<'_, '_, '_> {
     }
 
     fn filter(self, authored: &FilterCondition) -> Comparison {
-        let (name, test) = (authored.name(), Test::Condition(authored.operator.as_str(), authored.value.clone()));
+        let (name, test) =
+            (authored.name(), Test::Condition(authored.operator.as_str().to_owned(), authored.value.clone()));
         if let Some(condition) = authored.condition() {
             return Comparison { test, ..self.condition((name, condition)) };
         }

@@ -2,11 +2,13 @@
 
 use std::fmt;
 
+use bincode::{Decode, Encode};
+
 use super::ast::NodeKind;
 use super::parser::parse;
 
 /// A dotted name, split at its first dot.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Name {
     /// The namespace to look in.
     pub namespace: Namespace,
@@ -15,7 +17,7 @@ pub struct Name {
 }
 
 /// The part of a name before its first dot.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Namespace {
     /// Nothing: a custom field of the offer, or a variable the caller knows (`P`, `tau`).
     Bare,

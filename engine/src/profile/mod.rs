@@ -47,6 +47,7 @@ mod take;
 pub mod usage;
 pub mod view;
 mod weight;
+pub mod whole;
 
 #[cfg(test)]
 mod counting;

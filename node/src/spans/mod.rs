@@ -7,21 +7,23 @@
 
 pub mod exporter;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
-use axum::http::{HeaderMap, Uri};
+use axum::http::Uri;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::MethodFilter;
+use opentelemetry::Context;
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{Status, TraceContextExt, Tracer};
-use opentelemetry_http::{HeaderExtractor, HeaderInjector};
+use opentelemetry_http::HeaderExtractor;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use proffer_api::spans::Spans;
-use proffer_api::wire::forwarded::ForwardedFrom;
 use proffer_cluster::ports::entropy::Entropy;
+use proffer_cluster::ports::spans::SpanPropagator;
 use tracing::field::Empty;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
@@ -125,9 +127,19 @@ impl Spans for Following {
             response
         }))
     }
+}
 
-    fn hand_on(&self, headers: &mut HeaderMap) {
-        TraceContextPropagator::new().inject(&mut HeaderInjector(headers));
+impl SpanPropagator for Following {
+    fn context(&self) -> Vec<(String, String)> {
+        let mut headers = HashMap::new();
+        TraceContextPropagator::new().inject(&mut headers);
+        headers.into_iter().collect()
+    }
+
+    fn resume(&self, node: u64, context: Vec<(String, String)>) -> Span {
+        let before = TraceContextPropagator::new().extract(&HashMap::<_, _>::from_iter(context));
+        // The node that the client asked has drawn for it.
+        if before.span().span_context().is_sampled() { server_span("serve", node, before) } else { Span::none() }
     }
 }
 
@@ -137,27 +149,31 @@ impl Following {
         let before = TraceContextPropagator::new().extract(&HeaderExtractor(request.headers()));
         let is_followed = match before.span().span_context() {
             known if known.is_valid() => known.is_sampled(),
-            // The node that the client asked has drawn for it.
-            _ => request.extensions().get::<ForwardedFrom>().is_none() && self.draw(),
+            _ => self.draw(),
         };
         // Anything can be sent as a path or a method: only what a route takes is repeated.
         let method = request.method();
         let is_known = is_followed && MethodFilter::try_from(method.clone()).is_ok();
         let route = request.extensions().get::<MatchedPath>().filter(|_| is_known)?.as_str();
-        // Of the highest level, so that every line of the log has it, with these fields; attributes are for the collector alone.
-        let name = format!("{method} {route}");
-        let span = error_span!(REQUEST, trace_id = Empty, otel.name = name, otel.kind = "server");
+        let span = server_span(&format!("{method} {route}"), node, before);
         span.set_attribute("http.request.method", method.to_string());
         span.set_attribute("http.route", route.to_owned());
-        span.set_attribute("node", format!("n{node}"));
-        // It has not begun: that it can be told where it belongs is certain.
-        let _ = span.set_parent(before);
-        let trace_id = span.context().span().span_context().trace_id();
-        span.record("trace_id", trace_id.to_string());
         Some(span)
     }
 
     fn draw(self) -> bool {
         self.share > 0.0 && (SystemEntropy.u64() as f64) < self.share * u64::MAX as f64
     }
+}
+
+/// Returns the topmost span of a call on this node.
+fn server_span(name: &str, node: u64, parent: Context) -> Span {
+    // Of the highest level, so that every line of the log has it, with these fields; attributes are for the collector alone.
+    let span = error_span!(REQUEST, trace_id = Empty, otel.name = name, otel.kind = "server");
+    span.set_attribute("node", format!("n{node}"));
+    // It has not begun: that it can be told where it belongs is certain.
+    let _ = span.set_parent(parent);
+    let trace_id = span.context().span().span_context().trace_id();
+    span.record("trace_id", trace_id.to_string());
+    span
 }

@@ -14,8 +14,7 @@ use proffer_engine::value::Value;
 
 use crate::auth::access::{MONITOR, allows};
 use crate::auth::key::KeyText;
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::OVERLAP_SECONDS_MAX;
 use crate::problem::Problem;
 use crate::response::{at_revision, json, no_content};
@@ -113,12 +112,12 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
     if allows(MONITOR, &body.roles) && tenant != ctx.tenant() {
         // In another tenant, no operator could list or revoke it.
         let message = format!("make keys with the role operator or monitor in your own tenant, {}", ctx.tenant());
-        return Err(Problem::Forbidden(message).into());
+        return Err(Problem::Forbidden(message));
     }
     if let Some(role) = body.roles.iter().find(|role| !allowed.contains(role)) {
         let message =
             format!("the tenant {tenant} has an administrator, who makes its keys with the role {}", role.as_str());
-        return Err(Problem::Forbidden(message).into());
+        return Err(Problem::Forbidden(message));
     }
     let key = KeyText::draw(ctx.now(), &*ctx.app.config.entropy);
     let op = Op::CreateApiKey(NewApiKey {
@@ -138,7 +137,7 @@ pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     let body = if ctx.body.is_empty() { Value::Map(Arc::default()) } else { ctx.json()? };
     let body: Rotate = typed(&body)?;
     if body.overlap_seconds > OVERLAP_SECONDS_MAX {
-        return Err(Problem::invalid("/overlapSeconds", format!("must be at most {OVERLAP_SECONDS_MAX}")).into());
+        return Err(Problem::invalid("/overlapSeconds", format!("must be at most {OVERLAP_SECONDS_MAX}")));
     }
     let id = changeable(&ctx)?;
     let key = KeyText::draw_for(&id, &*ctx.app.config.entropy);

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_engine::fields::record::Field;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::api_keys::authored;
 use crate::limits::AUDIT_PAGE_MAX;
 use crate::problem::Problem;

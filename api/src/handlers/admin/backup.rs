@@ -6,8 +6,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use proffer_cluster::maintenance::backup::Backup;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
 use crate::handlers::lines::{Lines, stream_as};
 use crate::response::json;

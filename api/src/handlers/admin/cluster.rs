@@ -16,8 +16,7 @@ use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::record;
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::looks_like;
@@ -284,7 +283,7 @@ pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
     let group = match (name, name.parse()) {
         (META, _) => Group::Meta,
         (_, Ok(shard)) => Group::Shard(ShardId(shard)),
-        (_, Err(_)) => return Err(Problem::invalid("/path/shard", "must be a shard's number, or meta").into()),
+        (_, Err(_)) => return Err(Problem::invalid("/path/shard", "must be a shard's number, or meta")),
     };
     let body: Transfer = typed(&ctx.json()?)?;
     operate(&ctx, Operation::Transfer { group, node: body.node.0 }).await
@@ -322,7 +321,7 @@ async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
 fn told(done: Result<String, String>) -> HandlerResult {
     match done {
         Ok(message) => Ok(json(StatusCode::OK, &Done { message })),
-        Err(message) => Err(Problem::Conflict { message, faults: Vec::new() }.into()),
+        Err(message) => Err(Problem::Conflict { message, faults: Vec::new() }),
     }
 }
 

@@ -7,8 +7,7 @@ use proffer_cluster::maintenance::doctor::Comparison;
 use proffer_cluster::routing::message::Condition;
 use proffer_cluster::types::group::Group;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::{NodeName, ShardName};
 use crate::limits::LAST_WORD;
 use crate::response::json;

@@ -10,8 +10,7 @@ use proffer_engine::keys::TenantId;
 use proffer_engine::model::quotas::{Quotas, TableUse};
 
 use crate::auth::access::{Content, MONITOR, OPERATE, TENANT, Takes, route, write};
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::problem::Problem;
 use crate::response::{at_revision, json};

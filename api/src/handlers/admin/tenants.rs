@@ -8,8 +8,7 @@ use proffer_engine::catalog::{Op, Role};
 use proffer_engine::keys::TenantId;
 use proffer_engine::record;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::admin::api_keys::{authored, create_for};
 use crate::response::{at_revision, json};
 

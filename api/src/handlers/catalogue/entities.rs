@@ -11,8 +11,7 @@ use proffer_engine::model::Status;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::handlers::pages::limit;
 use crate::handlers::warnings;

@@ -8,8 +8,7 @@ use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::FlowKey;
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalogue::entities;
 use crate::problem::Problem;
 use crate::response::json;

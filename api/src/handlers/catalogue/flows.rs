@@ -6,8 +6,7 @@ use axum::http::StatusCode;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::record;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::catalogue::entities;
 use crate::response::json;
 use crate::wire::field::Name;

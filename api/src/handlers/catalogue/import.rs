@@ -14,8 +14,7 @@ use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, allows, check_imports_customers};
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{Accepted, RequestContext};
+use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::handlers::catalogue::matching::{Spellings, existing};
 use crate::handlers::catalogue::patch::patch_of;
 use crate::handlers::catalogue::rows;

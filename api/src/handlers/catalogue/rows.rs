@@ -14,8 +14,7 @@ use proffer_engine::profile::apply::are_values_storable;
 use proffer_engine::value::{Members, Value};
 
 use crate::auth::access::{Access, allows, check_imports_customers};
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{Accepted, RequestContext};
+use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::gate::wait_everywhere;
 use crate::handlers::catalogue::entities;
 use crate::handlers::catalogue::import::{part_written, whole};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_engine::catalog::Op;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalogue::entities::{entity_response, if_match};
 use crate::handlers::pages::limit;
 use crate::handlers::warnings;

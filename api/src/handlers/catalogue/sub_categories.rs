@@ -6,8 +6,7 @@ use axum::http::StatusCode;
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalogue::entities::{change, delete_one, entity_response, id_of_write, if_match, page, unknown};
 use crate::ids::entity_id;
 use crate::problem::Problem;

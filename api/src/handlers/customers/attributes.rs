@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::response::json;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -7,7 +7,7 @@ pub(super) mod profiles;
 
 use proffer_engine::fields::record::Field;
 
-use crate::auth::access::{CHANNEL, CUSTOMERS, RetryPolicy, Route, TENANT, Takes, bulk, customer, route};
+use crate::auth::access::{CHANNEL, CUSTOMERS, Route, TENANT, Takes, bulk, customer, route};
 use crate::gate::Routes;
 use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPreferences, PutProfile};
 
@@ -15,39 +15,36 @@ use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPref
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(
-            customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS, RetryPolicy::Read)
+            customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS)
                 .says("What is known of a customer")
                 .tells::<profiles::Profile<'_>>(),
             profiles::get,
         )
         .on(
-            customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL, RetryPolicy::Harmless)
+            customer("PUT", "/api/v1/profiles/{customerId}", CHANNEL)
                 .says("Replaces the parts given of what is known")
                 .takes(Takes::Whole(PutProfile::shape))
                 .tells::<profiles::Profile<'_>>(),
             profiles::put,
         )
         .on(
-            customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL, RetryPolicy::Harmless)
+            customer("PATCH", "/api/v1/profiles/{customerId}", CHANNEL)
                 .says("Changes the attributes and segments given, as a JSON Merge Patch")
                 .keyed()
                 .takes(Takes::Whole(PatchProfile::shape))
                 .tells::<profiles::Profile<'_>>(),
             profiles::patch,
         )
+        .on(Route { access: CUSTOMERS, ..preferences::route("GET") }.says("A customer's opt-outs"), preferences::get)
         .on(
-            Route { access: CUSTOMERS, ..preferences::route("GET", RetryPolicy::Read) }.says("A customer's opt-outs"),
-            preferences::get,
-        )
-        .on(
-            preferences::route("PUT", RetryPolicy::Harmless)
+            preferences::route("PUT")
                 .says("Replaces a customer's opt-outs")
                 .keyed()
                 .takes(Takes::Whole(PutPreferences::shape)),
             preferences::put,
         )
         .on(
-            preferences::route("PATCH", RetryPolicy::Harmless)
+            preferences::route("PATCH")
                 .says("Adds some opt-outs and lifts others")
                 .keyed()
                 .takes(Takes::Whole(PatchPreferences::shape)),
@@ -60,13 +57,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .tells::<attributes::Attributes>(),
             attributes::list,
         )
+        .on(customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL).says("Forgets a customer"), profiles::delete)
         .on(
-            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL, RetryPolicy::Harmless)
-                .says("Forgets a customer"),
-            profiles::delete,
-        )
-        .on(
-            customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL, RetryPolicy::Harmless)
+            customer("DELETE", "/api/v1/profiles/{customerId}/opt-outs", CHANNEL)
                 .says("Forgets what a customer opted out of")
                 .keyed(),
             preferences::clear,
@@ -76,13 +69,13 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             profiles::forget_traces,
         )
         .on(
-            customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS, RetryPolicy::Read)
+            customer("GET", "/api/v1/profiles/{customerId}/export", CUSTOMERS)
                 .says("Everything that is stored of a customer")
                 .tells::<export::Export<'_>>(),
             export::export,
         )
         .on(
-            customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL, RetryPolicy::Harmless)
+            customer("POST", "/api/v1/profiles/{customerId}/merge", CHANNEL)
                 .says("Makes two profiles of one person one")
                 .takes(Takes::Whole(MergeProfile::shape))
                 .tells::<profiles::Profile<'_>>(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use proffer_cluster::requests::ProfileView;
+use proffer_cluster::requests::Found;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
@@ -13,9 +13,8 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 use proffer_engine::value::Value;
 
-use crate::auth::access::{self, CHANNEL, RetryPolicy, Route};
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::auth::access::{self, CHANNEL, Route};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_out, patch_and_read, patch_once};
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
@@ -30,15 +29,13 @@ struct Preferences<'a> {
 }
 
 /// The route of one method.
-pub const fn route(method: &'static str, repeat: RetryPolicy) -> Route {
-    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL, repeat)
-        .tells::<Preferences<'static>>()
+pub const fn route(method: &'static str) -> Route {
+    access::customer(method, "/api/v1/profiles/{customerId}/preferences", CHANNEL).tells::<Preferences<'static>>()
 }
 
 /// `GET`. An unknown customer has opted out of nothing.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    let profile = ctx.handle().get_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
-    Ok(describe(&ctx, &profile.unwrap_or_default()))
+    Ok(describe(&ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?))
 }
 
 /// `PUT`.
@@ -61,14 +58,15 @@ pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResult {
-    let profile = patch_and_read(ctx, &customer(ctx)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
-    Ok(describe(ctx, &profile))
+    let found = patch_and_read(ctx, &customer(ctx)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
+    Ok(describe(&found))
 }
 
 /// Leaves out opt-outs of what was deleted, so that the answer can be sent back.
-fn describe(ctx: &RequestContext, profile: &ProfileView) -> Response {
-    let stored = profile.interactions.iter().flat_map(|interactions| &interactions.opt_outs);
-    let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &ctx.view.catalog));
+fn describe(found: &Found) -> Response {
+    let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
+    let stored = interactions.flat_map(|interactions| &interactions.opt_outs);
+    let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
     json(
         StatusCode::OK,
         &Preferences { opt_outs: entries.filter(|entry| entry.scope == "all" || entry.id.is_some()).collect() },

@@ -1,10 +1,9 @@
 //! `/profiles/{customerId}`.
 
-use axum::http::{Method, StatusCode, Uri};
-use futures_util::future::join_all;
-use proffer_cluster::requests::{CallKey, ProfileView, ProfileWrite};
-
-use proffer_cluster::{Error, Outcome};
+use axum::http::StatusCode;
+use axum::response::Response;
+use proffer_cluster::Outcome;
+use proffer_cluster::requests::{CallKey, Found, ProfileView, ProfileWrite};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
@@ -20,14 +19,11 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-use crate::context::handler_error::{HandlerError, HandlerResult};
-use crate::context::request::{RequestContext, typed};
-use crate::forwarding::tell;
-use crate::limits::{CUSTOMER_ID_BYTES_MAX, FORGET_TIMEOUT, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
+use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
 use crate::problem::Problem;
 use crate::response::{json, no_content};
 use crate::tokens::idempotency;
@@ -35,14 +31,14 @@ use crate::wire::field::Names;
 use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
 use crate::wire::value::{Json, looks_like};
 
-/// The customer of the path, if their shard is led here.
-pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, HandlerError> {
+/// Returns the customer of the path.
+pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
     let id = ctx.param("customerId");
     if !(1..=CUSTOMER_ID_BYTES_MAX).contains(&id.len()) {
         let message = format!("must be 1 to {CUSTOMER_ID_BYTES_MAX} bytes long");
-        return Err(Problem::invalid("/path/customerId", message).into());
+        return Err(Problem::invalid("/path/customerId", message));
     }
-    ctx.require_leader(&CustomerId::new(id))
+    Ok(CustomerId::new(id))
 }
 
 /// `PUT`: the parts given are replaced whole.
@@ -51,17 +47,15 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: PutProfile = typed(&value)?;
     if body.customer_id.as_ref().is_some_and(|given| *given.0 != *ctx.param("customerId")) {
-        return Err(Problem::invalid("/customerId", "differs from the path's").into());
+        return Err(Problem::invalid("/customerId", "differs from the path's"));
     }
-    let write = profile_write(&ctx, customer, &value, body)?;
-    ctx.handle().put_profile(write.clone(), ctx.deadline).await?;
+    let mut write = profile_write(&ctx, customer, &value, body)?;
+    write.customer = ctx.handle().put_profile(&write, ctx.deadline).await?;
     // It is written: that it cannot be read now (a full shard, a deadline) makes that no failure.
     let patience = Instant::now() + READ_BACK_TIMEOUT.min(ctx.deadline.saturating_duration_since(Instant::now()) / 2);
-    let read = ctx.handle().get_profile(ctx.tenant(), &write.customer, patience).await;
-    Ok(match read {
-        Ok(Some(profile)) => json(StatusCode::OK, &describe(&ctx, &write.customer, &profile)),
+    Ok(match ctx.handle().find_profile(ctx.tenant(), &write.customer, patience).await {
         // Nothing is stored of a customer of whom nothing is known, or it has been deleted since.
-        Ok(None) => json(StatusCode::OK, &describe(&ctx, &write.customer, &alone(&write))),
+        Ok(found) => describe(&ctx, Found { profile: found.profile.or_else(|| Some(alone(&write))), ..found }),
         Err(_) => json(StatusCode::OK, &Given::of(&write)),
     })
 }
@@ -146,10 +140,9 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
         faults.add_at("customerId", "differs from the path's");
     }
     if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()).into());
+        return Err(Problem::Invalid(faults.into_vec()));
     }
-    let profile = patch_and_read(&ctx, &customer, patch).await?;
-    Ok(json(StatusCode::OK, &describe(&ctx, &customer, &profile)))
+    Ok(describe(&ctx, patch_and_read(&ctx, &customer, patch).await?))
 }
 
 /// Applies a patch once for each idempotency key. A retry must bring the same `body`.
@@ -158,10 +151,10 @@ pub(super) async fn patch_once(
     customer: &CustomerId,
     mut patch: ProfilePatch,
     body: impl FnOnce() -> Result<Value, Problem>,
-) -> Result<(), HandlerError> {
+) -> Result<(), Problem> {
     if let Some(key) = idempotency::header(&ctx.headers)? {
         let call = idempotency::call_key("patch", key, &body()?);
-        let CallKey { key, body } = ctx.table_key_of(&CustomerId::new(ctx.param("customerId")), call);
+        let CallKey { key, body } = ctx.table_key_of(customer, call);
         patch.idempotency =
             Some(Idempotency { key, body, until: ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms()) });
     }
@@ -174,15 +167,13 @@ pub(super) async fn patch_and_read(
     ctx: &RequestContext,
     customer: &CustomerId,
     patch: ProfilePatch,
-) -> Result<ProfileView, HandlerError> {
+) -> Result<Found, Problem> {
     patch_once(ctx, customer, patch, || ctx.json()).await?;
-    let read =
-        ctx.handle().get_profile(ctx.tenant(), customer, ctx.deadline).await.map_err(|error| Problem::Unavailable {
-            message: format!("the change is written, and the profile cannot be read now: {error}"),
-            retry_after_ms: LOST_RETRY_AFTER_MS,
-            outcome: Outcome::Applied,
-        });
-    Ok(read?.unwrap_or_default())
+    ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await.map_err(|error| Problem::Unavailable {
+        message: format!("the change is written, and the profile cannot be read now: {error}"),
+        retry_after_ms: LOST_RETRY_AFTER_MS,
+        outcome: Outcome::Applied,
+    })
 }
 
 /// The parts of a profile that a patch replaces whole, if it gives them.
@@ -241,53 +232,30 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 async fn read(ctx: &RequestContext) -> HandlerResult {
-    let customer = customer(ctx)?;
-    let profile = ctx.handle().get_profile(ctx.tenant(), &customer, ctx.deadline).await?;
-    let profile = profile.ok_or_else(|| Problem::not_found(format!("profile {:?}", customer.0)))?;
-    Ok(json(StatusCode::OK, &describe(ctx, &customer, &profile)))
+    let found = ctx.handle().find_profile(ctx.tenant(), &customer(ctx)?, ctx.deadline).await?;
+    if found.profile.is_none() {
+        return Err(Problem::not_found(format!("profile {:?}", found.customer.0)));
+    }
+    Ok(describe(ctx, found))
 }
 
 /// `DELETE`: the profile with everything it owns. Harmless when repeated.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
-    let customer = customer(&ctx)?;
-    let mut ids = ctx.handle().delete_profile(ctx.tenant(), &customer, ctx.deadline).await?;
-    ids.push(customer);
-    ids.iter().for_each(|id| ctx.app.traces.forget(ctx.tenant(), id));
-    // Whoever led the shard before may keep some too.
-    let patience = ctx.deadline.min(Instant::now() + FORGET_TIMEOUT);
-    let others = ctx.app.leaders.others();
-    let told =
-        others.iter().flat_map(|node| ids.iter().map(|id| tell(&ctx, *node, Method::DELETE, traces_of(id), patience)));
-    join_all(told).await;
+    ctx.handle().delete_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
     Ok(no_content())
 }
 
 /// `DELETE …/traces`: those of the customer that the asked node keeps.
 pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
-    ctx.app.traces.forget(ctx.tenant(), &CustomerId::new(ctx.param("customerId")));
+    ctx.handle().traces().forget(ctx.tenant(), &[CustomerId::new(ctx.param("customerId"))]);
     Ok(no_content())
-}
-
-/// The path of that route, which takes any id.
-fn traces_of(customer: &CustomerId) -> Uri {
-    let mut path = "/api/v1/profiles/".to_owned();
-    for byte in customer.0.bytes() {
-        write!(path, "%{byte:02X}").expect("a String takes everything");
-    }
-    path.push_str("/traces");
-    path.parse().expect("percents and hex digits make a path")
 }
 
 /// `POST …/merge`: what is known of the customer `from` is this one's from now on.
 pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = customer(&ctx)?;
     let body: MergeProfile = typed(&ctx.json()?)?;
-    let merged = ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), ctx.deadline).await;
-    if let Err(moved @ Error::Moved { .. }) = merged {
-        // Whoever merges has to know what is whose.
-        return Err(Problem::from(moved).into());
-    }
-    merged?;
+    ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), ctx.deadline).await?;
     read(&ctx).await
 }
 
@@ -403,10 +371,10 @@ pub(super) fn rows<'a>(catalog: &'a TenantCatalog, profile: &'a ProfileView) -> 
     Rows(profile.rows.iter().filter_map(named).collect())
 }
 
-fn describe<'a>(ctx: &'a RequestContext, customer: &'a CustomerId, profile: &'a ProfileView) -> Profile<'a> {
-    let catalog = &*ctx.view.catalog;
+fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> Response {
+    let (catalog, profile) = (&*view.catalog, &profile.unwrap_or_default());
     let opt_outs = profile.interactions.as_ref().map_or(&[][..], |interactions| &interactions.opt_outs);
-    Profile {
+    let described = Profile {
         customer_id: &customer.0,
         attributes: Values(&profile.attributes),
         segments: &profile.segments,
@@ -421,7 +389,8 @@ fn describe<'a>(ctx: &'a RequestContext, customer: &'a CustomerId, profile: &'a 
             counted: profile.interactions.as_ref().map(|interactions| &interactions.metrics),
             now: ctx.now(),
         },
-    }
+    };
+    json(StatusCode::OK, &described)
 }
 
 pub(super) fn describe_opt_out(opt_out: OptOut, catalog: &TenantCatalog) -> OptOutEntry<'_> {

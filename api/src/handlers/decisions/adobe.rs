@@ -13,9 +13,8 @@ use proffer_engine::keys::{ChannelKey, CustomerId};
 use proffer_engine::model::Entity;
 use proffer_engine::profile::decision::{Proposition, PropositionKind};
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
-use crate::handlers::decisions::recommend::{REPLAYED, is_sampled, keep, seal};
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::decisions::recommend::{REPLAYED, seal};
 use crate::limits::PROPOSITIONS_MAX;
 use crate::problem::Problem;
 use crate::response::json;
@@ -43,17 +42,10 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
         let unnamed = AdobeProfile { decision_request_id: None, ..profile.clone() };
         idempotency::call_key("adobe", key, &AdobeRequest { profiles: vec![unnamed], ..body.clone() }.write())
     });
-    if idempotency.is_some() {
-        ctx.note_key();
-    }
-    let request = request(&ctx, &body, ctx.require_leader(&customer)?)?;
-    let idempotency = idempotency.map(|key| ctx.key_of(&customer, key));
-    let sampled = !body.dry_run && is_sampled(&ctx);
-    let call = Call { idempotency, dry_run: body.dry_run, trace: sampled, ..Call::until(ctx.deadline) };
-    let (slots, affinity) = (request.slots.clone(), request.customer.clone());
+    let request = request(&ctx, &body, customer.clone())?;
+    let call = Call { idempotency, dry_run: body.dry_run, ..Call::until(ctx.deadline) };
+    let slots = request.slots.clone();
     let decided = ctx.handle().decide(request, call).await?;
-    // This shape has no place for a trace.
-    keep(&ctx, &decided, affinity, (false, sampled));
     let id = (!body.dry_run).then(|| seal(&ctx, &decided, &customer));
     let answer = AdobeAnswer {
         proposition_id: id.as_deref(),

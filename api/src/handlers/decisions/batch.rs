@@ -8,8 +8,7 @@ use axum::response::IntoResponse;
 use schemars::{Schema, SchemaGenerator};
 use tokio::time::Instant;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Progress, Step, Wanted};
 use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
 use crate::limits::BATCH_LINES_PROGRESS;

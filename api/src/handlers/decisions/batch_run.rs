@@ -2,10 +2,10 @@
 //! do with the answers.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::http::{HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::requests::Listing;
 use proffer_cluster::types::throttle::Work;
@@ -18,7 +18,6 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::auth::access::{self, Route};
 use crate::context::request::{QueryParams, RequestContext, tenant_view};
-use crate::forwarding;
 use crate::gate::admit;
 use crate::handlers::decisions::recommend;
 use crate::handlers::lines::body_of;
@@ -127,21 +126,13 @@ impl BatchSpec {
             query: QueryParams::default(),
             headers,
             body: Bytes::from(body),
-            uri: Uri::from_static(self.route.path),
-            about: OnceLock::new(),
             ..(*self.ctx).clone()
         })
     }
 
     async fn answer(&self, call: RequestContext) -> Result<Response, Problem> {
         let deadline = call.deadline;
-        let answered = async {
-            match self.slots {
-                Slots::Any => forwarding::answer(call, self.route, recommend::simulate).await,
-                Slots::Activities => forwarding::answer(call, self.route, recommend::decisions).await,
-                Slots::Placements => forwarding::answer(call, self.route, recommend::recommend).await,
-            }
-        };
+        let answered = recommend::answer(Arc::new(call), self.slots, self.slots == Slots::Any);
         timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout))
     }
 

@@ -8,8 +8,7 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::respond::{order_id, timestamp};
 use crate::problem::Problem;
 use crate::response::json;
@@ -27,11 +26,9 @@ pub(super) struct EventAnswer {
 pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Event = typed(&value)?;
-    let named = CustomerId(body.customer_id.0.clone());
-    let customer = ctx.require_leader(&named)?;
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
-    let request = EventRequest { customer, ..read(&ctx, body)? };
-    let key = ctx.table_key_of(&named, idempotency::call_key("events", &key, &value));
+    let request = read(&ctx, body)?;
+    let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let duplicate = ctx.handle().event(request, call).await?;
     Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate }))

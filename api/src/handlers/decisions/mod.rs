@@ -12,7 +12,7 @@ mod why_not;
 
 use proffer_engine::fields::record::Field;
 
-use crate::auth::access::{BATCH, CHANNEL, CUSTOMERS, Content, READ, RetryPolicy, Takes, bulk, customer, route};
+use crate::auth::access::{BATCH, CHANNEL, CUSTOMERS, Content, READ, Takes, bulk, customer, route};
 use crate::gate::Routes;
 use crate::response::schema_of;
 use crate::wire::adobe::{AdobeAnswer, AdobeRequest};
@@ -26,7 +26,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(recommend::RECOMMEND, recommend::recommend)
         .on(recommend::DECISIONS, recommend::decisions)
         .on(
-            customer("POST", "/api/v1/adobe/decisions", CHANNEL, RetryPolicy::Keyed)
+            customer("POST", "/api/v1/adobe/decisions", CHANNEL)
+                .keyed()
                 .says("The same as /decisions, in the words of Adobe's API")
                 .takes(Takes::Whole(AdobeRequest::shape))
                 .tells::<AdobeAnswer<'_>>(),
@@ -43,7 +44,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         )
         .on(recommend::SIMULATE, recommend::simulate)
         .on(
-            customer("GET", "/api/v1/why-not", READ, RetryPolicy::Read)
+            customer("GET", "/api/v1/why-not", READ)
                 .reading_customers()
                 .says("Why a customer is not offered something")
                 .query(&why_not::ASKED)
@@ -76,7 +77,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             traces::get,
         )
         .on(
-            customer("POST", "/api/v1/respond", CHANNEL, RetryPolicy::Harmless)
+            customer("POST", "/api/v1/respond", CHANNEL)
                 .says("Says what a customer did with an offer")
                 .takes(Takes::Whole(Respond::shape))
                 .tells::<respond::RespondAnswer>()
@@ -84,14 +85,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             respond::respond,
         )
         .on(
-            customer("POST", "/api/v1/release", CHANNEL, RetryPolicy::Harmless)
+            customer("POST", "/api/v1/release", CHANNEL)
                 .says("Gives back units of propositions that were not shown")
                 .takes(Takes::Whole(Release::shape))
                 .tells::<respond::Released>(),
             respond::release,
         )
         .on(
-            customer("POST", "/api/v1/events", CHANNEL, RetryPolicy::Harmless)
+            customer("POST", "/api/v1/events", CHANNEL)
                 .says("Says that something happened to a customer, for metrics to count")
                 .takes(Takes::Whole(Event::shape))
                 .tells::<events::EventAnswer>()

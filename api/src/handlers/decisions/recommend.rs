@@ -10,17 +10,14 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::rest::Rest;
-use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::decision::Funnel;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::value::{Members, Value};
 
-use crate::auth::access::{CHANNEL, READ, RetryPolicy, Route, Takes, check_reads_customers, customer};
-use crate::context::handler_error::{HandlerError, HandlerResult};
-use crate::context::request::{RequestContext, typed};
+use crate::auth::access::{CHANNEL, READ, Route, Takes, check_reads_customers, customer};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::respond;
 use crate::handlers::warnings;
-use crate::limits::TRACE_BYTES_ANSWERED;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::recommendation::{Token, TokenArm, TokenProposition, customer_hash};
@@ -33,13 +30,13 @@ use crate::wire::resolve::{Slots, instant, resolve};
 pub(super) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// The route of [`recommend`].
-pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL, RetryPolicy::Keyed))
+pub const RECOMMEND: Route = deciding(customer("POST", "/api/v1/recommend", CHANNEL).keyed())
     .says("Decides for slots that placements name, or for a list, and takes units of caps");
 /// The route of [`decisions`].
-pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL, RetryPolicy::Keyed))
+pub const DECISIONS: Route = deciding(customer("POST", "/api/v1/decisions", CHANNEL).keyed())
     .says("Decides for slots that activities name, and takes units of caps");
 /// The route of [`simulate`].
-pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ, RetryPolicy::Read))
+pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ))
     .query(&["explain", "debug", "trace", "anonymous"])
     .says("Decides as the other two would, and takes and records nothing");
 
@@ -62,7 +59,8 @@ pub async fn simulate(ctx: Arc<RequestContext>) -> HandlerResult {
     answer(ctx, Slots::Any, true).await
 }
 
-async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool) -> HandlerResult {
+/// Reads the request, has it decided and renders the answer.
+pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool) -> HandlerResult {
     let value = ctx.json()?;
     let mut body = read(&value, slots, &ctx)?;
     body.explain |= ctx.query.flag("explain")?;
@@ -71,30 +69,26 @@ async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool) -> Handle
     let named = CustomerId(body.customer_id.0.clone());
     let customer = if ctx.query.flag("anonymous")? {
         // No call can store a profile under the empty id.
-        ctx.require_leader(&CustomerId::new(""))?
+        CustomerId::new("")
     } else {
         check_reads_customers(&ctx.identity.roles)?;
-        ctx.require_leader(&named)?
+        named.clone()
     };
     let request = Request { customer, ..resolve(&body, slots, &ctx.view)? };
-    let idempotency = match idempotency::header(&ctx.headers)? {
-        Some(key) if !dry_run => Some(ctx.key_of(&named, idempotency::call_key("decide", key, &value))),
-        Some(_) | None => None,
-    };
+    let key = idempotency::header(&ctx.headers)?.filter(|_| !dry_run);
+    let idempotency = key.map(|key| idempotency::call_key("decide", key, &value));
     let supersedes = match &body.supersedes {
-        Some(id) => Some(superseded(&ctx, id, (&named, &request.customer)).await?),
+        Some(id) => Some(respond::open(&ctx, "/supersedes", id, (&named, &request.customer)).await?.decision),
         None => None,
     };
-    let sampled = !dry_run && is_sampled(&ctx);
-    let trace = body.trace || sampled;
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let at = if dry_run { instant(&body, &ctx.view, ctx.now()) } else { None };
-    let call = Call { deadline: ctx.deadline, idempotency, supersedes, dry_run, trace, page, at, focus: None };
+    let call = Call { idempotency, supersedes, dry_run, trace: body.trace, page, at, ..Call::until(ctx.deadline) };
     let funnels = if body.debug { slot_funnels(&ctx, &request, &call).await? } else { Vec::new() };
-    let (slots, channel, customer) = (request.slots.clone(), request.channel, request.customer.clone());
+    let (slots, channel) = (request.slots.clone(), request.channel);
     let decided = ctx.handle().decide(request, call).await?;
     let id = if dry_run { None } else { Some(seal(&ctx, &decided, &named)) };
-    let record = keep(&ctx, &decided, customer, (body.trace, sampled));
+    let record = decided.trace.as_ref().map(|record| traces::seal(&ctx.app.config.token_keys, record));
     let mut removed = None;
     if decided.decision.explanation.is_some() {
         let (words, warnings) =
@@ -106,35 +100,6 @@ async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool) -> Handle
         answer.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
     }
     Ok(answer)
-}
-
-/// Whether the decision is traced unasked: so many of a hundred are.
-pub(super) fn is_sampled(ctx: &RequestContext) -> bool {
-    let percent = ctx.view.catalog.settings().trace_percent.0;
-    percent > 0.0 && (ctx.app.config.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
-}
-
-/// The trace of a decision, if there is one, as its answer carries it. One that was sampled, that nobody asked for or that no answer can carry is
-/// kept on this node.
-pub(super) fn keep(
-    ctx: &RequestContext,
-    decided: &Decided,
-    customer: CustomerId,
-    (wanted, sampled): (bool, bool),
-) -> Option<String> {
-    let text = traces::seal(&ctx.app.config.token_keys, decided.trace.as_ref()?);
-    let is_carried = wanted && text.len() <= TRACE_BYTES_ANSWERED;
-    if sampled || !is_carried {
-        ctx.app.traces.keep(traces::Kept {
-            id: format!("{:016x}", decided.id.0),
-            tenant: ctx.tenant().clone(),
-            customer,
-            at: decided.at,
-            revision: decided.decision.revision,
-            text: text.as_str().into(),
-        });
-    }
-    is_carried.then_some(text)
 }
 
 /// The body; if it cannot be read, every fault of it, names that do not exist in what can be read included.
@@ -161,16 +126,8 @@ pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<
     Err(Problem::Invalid(faults))
 }
 
-async fn superseded(
-    ctx: &RequestContext,
-    id: &str,
-    customer: (&CustomerId, &CustomerId),
-) -> Result<DecisionId, HandlerError> {
-    respond::open(ctx, "/supersedes", id, customer).await.map(|token| token.decision)
-}
-
 /// The funnel of each slot as if it were asked for alone, for `debug`.
-async fn slot_funnels(ctx: &RequestContext, request: &Request, whole: &Call) -> Result<Vec<Funnel>, HandlerError> {
+async fn slot_funnels(ctx: &RequestContext, request: &Request, whole: &Call) -> Result<Vec<Funnel>, Problem> {
     let mut funnels = Vec::with_capacity(request.slots.len());
     for slot in &request.slots {
         let alone = Request { slots: vec![*slot], ..request.clone() };

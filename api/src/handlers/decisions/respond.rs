@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, ReleaseRequest, RespondRequest};
+use proffer_cluster::types::limits::REVISION_WAIT;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::OPT_OUT;
 use proffer_engine::catalog::table::Resolved;
@@ -15,9 +16,9 @@ use proffer_engine::profile::command::{DecisionId, OptOut};
 use proffer_engine::profile::decision::PropositionKind;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::{Members, Value};
+use tokio::time::Instant;
 
-use crate::context::handler_error::{HandlerError, HandlerResult};
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
 use crate::problem::Problem;
 use crate::response::json;
@@ -40,15 +41,18 @@ pub(super) struct RespondAnswer {
 pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Respond = typed(&value)?;
-    let named = CustomerId(body.customer_id.0.clone());
-    let customer = ctx.require_leader(&named)?;
+    let customer = CustomerId(body.customer_id.0.clone());
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
     let token = match &body.recommendation_id {
-        Some(id) => Some(open(&ctx, "/recommendationId", id, (&named, &customer)).await?),
+        Some(id) => Some(open(&ctx, "/recommendationId", id, (&customer, &customer)).await?),
         None => None,
     };
-    let request = outcome(&ctx, &body, token.as_ref(), customer)?;
-    let key = ctx.table_key_of(&named, idempotency::call_key("respond", &key, &value));
+    // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
+    let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
+    let view = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
+    let view = view.as_ref().unwrap_or(&ctx.view);
+    let request = outcome(&ctx, &view.catalog, &body, token.as_ref(), customer)?;
+    let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let responded = ctx.handle().respond(request, call).await?;
     let answer = RespondAnswer {
@@ -76,11 +80,11 @@ struct Shown {
 
 fn outcome(
     ctx: &RequestContext,
+    catalog: &TenantCatalog,
     body: &Respond,
     token: Option<&Token>,
     customer: CustomerId,
 ) -> Result<RespondRequest, Problem> {
-    let catalog = &*ctx.view.catalog;
     let mut faults = Faults::new();
     let kind = catalog.outcomes().get(&body.outcome.0);
     if kind.is_none() {
@@ -133,26 +137,23 @@ pub(super) async fn open(
     pointer: &str,
     id: &str,
     (named, customer): (&CustomerId, &CustomerId),
-) -> Result<Token, HandlerError> {
+) -> Result<Token, Problem> {
     let open = |of: &CustomerId| ctx.app.config.token_keys.open(id, ctx.tenant(), of, ctx.now());
     let mut opened = open(named);
-    if opened == Err(Refused::Foreign) && named != customer {
-        opened = open(customer);
-    }
     if opened == Err(Refused::Foreign) && ctx.app.config.token_keys.is_ours(id, ctx.tenant()) {
-        let profile = ctx.handle().get_profile(ctx.tenant(), customer, ctx.deadline).await?;
-        let interactions = profile.as_ref().and_then(|profile| profile.interactions.as_ref());
-        let merged = interactions.iter().flat_map(|interactions| interactions.merges.joined());
-        let of_merged = merged.map(|arrival| open(&arrival.from)).find(|opened| *opened != Err(Refused::Foreign));
-        opened = of_merged.unwrap_or(opened);
+        let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
+        let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
+        let merged = interactions.flat_map(|interactions| interactions.merges.joined()).map(|arrival| &arrival.from);
+        let mut tried = std::iter::once(&found.customer).chain(merged).map(open);
+        opened = tried.find(|opened| *opened != Err(Refused::Foreign)).unwrap_or(opened);
     }
     // The offers that it names may be others now.
     let is_lost = |token: &Token| ctx.handle().lost_time().is_some_and(|lost| lost.contains(token.at));
     match opened {
-        Ok(token) if is_lost(&token) => Err(Problem::Expired.into()),
+        Ok(token) if is_lost(&token) => Err(Problem::Expired),
         Ok(token) => Ok(token),
-        Err(Refused::Foreign) => Err(Problem::invalid(pointer, Refused::Foreign.to_string()).into()),
-        Err(Refused::Expired) => Err(Problem::Expired.into()),
+        Err(Refused::Foreign) => Err(Problem::invalid(pointer, Refused::Foreign.to_string())),
+        Err(Refused::Expired) => Err(Problem::Expired),
     }
 }
 
@@ -346,9 +347,8 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
 /// `POST /api/v1/release`.
 pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Release = typed(&ctx.json()?)?;
-    let named = CustomerId(body.customer_id.0.clone());
-    let customer = ctx.require_leader(&named)?;
-    let token = open(&ctx, "/recommendationId", &body.recommendation_id, (&named, &customer)).await?;
+    let customer = CustomerId(body.customer_id.0.clone());
+    let token = open(&ctx, "/recommendationId", &body.recommendation_id, (&customer, &customer)).await?;
     let most = token.propositions.len();
     let mut faults = Faults::new();
     faults.within("ranks", |faults| {
@@ -359,7 +359,7 @@ pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
         }
     });
     if !faults.is_empty() {
-        return Err(Problem::Invalid(faults.into_vec()).into());
+        return Err(Problem::Invalid(faults.into_vec()));
     }
     let request =
         ReleaseRequest { tenant: ctx.tenant().clone(), customer, decision: token.decision, ranks: body.ranks };

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Pool};
+use proffer_cluster::traces::KeptTrace;
 use proffer_engine::calendar::iso;
 use proffer_engine::record;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::PAGE_TRACES_MAX;
 use crate::problem::Problem;
 use crate::response::json;
@@ -52,7 +52,7 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let foreign = || Problem::invalid("/trace", "is no trace that this cluster made");
     let trace = traces::open(&ctx.app.config.token_keys, &body.trace).ok_or_else(foreign)?;
     if trace.recorded.request.tenant != *ctx.tenant() {
-        return Err(foreign().into());
+        return Err(foreign());
     }
     let revision = trace.recorded.revision;
     let gone = || Problem::Conflict {
@@ -104,17 +104,17 @@ pub(super) struct Entry<'a> {
     decided_at: String,
     revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    trace: Option<&'a str>,
+    trace: Option<String>,
 }
 
 impl<'a> Entry<'a> {
-    fn of(kept: &'a traces::Kept, whole: bool) -> Self {
+    fn of(kept: &'a KeptTrace) -> Self {
         Entry {
             id: &kept.id,
             customer_id: &kept.customer.0,
             decided_at: iso(kept.at),
             revision: kept.revision.0,
-            trace: whole.then_some(&*kept.text),
+            trace: None,
         }
     }
 }
@@ -127,15 +127,16 @@ pub(super) struct List<'a> {
 
 /// `GET /api/v1/traces`: those that this node keeps, newest first.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let kept = ctx.app.traces.of(ctx.tenant());
-    let items = kept.iter().take(PAGE_TRACES_MAX).map(|kept| Entry::of(kept, false)).collect();
+    let kept = ctx.handle().traces().of(ctx.tenant());
+    let items = kept.iter().take(PAGE_TRACES_MAX).map(Entry::of).collect();
     Ok(json(StatusCode::OK, &List { items }))
 }
 
 /// `GET /api/v1/traces/{id}`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
-    let kept = ctx.app.traces.of(ctx.tenant()).into_iter().find(|kept| kept.id == id);
+    let kept = ctx.handle().traces().of(ctx.tenant()).into_iter().find(|kept| kept.id == id);
     let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} on this node")))?;
-    Ok(json(StatusCode::OK, &Entry::of(&kept, true)))
+    let trace = Some(traces::seal(&ctx.app.config.token_keys, &kept.record));
+    Ok(json(StatusCode::OK, &Entry { trace, ..Entry::of(&kept) }))
 }

@@ -9,14 +9,13 @@ use proffer_engine::catalog::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::fields::fault::Fault;
-use proffer_engine::keys::{CustomerId, OfferKey};
+use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{CapPer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
 use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::value::Value;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
+use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::warnings;
 use crate::problem::Problem;
 use crate::response::json;
@@ -69,8 +68,7 @@ pub(super) struct WhyNot<'a> {
 pub async fn why_not(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = body(&ctx).and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view).map_err(of_query)?, body)));
     let (offer, (request, body)) = both(offer(&ctx), request)?;
-    let customer = ctx.require_leader(&CustomerId(body.customer_id.0.clone()))?;
-    let request = Request { customer, explain: Explain::Full { limit: u32::MAX }, ..request };
+    let request = Request { explain: Explain::Full { limit: u32::MAX }, ..request };
     let at = instant(&body, &ctx.view, ctx.now());
     let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(ctx.deadline) };
     let decided = ctx.handle().decide(request, call).await?;

@@ -9,8 +9,7 @@ use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::time::Span;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::value::Number;
@@ -68,7 +67,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     // only grows comes by each number on its way. So its `spent` is linearizable; money comes in larger pieces, and a rolling window forgets.
     let consistency = ctx.query.get("consistency");
     if consistency.is_some_and(|consistency| consistency != LINEARIZABLE) {
-        return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")).into());
+        return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")));
     }
     let catalog = &ctx.view.catalog;
     let id = ctx.param("id");

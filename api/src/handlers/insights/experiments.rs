@@ -19,8 +19,7 @@ use proffer_engine::model::{Entity, Ref};
 use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::limits::LOST_RETRY_AFTER_MS;
 use crate::problem::Problem;
 use crate::response::json;
@@ -185,7 +184,7 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
         &report
     };
     if let Some(problem) = missing(is_known, key, whole) {
-        return Err(problem.into());
+        return Err(problem);
     }
     let wanted = Wanted { offer: offer.map(|offer| offer.id.as_str()), outcome, model };
     Ok(json(StatusCode::OK, &answer(key, wanted, flows, &report)))

@@ -12,8 +12,7 @@ use proffer_engine::model::{Entity, Ref};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::receptions::Reception;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::Page;
 use crate::problem::Problem;
 use crate::response::json;
@@ -83,7 +82,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
     let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
     let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() else {
-        return Err(Problem::not_found(format!("an online_learner with the id {id:?}")).into());
+        return Err(Problem::not_found(format!("an online_learner with the id {id:?}")));
     };
     let learned = ctx.handle().learned(ctx.tenant());
     let mine = learned.tallies().receptions_of(row.key);

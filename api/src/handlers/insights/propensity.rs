@@ -6,8 +6,7 @@ use axum::http::StatusCode;
 use proffer_engine::learn::Tallies;
 use proffer_engine::profile::evidence::Tally;
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::answer::word_of;

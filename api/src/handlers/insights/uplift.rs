@@ -8,8 +8,7 @@ use proffer_engine::limits::STRATA_PER_TENANT;
 use proffer_engine::model::algorithm::{Learner, ModelConfig, UpliftModel};
 use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::Page;
 use crate::problem::Problem;
 use crate::response::json;

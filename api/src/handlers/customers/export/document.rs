@@ -269,7 +269,7 @@ pub(super) struct TraceEntry<'a> {
     pub(super) decided_at: String,
     pub(super) revision: u64,
     /// Null beyond what one document holds: `GET /traces/{id}` has it.
-    pub(super) trace: Option<&'a str>,
+    pub(super) trace: Option<String>,
 }
 
 /// A hash of a key that is remembered for some time.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::requests::ProfileView;
+use proffer_cluster::requests::{Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
@@ -19,7 +19,6 @@ use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use proffer_engine::profile::experiments::{ExperimentId, Participation};
 use proffer_engine::profile::keyed::Keyed;
-use proffer_engine::profile::merging::Merges;
 use proffer_engine::profile::metrics::{Kept, Series, Tally};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
 use proffer_engine::time::{Span, Timestamp};
@@ -28,34 +27,31 @@ use self::document::{
     Answer, At, Cap, CapName, Count, Decision, Earlier, Experiment, Held, Key, Mandatory, Mark, Merged, Of, Opened,
     Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, Thing, TraceEntry,
 };
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::RequestContext;
+use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_opt_out, rows};
-use crate::limits::{EXPORTED_TRACE_BYTES_MAX, PAGE_TRACES_MAX};
 use crate::problem::Problem;
 use crate::response::json;
-use crate::tokens::traces::Kept as KeptTrace;
+use crate::tokens::traces::seal;
 use crate::wire::value::Number;
 
 /// `GET /api/v1/profiles/{customerId}/export`.
 pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
-    let customer = customer(&ctx)?;
-    let profile = ctx.handle().get_profile(ctx.tenant(), &customer, ctx.deadline).await?;
-    let mut traces = ctx.app.traces.of(ctx.tenant());
-    let merges = profile.as_ref().and_then(|profile| Some(&profile.interactions.as_ref()?.merges));
-    // Under an id that was merged into this one somebody else may have been decided for since.
-    let is_of_merged = |trace: &KeptTrace| {
-        let mut joined = merges.into_iter().flat_map(Merges::joined);
-        joined.any(|arrival| arrival.from == trace.customer && trace.at <= arrival.at)
-    };
-    traces.retain(|trace| trace.customer == customer || is_of_merged(trace));
+    let found = ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
+    let traces = ctx.handle().traces_of(&found, ctx.deadline).await?;
+    let Found { customer, profile, view } = found;
     let profile = match profile {
         Some(profile) => profile,
-        None if traces.is_empty() => return Err(Problem::not_found(format!("profile {:?}", customer.0)).into()),
+        None if traces.is_empty() => return Err(Problem::not_found(format!("profile {:?}", customer.0))),
         None => ProfileView::default(),
     };
-    let names = Names::of(&ctx.view.catalog, &profile);
-    Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, &traces, ctx.now())))
+    let names = Names::of(&view.catalog, &profile);
+    let traces = traces.iter().map(|kept| TraceEntry {
+        id: &kept.id,
+        decided_at: iso(kept.at),
+        revision: kept.revision.0,
+        trace: (!kept.record.is_empty()).then(|| seal(&ctx.app.config.token_keys, &kept.record)),
+    });
+    Ok(json(StatusCode::OK, &describe(&names, &customer.0, &profile, traces.collect(), ctx.now())))
 }
 
 /// Resolves the keys in a profile to what they stand for.
@@ -287,7 +283,7 @@ fn entry(at: Option<Timestamp>, span: Option<Span>, tally: &Tally) -> TallyEntry
 fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) -> Vec<Count<'a>> {
     let history = Profile {
         exposures: profile.exposures.iter().copied().collect(),
-        interactions: profile.interactions.clone(),
+        interactions: profile.interactions.clone().map(|whole| whole.0),
         ..Profile::default()
     };
     let older =
@@ -314,14 +310,13 @@ fn describe<'a>(
     names: &Names<'a>,
     customer_id: &'a str,
     profile: &'a ProfileView,
-    traces: &'a [KeptTrace],
+    traces: Vec<TraceEntry<'a>>,
     now: Timestamp,
 ) -> Export<'a> {
     static NONE: std::sync::LazyLock<InteractionHistory> = std::sync::LazyLock::new(InteractionHistory::default);
     let interactions = profile.interactions.as_deref().unwrap_or(&NONE);
     let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
     let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
-    let mut trace_bytes = 0;
     Export {
         customer_id,
         exported_at: iso(now),
@@ -390,18 +385,6 @@ fn describe<'a>(
             .iter()
             .map(|arrival| Merged { customer_id: &arrival.from.0, at: iso(arrival.at) })
             .collect(),
-        traces: traces
-            .iter()
-            .take(PAGE_TRACES_MAX)
-            .map(|kept| {
-                trace_bytes += kept.text.len();
-                TraceEntry {
-                    id: &kept.id,
-                    decided_at: iso(kept.at),
-                    revision: kept.revision.0,
-                    trace: (trace_bytes <= EXPORTED_TRACE_BYTES_MAX).then_some(&*kept.text),
-                }
-            })
-            .collect(),
+        traces,
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Pool};
+use proffer_cluster::types::limits::TRACES_KEPT;
 use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::Comparison;
@@ -20,9 +21,8 @@ use self::sample::Sample;
 pub(super) use self::sample::look;
 use self::trial::Trial;
 use crate::context::app::App;
-use crate::context::handler_error::HandlerResult;
-use crate::context::request::{RequestContext, typed};
-use crate::limits::{TRACES_KEPT, WHAT_IF_CHANGES_MAX};
+use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::limits::WHAT_IF_CHANGES_MAX;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::traces;
@@ -65,12 +65,12 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     let flow = body.decision_flow_key.map(|key| key.0);
     if let Some(profiles) = &body.profiles {
         if !body.traces.is_empty() {
-            return Err(Problem::invalid("/profiles", "give traces or profiles, not both").into());
+            return Err(Problem::invalid("/profiles", "give traces or profiles, not both"));
         }
         let spec = profiles.spec(&ctx)?;
         let trying = Arc::clone(&ctx);
         let trial = offloaded(&ctx.app, move || Trial::new(&trying, ops, flow.as_deref())).await??;
-        return Ok(sample::answer(&ctx, spec, trial)?);
+        return sample::answer(&ctx, spec, trial);
     }
     let traces = read_traces(&ctx, &body.traces)?;
     let trying = Arc::clone(&ctx);
@@ -94,8 +94,8 @@ async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send
 fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace>, Problem> {
     let keys = &ctx.app.config.token_keys;
     if texts.is_empty() {
-        let kept = ctx.app.traces.of(ctx.tenant());
-        return Ok(kept.iter().filter_map(|kept| traces::open(keys, &kept.text)).collect());
+        let kept = ctx.handle().traces().of(ctx.tenant());
+        return Ok(kept.iter().filter_map(|kept| Trace::decode(&kept.record).ok()).collect());
     }
     if texts.len() > TRACES_KEPT {
         return Err(Problem::invalid("/traces", format!("must have at most {TRACES_KEPT} items")));

@@ -1,0 +1,260 @@
+//! Calls at a node that does not lead the customer's shard: two nodes on a network in memory.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, StatusCode};
+use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::requests::LeaderLocation;
+use proffer_cluster::transport::Lane;
+use proffer_engine::keys::{CustomerId, TenantId};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::jwt::{Provider, call_with};
+use crate::node::{Node, Reply};
+
+const ANN: &str = r#"{"customerId": "ann", "channel": "web"}"#;
+
+/// The node that leads Ann's shard, and the other one. The catalogue has one offer with a global cap.
+struct Pair {
+    asked: Node,
+    leader: Node,
+    network: MemoryNetwork,
+    /// The addresses of the asked node and of the leader.
+    hosts: [&'static str; 2],
+    offer: String,
+}
+
+impl Pair {
+    async fn start() -> Pair {
+        let (network, mut hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+        let mut nodes = Node::cluster(&network, hosts).await;
+        nodes[0].create("channels", r#"{"name": "web"}"#).await;
+        let body = json!({"name": "A", "status": "active", "caps": [{"scope": "global", "limit": 100}]});
+        let offer = nodes[0].create("offers", &body.to_string()).await;
+        // Replicas and leaderships find their places.
+        sleep(Duration::from_secs(3)).await;
+        let groups = nodes[0].handle.report().groups;
+        assert!(groups.iter().all(|group| group.target.is_none() && group.learners.len() == 1), "{groups:?}");
+        if nodes[0].handle.place(&TenantId::new("default"), &CustomerId::new("ann")) == LeaderLocation::Here {
+            nodes.reverse();
+            hosts.reverse();
+        }
+        let [asked, leader] = nodes;
+        Pair { asked, leader, network, hosts, offer }
+    }
+
+    async fn recommend(&self, key: Option<&str>) -> Reply {
+        recommend(&self.asked, key).await
+    }
+
+    /// Breaks the link after the leader has answered `call`, and before the answer arrives. The link comes back if it `heals`.
+    async fn losing_the_answer<T>(&self, heals: bool, call: impl Future<Output = T>) -> T {
+        let [asked, leader] = self.hosts;
+        self.network.slow(leader, asked, Duration::from_millis(60));
+        let (answer, ()) = tokio::join!(call, async {
+            sleep(Duration::from_millis(40)).await;
+            self.network.cut(asked, leader);
+            if heals {
+                self.network.heal(asked, leader);
+            }
+        });
+        self.heal().await;
+        answer
+    }
+
+    async fn heal(&self) {
+        self.network.heal(self.hosts[0], self.hosts[1]);
+        sleep(Duration::from_millis(1_500)).await;
+    }
+
+    async fn reserved(&self) -> Value {
+        self.leader.ok("GET", &format!("/api/v1/offers/{}/budget", self.offer), "").await["reserved"].clone()
+    }
+}
+
+async fn recommend(node: &Node, key: Option<&str>) -> Reply {
+    let mut request = Request::builder().method("POST").uri("/api/v1/recommend").header("X-API-Key", "channel-key");
+    request = request.header("Content-Type", "application/json").header("X-Request-Id", "asked-here");
+    if let Some(key) = key {
+        request = request.header("Idempotency-Key", key);
+    }
+    node.send(request.body(Body::from(ANN)).unwrap()).await
+}
+
+fn assert_unavailable(reply: &Reply, outcome: &str) {
+    assert_eq!((reply.status, reply.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"), "{reply:?}");
+    assert_eq!((&reply.json()["outcome"], &reply.json()["retryable"]), (&json!(outcome), &json!(true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_gives_the_answers_of_the_leader() {
+    let pair = Pair::start().await;
+    let Pair { asked, leader, .. } = &pair;
+    asked.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#).await;
+    assert_eq!(leader.ok("GET", "/api/v1/profiles/ann", "").await["attributes"]["age"], 41);
+    let first = pair.recommend(Some("k")).await;
+    assert_eq!(first.header("x-request-id"), "asked-here");
+    let direct = recommend(leader, Some("k")).await;
+    assert_eq!((first.status, &first.bytes), (StatusCode::OK, &direct.bytes));
+    assert_eq!(first.header("x-catalog-revision"), direct.header("x-catalog-revision"));
+    assert_eq!(pair.reserved().await, 1);
+    let shown = json!({"customerId": "ann", "recommendationId": first.json()["recommendationId"], "rank": 1,
+        "outcome": "impression", "idempotencyKey": "1"});
+    assert_eq!(asked.ok("POST", "/api/v1/respond", &shown.to_string()).await["recorded"], true);
+    let release = json!({"customerId": "ann", "recommendationId": first.json()["recommendationId"]});
+    assert_eq!(asked.ok("POST", "/api/v1/release", &release.to_string()).await["released"], true);
+    assert_eq!(asked.ok("POST", "/api/v1/simulate", ANN).await["count"], 1);
+    asked.ok("DELETE", "/api/v1/profiles/ann/opt-outs", "").await;
+    asked.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    for node in [asked, leader] {
+        assert_eq!(node.call("GET", "/api/v1/profiles/ann", "").await.status, StatusCode::NOT_FOUND);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn explanations_metrics_merges_and_traces_arrive_whole() {
+    let pair = Pair::start().await;
+    let Pair { asked, leader, .. } = &pair;
+    asked.ok("PUT", "/api/v1/settings?wait=all", r#"{"tracePercent": 100}"#).await;
+    let metric = json!({"name": "visits", "events": ["visit"]});
+    asked.create("behavioral-metrics?wait=all", &metric.to_string()).await;
+    let visit = json!({"customerId": "ann", "type": "visit", "idempotencyKey": "1"});
+    asked.ok("POST", "/api/v1/events", &visit.to_string()).await;
+    asked.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "old"}"#).await;
+    let traced = asked.ok("POST", "/api/v1/recommend?trace", ANN).await;
+    let replay = json!({"trace": traced["meta"]["trace"]["record"]});
+    assert_eq!(asked.ok("POST", "/api/v1/replay", &replay.to_string()).await["same"], true);
+    let rule = json!({"name": "adults", "status": "active", "ruleType": "expression", "scope": "global",
+        "config": {"expression": "customer.age >= 18"}});
+    asked.create("qualification-rules?wait=all", &rule.to_string()).await;
+    asked.ok("PATCH", "/api/v1/profiles/ann", r#"{"attributes": {"age": 7}}"#).await;
+
+    let same = async |path: &str| {
+        let (here, there) = (asked.ok("GET", path, "").await, leader.ok("GET", path, "").await);
+        assert_eq!(here, there, "{path}");
+        here
+    };
+    let why_not = same("/api/v1/why-not?customerId=ann&offerId=A&channel=web").await;
+    assert_eq!(why_not["removed"]["compared"][0]["inputs"][0]["value"], 7, "{why_not}");
+    let export = same("/api/v1/profiles/ann/export").await;
+    assert_eq!((&export["metrics"]["visits"], &export["merged"][0]["customerId"]), (&json!(1), &json!("old")));
+    assert_eq!(export["traces"][0]["trace"], replay["trace"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_about_an_old_id_reaches_the_merged_profile() {
+    let pair = Pair::start().await;
+    let first = pair.recommend(Some("before")).await;
+    let merged = pair.asked.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "ann"}"#).await;
+    assert_eq!(merged["customerId"], "bob");
+    assert_eq!(pair.recommend(Some("before")).await.bytes, first.bytes, "its key has moved too");
+    let answer = pair.recommend(Some("after")).await;
+    assert_eq!((answer.status, answer.json()["customerId"].clone()), (StatusCode::OK, json!("ann")));
+    let held = pair.leader.ok("GET", "/api/v1/profiles/bob/export", "").await;
+    assert_eq!(held["decisions"].as_array().unwrap().len(), 2, "{held}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_erases_the_traces_that_other_nodes_keep() {
+    let Pair { asked, leader, .. } = Pair::start().await;
+    asked.ok("PUT", "/api/v1/settings?wait=all", r#"{"tracePercent": 100}"#).await;
+    asked.ok("POST", "/api/v1/recommend", ANN).await;
+    assert_eq!(leader.ok("GET", "/api/v1/traces", "").await["items"][0]["customerId"], "ann");
+    assert_eq!(asked.call("DELETE", "/api/v1/profiles/ann", "").await.status, StatusCode::NO_CONTENT);
+    for node in [&asked, &leader] {
+        assert_eq!(node.ok("GET", "/api/v1/traces", "").await["items"], json!([]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_without_a_key_waits_for_a_leader_and_counts_once() {
+    let pair = Pair::start().await;
+    pair.network.cut(pair.hosts[0], pair.hosts[1]);
+    sleep(Duration::from_millis(100)).await;
+    let (answer, ()) = tokio::join!(pair.recommend(None), async {
+        sleep(Duration::from_millis(100)).await;
+        pair.heal().await;
+    });
+    assert_eq!((answer.status, pair.reserved().await), (StatusCode::OK, json!(1)), "{answer:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_finds_no_leader_in_time_is_not_applied() {
+    let pair = Pair::start().await;
+    pair.network.cut(pair.hosts[0], pair.hosts[1]);
+    sleep(Duration::from_millis(100)).await;
+    assert_unavailable(&pair.recommend(None).await, "notApplied");
+    pair.heal().await;
+    assert_eq!(pair.reserved().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_call_is_repeated_if_twice_is_as_good_as_once() {
+    let pair = Pair::start().await;
+    let answer = pair.losing_the_answer(true, pair.recommend(Some("k"))).await;
+    assert_eq!((&answer.json()["count"], answer.header("idempotent-replayed")), (&json!(1), "true"));
+    assert_eq!(pair.reserved().await, 1);
+    for (method, path, body) in [
+        ("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#),
+        ("GET", "/api/v1/profiles/ann", ""),
+        ("POST", "/api/v1/simulate", ANN),
+        ("POST", "/api/v1/events", r#"{"customerId": "ann", "type": "visit", "idempotencyKey": "1"}"#),
+        ("POST", "/api/v1/profiles/ann/merge", r#"{"from": "old"}"#),
+        ("DELETE", "/api/v1/profiles/ann/opt-outs", ""),
+        ("DELETE", "/api/v1/profiles/ann", ""),
+    ] {
+        pair.losing_the_answer(true, pair.asked.ok(method, path, body)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_decision_without_a_key_is_never_repeated() {
+    let pair = Pair::start().await;
+    assert_unavailable(&pair.losing_the_answer(true, pair.recommend(None)).await, "unknown");
+    assert_eq!(pair.reserved().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_write_stays_unknown_but_a_lost_read_does_not() {
+    let pair = Pair::start().await;
+    for key in [Some("k"), None] {
+        assert_unavailable(&pair.losing_the_answer(false, pair.recommend(key)).await, "unknown");
+    }
+    let read = pair.losing_the_answer(false, pair.asked.call("GET", "/api/v1/profiles/ann", "")).await;
+    assert_unavailable(&read, "notApplied");
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_too_large_for_its_lane_is_fetched_and_not_decided_again() {
+    let pair = Pair::start().await;
+    // The result carries the values of placeholders, of at most 1 KiB each.
+    let attributes: Value = (0..25).map(|number| (format!("t{number}"), "x".repeat(1_000))).collect();
+    let title: String = (0..25).map(|number| format!("{{{{customer.t{number}}}}}")).collect();
+    pair.asked.ok("PUT", "/api/v1/profiles/ann", &json!({"attributes": attributes}).to_string()).await;
+    for number in 0..12 {
+        let name = format!("B{number}");
+        let offer = match number {
+            0 => pair.offer.clone(),
+            _ => pair.asked.create("offers", &json!({"name": name, "status": "active"}).to_string()).await,
+        };
+        let creative = json!({"name": name, "offerId": offer, "channelId": "web", "status": "active",
+            "contentType": "text", "content": {"title": title}});
+        pair.asked.create("creatives", &creative.to_string()).await;
+    }
+    let body = json!({"customerId": "ann", "channel": "web", "limit": 50});
+    let answer = pair.asked.call("POST", "/api/v1/recommend", &body.to_string()).await;
+    assert_eq!((answer.status, pair.reserved().await), (StatusCode::OK, json!(1)));
+    assert!(answer.bytes.len() > Lane::Control.body_bytes_max() + 10_000, "{}", answer.bytes.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_asked_node_checks_a_token() {
+    let (provider, Pair { asked, leader, .. }) = (Provider::new(), Pair::start().await);
+    let token = provider.token(&json!({"proffer_roles": ["channel"]}));
+    let (path, body) = ("/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#);
+    let written = call_with(&asked.taking(provider.issuer()), &token, "PUT", path, body).await;
+    assert_eq!(written.status, StatusCode::OK, "{written:?}");
+    assert_eq!(leader.ok("GET", path, "").await["attributes"]["age"], 41);
+}

@@ -1,0 +1,240 @@
+//! A client's call about one customer, on its way to the shard's leader and on that leader's node (docs/adr/0046).
+
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::trace::Trace;
+use proffer_engine::keys::{CreativeKey, PlacementKey, Revision, ShardId};
+use proffer_engine::profile::decision::{Decision, Proposition};
+use tokio::time::{Instant, timeout, timeout_at};
+use tracing::{Instrument, Span};
+
+use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
+use crate::catalogue::view::TenantView;
+use crate::inbox::pending::Served;
+use crate::inbox::shard::ShardInbox;
+use crate::inbox::shard_request::{CustomerEvent, DecideRequest, ShardAnswer, ShardRequest};
+use crate::requests::Decided;
+use crate::traces::KeptTrace;
+use crate::types::error::Error;
+use crate::types::limits::{RETRY_AFTER_START_MS, REVISION_WAIT, TRACE_BYTES_ANSWERED, TURN_WAIT};
+use crate::types::throttle::Caller;
+
+/// A call at the node that the client asked.
+pub(crate) struct CustomerCall<'a> {
+    pub(crate) local: &'a Local,
+    /// The tenant's view. It is no older than the one in which the client's names were resolved.
+    pub(crate) view: &'a TenantView,
+    pub(crate) retry: Retry,
+    /// Makes the request for one attempt.
+    pub(crate) request: &'a (dyn Fn() -> ShardRequest + Sync),
+}
+
+/// A call between two nodes.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct PeerCall {
+    /// The leader serves the call under this revision of the catalogue, or a later one.
+    pub(crate) revision: Revision,
+    /// The context of the call's span, if the call is followed.
+    pub(crate) span: Vec<(String, String)>,
+    pub(crate) request: ShardRequest,
+}
+
+/// The result of a call.
+pub(crate) enum CallResult {
+    /// A decision of this node.
+    Decided(Decided),
+    /// A decision of another node. It names its view by revision.
+    DecidedElsewhere(Box<Decided<Revision>>),
+    /// Any other answer. Its keys are known from this revision on.
+    Answered(ShardAnswer, Revision),
+}
+
+impl TryFrom<Answer> for CallResult {
+    type Error = Error;
+
+    fn try_from(answer: Answer) -> Result<Self, Error> {
+        if let Answer::Called(answer, revision) = answer {
+            return Ok(CallResult::Answered(answer, revision));
+        }
+        let Answer::Decided(decided) = answer else { return Err(Error::Unknown) };
+        let ranks = 1..=decided.decision.propositions.len();
+        let is_sound = decided.excluded.keys().all(|rank| ranks.contains(&usize::from(*rank)));
+        if is_sound { Ok(CallResult::DecidedElsewhere(decided)) } else { Err(Error::Unknown) }
+    }
+}
+
+impl Request for CustomerCall<'_> {
+    type Group = ShardId;
+    type Answer = CallResult;
+
+    fn retry(&self) -> Retry {
+        self.retry
+    }
+
+    async fn serve(&self, _: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<CallResult, Error> {
+        self.local.serve_call(shard, self.view, (self.request)(), deadline).await
+    }
+
+    fn message(&self, shard: ShardId) -> Message {
+        let span = self.local.spans.get().map(|spans| spans.context()).unwrap_or_default();
+        Message::Call(shard, PeerCall { revision: self.view.revision, span, request: (self.request)() })
+    }
+}
+
+impl PeerCall {
+    /// Serves the call for the node that the client asked.
+    pub(crate) async fn serve(self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<Answer, Error> {
+        let (PeerCall { revision, span, request }, local) = (self, &client.local);
+        let span = local.spans.get().map_or_else(Span::none, |spans| spans.resume(client.directory.own(), span));
+        let serving = async {
+            let view = local.catch_up(shard, &request, revision, deadline).await?;
+            let _turn = local.wait_for_turn(&view).await?;
+            local.serve_call(shard, &view, request, deadline).await
+        };
+        Ok(match serving.instrument(span).await? {
+            CallResult::Decided(decided) => {
+                // The peer need not wait for changes that the decision does not show.
+                let is_enough = is_unchanged(&decided.decision, &decided.view.catalog, revision);
+                let revision = if is_enough { revision } else { decided.view.revision };
+                Answer::Decided(Box::new(decided.with_view(revision)))
+            }
+            CallResult::DecidedElsewhere(decided) => Answer::Decided(decided),
+            CallResult::Answered(answer, revision) => Answer::Called(answer, revision),
+        })
+    }
+}
+
+impl Local {
+    /// Waits until this node has a lease and the peer's revision of the catalogue. Returns the view of the request's tenant.
+    async fn catch_up(
+        &self,
+        shard: ShardId,
+        request: &ShardRequest,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<Arc<TenantView>, Error> {
+        let tenant = request.tenant().ok_or_else(|| Error::Invalid("a call needs a tenant".to_owned()))?;
+        if !self.inbox(shard)?.is_up() {
+            return Err(not_led("the customer's shard"));
+        }
+        let arrival = self.views.wait_until(|views| views.revision_of(tenant) >= revision);
+        if timeout_at(deadline.min(Instant::now() + REVISION_WAIT), arrival).await.is_err() {
+            return Err(not_led("the shard's leader lags behind the catalogue"));
+        }
+        self.lease_holder.held_for(tenant, deadline).await?;
+        self.views.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
+    }
+
+    /// Counts a peer's call as its tenant's activity here, and waits out the tenant's pause. The call holds the result until it ends.
+    async fn wait_for_turn(&self, view: &TenantView) -> Result<impl Send + use<>, Error> {
+        let throttle = self.background.throttle(&view.tenant);
+        throttle.switch(view.catalog.quotas().throttled);
+        throttle.count_call();
+        if !self.background.activity.note(view.number) {
+            return Ok(None);
+        }
+        let turn = timeout(TURN_WAIT, throttle.admit_call(Caller::Peer)).await;
+        turn.map_err(|_late| Error::Overloaded { retry_after_ms: RETRY_AFTER_START_MS })
+    }
+
+    /// Serves a call to a shard that is led here.
+    async fn serve_call(
+        &self,
+        shard: ShardId,
+        view: &TenantView,
+        request: ShardRequest,
+        deadline: Instant,
+    ) -> Result<CallResult, Error> {
+        let inbox = self.inbox(shard)?;
+        if let ShardRequest::Decide(decide) = request {
+            return self.decide(inbox, view, decide, deadline).await.map(CallResult::Decided);
+        }
+        let is_outcome =
+            matches!(&request, ShardRequest::Record(record) if matches!(record.event, CustomerEvent::Outcome(_)));
+        let answer = inbox.call(request, deadline).await?.into_answer()?;
+        if let (ShardAnswer::Recorded(responded), true) = (&answer, is_outcome) {
+            inbox.meter.note_responded(responded);
+        }
+        let revision = self.views.tenant(&view.tenant).map_or(view.revision, |newest| newest.revision);
+        Ok(CallResult::Answered(answer, revision))
+    }
+
+    /// Has the shard decide, and then does the slow work that it leaves: dry runs, explanations and traces.
+    async fn decide(
+        &self,
+        inbox: &ShardInbox,
+        view: &TenantView,
+        mut decide: Arc<DecideRequest>,
+        deadline: Instant,
+    ) -> Result<Decided, Error> {
+        let (call, tenant) = (decide.call, &view.tenant);
+        let is_sampled = !call.dry_run && self.draw_sample(view);
+        if is_sampled {
+            Arc::make_mut(&mut decide).call.trace = true;
+        }
+        let mut draft = match inbox.call(ShardRequest::Decide(decide), deadline).await? {
+            Served::Decision(draft) => draft,
+            Served::DryRun(inputs) => Box::pin(self.background.run(tenant, move || inputs.try_out(&call))).await??,
+            Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
+        };
+        if draft.inputs.is_some() {
+            draft = Box::pin(self.background.run(tenant, || draft.explain())).await.map_err(Error::in_doubt)?;
+        }
+        if call.dry_run {
+            inbox.meter.tried.add(1);
+        } else {
+            inbox.meter.note_decided(&draft.decided, &draft.took);
+        }
+        if let Some(trace) = &draft.trace {
+            draft.decided.trace = self.keep_or_carry(&draft.decided, trace, call.trace, is_sampled);
+        }
+        Ok(draft.decided)
+    }
+
+    /// Returns true for the share of decisions that the tenant has traced unasked.
+    fn draw_sample(&self, view: &TenantView) -> bool {
+        let percent = view.catalog.settings().trace_percent.0;
+        percent > 0.0 && (self.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
+    }
+
+    /// Returns the encoded trace if it is wanted and an answer can carry it. This node keeps all others, and the sampled ones.
+    fn keep_or_carry(&self, decided: &Decided, trace: &Trace, is_wanted: bool, is_sampled: bool) -> Option<Vec<u8>> {
+        let (record, request) = (trace.encode(), &trace.recorded.request);
+        let is_carried = is_wanted && record.len() <= TRACE_BYTES_ANSWERED;
+        if is_sampled || !is_carried {
+            self.traces.keep(KeptTrace {
+                id: format!("{:016x}", decided.id.0),
+                tenant: request.tenant.clone(),
+                customer: request.customer.clone(),
+                at: decided.at,
+                revision: decided.decision.revision,
+                record: record.as_slice().into(),
+            });
+        }
+        is_carried.then_some(record)
+    }
+}
+
+/// Returns true if `catalog` has everything that a decision shows, as it was at `revision`. An explanation can name anything.
+pub(crate) fn is_unchanged(decision: &Decision, catalog: &TenantCatalog, revision: Revision) -> bool {
+    let last_change = |chosen: &Proposition| {
+        let offer = catalog.offers().get(chosen.offer)?;
+        let mut last = offer.revision;
+        if let Some(category) = &offer.body.category_id {
+            last = last.max(catalog.categories().by_id(&category.0)?.revision);
+        }
+        if chosen.creative != CreativeKey::NONE {
+            last = last.max(catalog.creatives().get(chosen.creative)?.revision);
+        }
+        if chosen.placement != PlacementKey::NONE {
+            last = last.max(catalog.placements().get(chosen.placement)?.revision);
+        }
+        Some(last)
+    };
+    let is_flow_unchanged = |flow| catalog.flows().get(flow).is_some_and(|flow| flow.revision <= revision);
+    decision.explanation.is_none()
+        && decision.flow.key.is_none_or(is_flow_unchanged)
+        && decision.propositions.iter().all(|chosen| last_change(chosen).is_some_and(|last| last <= revision))
+}

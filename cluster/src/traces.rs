@@ -1,0 +1,135 @@
+//! The traces that a node keeps: those of the last decisions that it made, as many as there is room for (docs/adr/0019).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bincode::{Decode, Encode};
+use proffer_engine::keys::{CustomerId, Revision, TenantId};
+use proffer_engine::model::quotas::TableUse;
+use proffer_engine::time::Timestamp;
+
+use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX, TRACE_BYTES_KEPT, TRACES_KEPT};
+
+/// A trace that is kept.
+#[derive(Clone, Debug, Encode, Decode)]
+pub struct KeptTrace {
+    /// The id by which the trace is requested.
+    pub id: String,
+    /// The tenant that owns the trace.
+    pub tenant: TenantId,
+    /// The customer of the decision.
+    pub customer: CustomerId,
+    /// Time of the decision.
+    pub at: Timestamp,
+    /// Under which catalogue.
+    pub revision: Revision,
+    /// The encoded trace. It is empty in an export that has no room for it.
+    pub record: Arc<[u8]>,
+}
+
+/// The traces of a node, oldest first. Gone when it stops.
+#[derive(Debug, Default)]
+pub struct Traces {
+    by_tenant: Mutex<BTreeMap<TenantId, Ring>>,
+}
+
+#[derive(Debug, Default)]
+struct Ring {
+    kept: VecDeque<KeptTrace>,
+    bytes: usize,
+}
+
+impl Traces {
+    /// Keeps one more. Where there is no room, the tenant that has most loses its oldest. O(tenants with traces).
+    pub(crate) fn keep(&self, trace: KeptTrace) {
+        let mut rings = self.lock();
+        let own = rings.entry(trace.tenant.clone()).or_default();
+        own.bytes += trace.record.len();
+        own.kept.push_back(trace);
+        let limits: [(fn(&Ring) -> usize, usize); 2] =
+            [(|ring| ring.bytes, TRACE_BYTES_KEPT), (|ring| ring.kept.len(), TRACES_KEPT)];
+        for (size, most) in limits {
+            while rings.values().map(size).sum::<usize>() > most
+                && let Some(largest) = rings.values_mut().max_by_key(|ring| size(ring))
+            {
+                largest.bytes -= largest.kept.pop_front().map_or(0, |oldest| oldest.record.len());
+            }
+        }
+        rings.retain(|_, ring| !ring.kept.is_empty());
+    }
+
+    /// Forgets the traces of these customers.
+    pub fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
+        if let Some(ring) = self.lock().get_mut(tenant) {
+            ring.kept.retain(|trace| !customers.contains(&trace.customer));
+            ring.bytes = ring.kept.iter().map(|trace| trace.record.len()).sum();
+        }
+    }
+
+    /// Returns a tenant's traces, newest first.
+    pub fn of(&self, tenant: &TenantId) -> Vec<KeptTrace> {
+        self.lock().get(tenant).into_iter().flat_map(|ring| ring.kept.iter().rev().cloned()).collect()
+    }
+
+    /// Returns the newest traces of some customers, each up to a time. Beyond [`EXPORTED_TRACE_BYTES_MAX`], the records are left out.
+    pub(crate) fn export(&self, tenant: &TenantId, customers: &[(CustomerId, Timestamp)]) -> Vec<KeptTrace> {
+        let mut traces = self.of(tenant);
+        traces.retain(|trace| customers.iter().any(|(id, until)| *id == trace.customer && trace.at <= *until));
+        traces.truncate(EXPORTED_TRACES_MAX);
+        let mut bytes = 0;
+        for trace in &mut traces {
+            bytes += trace.record.len();
+            if bytes > EXPORTED_TRACE_BYTES_MAX {
+                trace.record = Arc::default();
+            }
+        }
+        traces
+    }
+
+    /// Returns the number that a tenant has.
+    pub fn usage(&self, tenant: &TenantId) -> TableUse {
+        TableUse {
+            table: "traces",
+            used: self.lock().get(tenant).map_or(0, |ring| ring.kept.len() as u64),
+            limit: TRACES_KEPT as u64,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, Ring>> {
+        self.by_tenant.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kept(id: usize, bytes: usize) -> KeptTrace {
+        KeptTrace {
+            id: id.to_string(),
+            tenant: TenantId::new(if id.is_multiple_of(2) { "even" } else { "odd" }),
+            customer: CustomerId::new("c"),
+            at: Timestamp(id as i64),
+            revision: Revision(1),
+            record: vec![0; bytes].into(),
+        }
+    }
+
+    #[test]
+    fn the_oldest_go_where_there_are_too_many_or_they_are_too_large() {
+        let traces = Traces::default();
+        (0..TRACES_KEPT + 10).for_each(|id| traces.keep(kept(id, 10)));
+        let (even, odd) = (traces.of(&TenantId::new("even")), traces.of(&TenantId::new("odd")));
+        assert_eq!(even.len() + odd.len(), TRACES_KEPT);
+        assert_eq!(even.last().map(|oldest| oldest.id.as_str()), Some("10"));
+        assert!(even.is_sorted_by(|newer, older| newer.at > older.at));
+        (0..3).for_each(|id| traces.keep(kept(2 * id, TRACE_BYTES_KEPT / 2 - 10)));
+        assert_eq!(
+            ["even", "odd"].map(|tenant| traces.of(&TenantId::new(tenant)).len()),
+            [1, TRACES_KEPT / 2],
+            "each loses only its own"
+        );
+        traces.keep(kept(1, TRACE_BYTES_KEPT + 1));
+        assert!(traces.of(&TenantId::new("odd")).is_empty(), "one that is larger than all there is room for");
+    }
+}
