@@ -233,7 +233,7 @@ pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem 
     problem
 }
 
-/// Whether the client sends its body only when it is read.
+/// Returns true if the client sends its body only when it is read.
 fn waits_to_be_asked(parts: &Parts) -> bool {
     parts.headers.contains_key(header::EXPECT)
 }
@@ -318,7 +318,7 @@ async fn pass(
     Ok(ctx)
 }
 
-/// Whether a write is to be answered when it is in force on every node.
+/// Returns true if a write is to be answered when it is in force on every node.
 fn is_everywhere(query: &mut QueryParams) -> Result<bool, Problem> {
     match query.take("wait").as_deref() {
         None => Ok(false),

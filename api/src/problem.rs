@@ -79,7 +79,7 @@ pub enum Problem {
         message: String,
         /// Milliseconds after which a retry is worth it.
         retry_after_ms: u64,
-        /// Whether it may have taken effect.
+        /// Says if the call may have taken effect.
         outcome: Outcome,
     },
     /// A bulk write was not applied wholly.
@@ -313,7 +313,7 @@ impl Problem {
         }
     }
 
-    /// Whether the same request may succeed later.
+    /// Returns true if the same request may succeed later.
     pub fn retryable(&self) -> bool {
         self.retry_after_ms().is_some()
     }

@@ -6,7 +6,7 @@ use proffer_engine::codec::{decode, encode};
 /// Longest beginning that is tried as a whole.
 const BEGINNING_BYTES_MAX: usize = 64;
 
-/// Whether bytes are a `T`; one that they are is written and read again, to the same bytes.
+/// Decodes bytes as a `T`, and checks that the value encodes and decodes again to the same bytes.
 pub(crate) fn reads<T: Encode + Decode<()>>(bytes: &[u8]) -> Option<T> {
     let read: T = decode("fuzzed bytes", bytes).ok()?;
     let written = encode(&read);

@@ -80,7 +80,7 @@ impl Counted {
         counted
     }
 
-    /// Whether its mark is that of what it has.
+    /// Returns true if its mark is that of what it has.
     fn is_sound(&self) -> bool {
         self.mark.count == self.tenants.values().map(Tallies::count).fold(self.left_out, u64::saturating_add)
     }

@@ -118,7 +118,7 @@ pub struct NodeReport {
     pub zone: String,
     /// The intended state of the node.
     pub standing: NodeStanding,
-    /// Whether the node that says so has a connection to it.
+    /// True if the node that says so has a connection to it.
     pub is_up: bool,
     /// Number of groups that the node leads.
     pub leads: usize,
@@ -273,7 +273,7 @@ pub struct RespondRequest {
     pub order: Option<String>,
     /// Time of the outcome by the client's clock. It is only stored.
     pub client_time: Option<Timestamp>,
-    /// Whether it is evidence for learning (not for fallback, mandatory and held-out propositions).
+    /// True if it is evidence for learning (not for fallback, mandatory and held-out propositions).
     pub evidence: bool,
     /// The customer, as online learners saw them when that decision was made.
     pub feature_bins: Vec<FeatureBins>,
@@ -425,10 +425,10 @@ pub struct ShardReport {
     pub as_of: Timestamp,
 }
 
-/// Whether the node can decide, and why not.
+/// The node's readiness, with the reasons if it cannot decide.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Whether it can.
+    /// True if it can.
     pub ready: bool,
     /// The problems that prevent readiness; empty when ready.
     pub reasons: Vec<String>,

@@ -54,7 +54,7 @@ impl Load {
         if open < self.most() { Ok(place) } else { Err(self.refuse()) }
     }
 
-    /// Whether a call would be refused now.
+    /// Returns true if a call would be refused now.
     pub fn is_full(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed) && self.open.load(Ordering::Relaxed) >= self.most()
     }

@@ -35,7 +35,7 @@ pub struct Contract {
     pub query: &'static [&'static str],
     /// The query parameters that are required.
     pub needs: &'static [&'static str],
-    /// Whether it honours `Idempotency-Key`, as those do that take units.
+    /// True if it honours `Idempotency-Key`, as those do that take units.
     pub keyed: bool,
     /// The request body.
     pub takes: Takes,
@@ -106,13 +106,13 @@ pub struct Route {
     pub reads_customers: bool,
     /// Body size limit and time limit.
     pub weight: Weight,
-    /// Whether it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
+    /// True if it honours `If-Match`. Others refuse the header: one that is ignored guards nothing.
     pub conditional: bool,
     /// True if each call is about one customer. Such calls count towards the node's load and the tenant's rate.
     pub is_of_customer: bool,
     /// True if the route is also answered without a catalogue lease. Callers are then authenticated against the last known state.
     pub works_without_lease: bool,
-    /// Whether it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
+    /// True if it writes the catalogue: `?wait=all` is answered when the write is in force on every node.
     pub writes_catalogue: bool,
     /// The public description of the route.
     pub contract: Contract,
@@ -236,7 +236,7 @@ pub(crate) const fn bulk(method: &'static str, path: &'static str, access: Acces
     Route { weight: Weight::Bulk, ..route(method, path, access) }
 }
 
-/// Whether `roles` satisfy `access`.
+/// Returns true if `roles` satisfy `access`.
 pub fn allows(access: Access, roles: &[Role]) -> bool {
     match access {
         Access::Open => true,

@@ -77,7 +77,7 @@ fn checksum(body: &str) -> String {
     (0..CHECKSUM_DIGITS).rev().map(|place| char::from(DIGITS[(sum >> (place * 5)) as usize & 31])).collect()
 }
 
-/// Whether this was a key before it was cut short or changed.
+/// Returns true if this was a key before it was cut short or changed.
 pub fn is_damaged(given: &[u8]) -> bool {
     given.starts_with(PREFIX.as_bytes()) && str::from_utf8(given).ok().and_then(KeyText::read).is_none()
 }

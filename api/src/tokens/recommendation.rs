@@ -195,7 +195,7 @@ impl TokenKeys {
         }
     }
 
-    /// Whether we made `id`, for whomever of this tenant.
+    /// Returns true if we made `id`, for whomever of this tenant.
     pub fn is_ours(&self, id: &str, tenant: &TenantId) -> bool {
         self.verified(id, tenant).is_some()
     }

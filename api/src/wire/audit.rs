@@ -242,7 +242,7 @@ impl SignedHead {
         format!("{tenant}\n{number}\n{hash}\n{}\n", iso(at.0))
     }
 
-    /// Whether the holder of its key signed it.
+    /// Returns true if the holder of its key signed it.
     pub fn is_genuine(&self) -> bool {
         let signature = Signature::from_bytes(&self.signature.0);
         let key = VerifyingKey::from_bytes(&self.public_key.0);

@@ -1,4 +1,4 @@
-//! Who may call what, as callers meet it.
+//! Access control, as callers meet it.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! Who changed what can be read, and nobody can take anything out of it unseen.
+//! The audit trail names who changed what, and shows every removal of an entry.
 
 use axum::http::StatusCode;
 use proffer_api::wire::audit::{SignedHead, verify};

@@ -1,4 +1,4 @@
-//! What flows, guardrails and arbitration do to an answer, and why an offer is not in it.
+//! The effect of flows, guardrails and arbitration on an answer, and why an offer is not in it.
 
 use axum::http::StatusCode;
 use proffer_engine::catalog::Role;

@@ -61,7 +61,7 @@ fn arm(results: &Value, arm: &str) -> [u64; 3] {
     ["customers", "converted", "moved"].map(|member| results["arms"][arm][member].as_u64().unwrap())
 }
 
-/// How the notes begin.
+/// Returns the beginning of each note.
 fn begins(results: &Value) -> Vec<&str> {
     let notes = results["notes"].as_array().unwrap().iter().map(|note| note.as_str().unwrap());
     notes.map(|note| &note[..note.len().min(34)]).collect()

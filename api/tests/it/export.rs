@@ -1,4 +1,4 @@
-//! What is stored of one person, told whole, and gone when they want it gone.
+//! The export and the erasure of one person's data.
 
 use axum::http::StatusCode;
 use proffer_engine::catalog::Role;

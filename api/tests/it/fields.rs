@@ -8,7 +8,7 @@ use crate::node::Node;
 
 /// A line of a field table.
 struct Line {
-    /// Where the field lies in the object.
+    /// The path of the field in the object.
     at: &'static str,
     /// Members that give it a value that is taken as it is.
     good: Vec<Value>,

@@ -1,4 +1,4 @@
-//! Whoever shows a token of the identity provider is let in as whom it names, and nobody is by anything like one.
+//! A token of the identity provider authenticates its subject, and no forgery does.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ fn header(algorithm: Algorithm, key: &str) -> Header {
     Header { kid: Some(key.to_owned()), ..Header::new(algorithm) }
 }
 
-/// What a token says, but for these members; null: not at all.
+/// Returns a token's claims with these members replaced; null removes one.
 fn claims(but: &Value) -> Value {
     let now = NOON.0 / 1_000;
     let mut claims = json!({"iss": NAME, "aud": AUDIENCE, "sub": "ann", "iat": now, "exp": now + HOUR,

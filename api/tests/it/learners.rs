@@ -50,7 +50,7 @@ async fn respond(node: &Node, customer: &str, answer: &Value, offer: &str, outco
     node.ok("POST", "/api/v1/respond", &body.to_string()).await;
 }
 
-/// What is known once so many propositions were counted, and so many that came to something.
+/// Returns the learned state once so many propositions were counted, and so many that came to something.
 async fn learned(node: &Node, model: &str, shown: u64, positive: u64) -> Value {
     let path = format!("/api/v1/algorithm-models/{model}/learned");
     for _ in 0..250 {

@@ -46,7 +46,7 @@ pub struct Node {
     pub handle: Handle,
 }
 
-/// What shards and catalogue hold, but for what they do among themselves after a call is answered: a shard tells the ledger what it has used of global
+/// The contents of shards and catalogue, but for what they do among themselves after a call is answered: a shard tells the ledger what it has used of global
 /// caps, and asks it for more.
 #[derive(Debug, Default, PartialEq)]
 pub struct Counted {
@@ -57,7 +57,7 @@ pub struct Counted {
     catalogue: u64,
 }
 
-/// What came back.
+/// A response.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
@@ -167,7 +167,7 @@ impl Node {
         counted
     }
 
-    /// What a group holds, as it stores it.
+    /// Returns a group's state as stored records.
     pub async fn stored(&self, group: Group) -> Vec<Vec<u8>> {
         self.handle.examine(group).await.unwrap().pieces
     }
@@ -221,7 +221,7 @@ fn config(clock: &Arc<ManualClock>, seed: u64) -> Config {
     Config { request_timeout: Duration::from_secs(10), ..defaults }
 }
 
-/// What signs ids and traces.
+/// Returns the keys that sign ids and traces.
 pub fn token_keys() -> TokenKeys {
     TokenKeys::new(TokenKey::new(1, &[7; 32]), Vec::new())
 }

@@ -1,4 +1,4 @@
-//! What the fields of offers do to an answer, along the vendor's reference for offers and its examples.
+//! The effect of an offer's fields on an answer, along the vendor's reference for offers and its examples.
 
 use std::time::Duration;
 
@@ -310,7 +310,7 @@ async fn a_flow_draws_from_all_offers_those_of_categories_or_a_list() {
     }
 }
 
-/// How many of twenty customers get the offer, asked until it is `limit` or patience ends; units may be in other shards at first.
+/// Counts the customers, of twenty, who get the offer, asked until it is `limit` or patience ends; units may be in other shards at first.
 async fn takers(node: &Node, run: &str, limit: usize) -> usize {
     let mut taken = 0;
     for round in 0..200 {

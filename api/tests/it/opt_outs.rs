@@ -1,4 +1,4 @@
-//! What somebody opted out of is gone, and nothing else is, until they take it back.
+//! An opt-out removes exactly the offers that it names, until it is withdrawn.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What customers do with offers counts on every channel, under the names that a tenant gives it.
+//! Outcomes count on every channel, under the names that a tenant gives them.
 
 use serde_json::{Value, json};
 

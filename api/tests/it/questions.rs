@@ -78,7 +78,7 @@ async fn open() -> Shop {
 /// Method, path with query, body.
 type Question = (&'static str, String, Value);
 
-/// What is asked of a decision, without its customer.
+/// Generates the request of a decision, without its customer.
 fn requests() -> impl Strategy<Value = Value> {
     let flow = prop::sample::select(vec![Value::Null, json!("plain"), json!("trial")]);
     let segments = prop::sample::subsequence(vec!["even", "s", "vip"], 0..=3);
@@ -99,7 +99,7 @@ fn segments() -> impl Strategy<Value = Value> {
     prop::sample::select(vec![Value::Null, json!("even"), json!("nobody")])
 }
 
-/// What would be changed, and which flow would decide.
+/// Generates changes, and the flow that would decide.
 fn changes() -> impl Strategy<Value = Value> {
     let flow = prop::sample::select(vec![Value::Null, json!("plain"), json!("trial")]);
     (prop::sample::subsequence(SHOP.changes.clone(), 0..=SHOP.changes.len()), flow)

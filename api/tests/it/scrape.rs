@@ -15,7 +15,7 @@ use crate::node::Node;
 
 type Labels = BTreeMap<String, String>;
 
-/// What a scrape brought.
+/// The result of a scrape.
 struct Scrape {
     /// Type by name.
     families: BTreeMap<String, String>,

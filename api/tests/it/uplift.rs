@@ -26,7 +26,7 @@ fn names(answer: &Value) -> Vec<&str> {
     answer["decisions"].as_array().unwrap().iter().map(|one| one["offerName"].as_str().unwrap()).collect()
 }
 
-/// What is known once so many customers were counted with each of two offers, and so many who bought.
+/// Returns the learned state once so many customers were counted with each of two offers, and so many who bought.
 async fn learned(node: &Node, model: &str, customers: u64, bought: u64) -> Value {
     let path = format!("/api/v1/algorithm-models/{model}/uplift");
     for _ in 0..250 {

@@ -1,4 +1,4 @@
-//! What a write says of itself is what it did.
+//! The answer to a write says exactly what the write did.
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};

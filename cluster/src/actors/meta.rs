@@ -36,7 +36,7 @@ pub(crate) enum MetaMsg {
     Compiled(Box<Compiled>),
     /// The alarm rang.
     Ring,
-    /// Whether nothing is under way.
+    /// Asks whether nothing is under way.
     IsIdle(oneshot::Sender<bool>),
 }
 

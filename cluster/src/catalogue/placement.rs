@@ -21,7 +21,7 @@ pub struct NodeSeat {
     pub node: u64,
     /// Nodes of one zone fail together.
     pub zone: String,
-    /// Whether it may hold replicas: it is up, and not being drained.
+    /// True if it may hold replicas: it is up, and not being drained.
     pub takes: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct Placed {
 }
 
 impl Placed {
-    /// Whether a node has a replica.
+    /// Returns true if a node has a replica.
     pub fn holds(&self, node: u64) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }

@@ -1,4 +1,4 @@
-//! What should become of the roster, and the next entries towards it: a pure function, so that every leader of the meta group plans the
+//! The target of the roster, and the next entries towards it: a pure function, so that every leader of the meta group plans the
 //! same. Few groups change at a time; which replicas they get is decided by [`placement`].
 //!
 //! Nodes that are drained or silent give up what they hold, as long as that leaves no group with fewer replicas than there are nodes
@@ -82,7 +82,7 @@ fn is_removing(record: &NodeRecord) -> bool {
     record.standing == NodeStanding::Removing
 }
 
-/// Whether a node may be given replicas and leaderships.
+/// Returns true if a node may be given replicas and leaderships.
 fn takes(roster: &Roster, silent: &BTreeSet<u64>, node: u64) -> bool {
     roster.node(node).is_some_and(|record| record.standing == NodeStanding::Up) && !silent.contains(&node)
 }
@@ -91,7 +91,7 @@ fn on_nodes(roster: &Roster, members: &Members) -> Placed {
     Placed { voters: roster.nodes_of(&members.voters), learners: roster.nodes_of(&members.learners), leader: None }
 }
 
-/// Whether those of the voters that are alive are more than half.
+/// Returns true if those of the voters that are alive are more than half.
 fn has_quorum(voters: &BTreeSet<u64>, is_alive: impl Fn(u64) -> bool) -> bool {
     2 * voters.iter().filter(|node| is_alive(**node)).count() > voters.len()
 }
@@ -212,7 +212,7 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
     Some(Placed { voters, learners: others, leader })
 }
 
-/// Whether a node may be drained, and what that comes to, in words for an operator. `gone`: nodes that are not heard at present.
+/// Checks that a node may be drained, and describes the effect for an operator. `gone`: nodes that are not heard at present.
 ///
 /// # Errors
 /// Why not.
@@ -238,7 +238,7 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
     })
 }
 
-/// Whether a node may be removed, and what that comes to, in words for an operator. `gone`: nodes that are not heard at present.
+/// Checks that a node may be removed, and describes the effect for an operator. `gone`: nodes that are not heard at present.
 ///
 /// # Errors
 /// Why not.
@@ -282,7 +282,7 @@ pub fn check_removal(
     Ok(format!("node n{node} is removed, with {held} replicas"))
 }
 
-/// Whether a node may be made a group's leader. `gone`: nodes that are not heard at present.
+/// Checks that a node may be made a group's leader. `gone`: nodes that are not heard at present.
 ///
 /// # Errors
 /// Why not.

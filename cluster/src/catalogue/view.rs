@@ -195,7 +195,7 @@ impl Views {
         read(&self.in_force.load())
     }
 
-    /// Whether a state of this revision is worth compiling: it is not one of the old ones that a start is fed, and not older than what
+    /// Returns true if a state of this revision is worth compiling: it is not one of the old ones that a start is fed, and not older than what
     /// is in force.
     pub(crate) fn wants(&self, revision: Revision) -> bool {
         self.expected.borrow().is_some_and(|expected| revision >= expected) && revision >= self.revision()

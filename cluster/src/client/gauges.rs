@@ -20,9 +20,9 @@ use crate::types::limits::HOLDINGS_WAIT_MS;
 /// The gauges of a node.
 #[derive(Clone, Debug)]
 pub struct Gauges {
-    /// Whether it can decide, and under which catalogue.
+    /// The node's readiness, and the revision in force.
     pub status: Status,
-    /// Whether it holds a catalogue lease.
+    /// True if it holds a catalogue lease.
     pub is_leased: bool,
     /// Groups that nobody leads, as far as it knows.
     pub unled: usize,

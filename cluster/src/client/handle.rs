@@ -331,7 +331,7 @@ impl Handle {
         }
     }
 
-    /// Whether any profile has an impression or outcome of the offer: asks all shards. O(profiles), on copies outside the shards'
+    /// Returns true if any profile has an impression or outcome of the offer: asks all shards. O(profiles), on copies outside the shards'
     /// batches.
     ///
     /// # Errors
@@ -407,7 +407,7 @@ impl Handle {
         self.inner.groups.answers_reads()
     }
 
-    /// Whether the node can decide, and why not.
+    /// The node's readiness, with the reasons if it cannot decide.
     pub fn status(&self) -> Status {
         let mut reasons = Vec::new();
         if self.inner.closing.load(Ordering::Acquire) {

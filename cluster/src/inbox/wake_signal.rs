@@ -19,7 +19,7 @@ pub(crate) struct WakeSignal {
 }
 
 impl WakeSignal {
-    /// Whether a recovered actor serves the inbox.
+    /// Returns true if a recovered actor serves the inbox.
     pub(crate) fn is_up(&self) -> bool {
         self.up.load(Ordering::SeqCst)
     }

@@ -64,7 +64,7 @@ impl ClusterClock {
         Some(self.own.wall().since_ms(self.known()?))
     }
 
-    /// Whether the own clock is so wrong that the meta group must not be led here, though it is; by how many milliseconds.
+    /// Returns the error of the own clock in milliseconds, if this node leads the meta group and must not with that error.
     pub(crate) fn off_by(&self) -> Option<i64> {
         Some(self.off_ms.load(Ordering::SeqCst)).filter(|off_ms| *off_ms != 0)
     }

@@ -41,7 +41,7 @@ impl Lease {
         self.until.fetch_max(nanos(asked_at.saturating_add(held)), Ordering::SeqCst);
     }
 
-    /// Whether the node may decide under revision `in_force` now.
+    /// Returns true if the node may decide under revision `in_force` now.
     pub(crate) fn is_held(&self, in_force: Revision) -> bool {
         let until = self.until.load(Ordering::SeqCst);
         nanos(self.clock.boottime()) < until && in_force.0 >= self.fence.load(Ordering::SeqCst)

@@ -44,7 +44,7 @@ impl LeaseHolder {
         &self.clock
     }
 
-    /// Whether the node may decide, and authenticate, under what is in force there.
+    /// Returns true if the node may decide, and authenticate, under what is in force there.
     pub(crate) fn is_held(&self) -> bool {
         self.lease.is_held(self.views.load_revision())
     }

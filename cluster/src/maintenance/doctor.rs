@@ -1,4 +1,4 @@
-//! Whether a cluster is well: looks for what no call shows and no node can know alone (docs/adr/0039).
+//! The health check of a cluster: looks for what no call shows and no node can know alone (docs/adr/0039).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct Stranded {
     pub shard: ShardId,
     /// Number of stranded actions.
     pub actions: u64,
-    /// Whether they are there, and nobody leads it. Else they do not arrive.
+    /// True if they are there, and nobody leads it. Else they do not arrive.
     pub is_unled: bool,
 }
 

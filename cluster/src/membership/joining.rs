@@ -42,7 +42,7 @@ pub(crate) struct Newcomer {
     pub(crate) can: Level,
     /// The joining node's timing settings: how long it waits for a leader.
     pub(crate) timing: Timing,
-    /// Whether everybody is to be let in, if that matters to it.
+    /// True if everybody is to be let in, if that matters to it.
     pub(crate) is_open: Option<bool>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Whether everybody is let in; `None`: nobody is yet. O(keys).
+    /// Returns true if everybody is let in; `None`: nobody is yet. O(keys).
     fn is_open(&self) -> Option<bool> {
         let tenants = self.views.tenants();
         let catalogs: Vec<_> = tenants.iter().filter_map(|tenant| self.views.newest(tenant)).collect();

@@ -19,7 +19,7 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{DELIVERY_MS, REACH_TELL_MS, REACHES_KEPT_EVERY, REACHES_MAX};
 
 impl Reach {
-    /// Whether a replica that was at `before` cannot be here any more. Terms and entries only rise, but that a leader of a later term
+    /// Returns true if a replica that was at `before` cannot be here any more. Terms and entries only rise, but that a leader of a later term
     /// may take back what was not committed.
     fn is_behind(&self, before: &Reach) -> bool {
         let is_shorter = self.last < before.last;

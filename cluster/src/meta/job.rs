@@ -31,7 +31,7 @@ impl Space {
         Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeMap::new() }
     }
 
-    /// Whether a job may change this in the entry. An entry is one revision: were two callers told the same one of what they wrote, the
+    /// Returns true if a job may change this in the entry. An entry is one revision: were two callers told the same one of what they wrote, the
     /// first could not tell by it that the second came after.
     pub(super) fn admits(&mut self, job: u64, command: &catalog::Command) -> bool {
         let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;

@@ -100,7 +100,7 @@ impl LeaseGranter {
         }
     }
 
-    /// Whether a round is to begin: for all who have asked so far. Those who ask while it is under way are for the next one.
+    /// Returns true if a round is to begin: for all who have asked so far. Those who ask while it is under way are for the next one.
     pub(super) fn begin_round(&mut self) -> bool {
         if self.round.is_some() || self.asked.is_empty() {
             return false;

@@ -112,7 +112,7 @@ impl MembershipCoordinator {
         self.asked.push_back((request, reply));
     }
 
-    /// Whether something asked is not proposed yet.
+    /// Returns true if something asked is not proposed yet.
     pub(super) fn has_requests(&self) -> bool {
         !self.asked.is_empty()
     }

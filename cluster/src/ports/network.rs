@@ -14,7 +14,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytes for T {}
 /// One connection.
 pub type Stream = Box<dyn Bytes>;
 
-/// Whether who listens at an address may be on the other side of a connection, by what that side has proven.
+/// Returns true if the other side of a connection has proven that it may be the listener at an address.
 pub type Proof = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// A connection that another node made.

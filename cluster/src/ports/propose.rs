@@ -64,10 +64,10 @@ pub trait Propose<C, R>: Send + Sync + 'static {
     /// Returns the reason that the log currently accepts no proposals. Proposals in flight may still complete.
     fn stuck(&self) -> Option<String>;
 
-    /// Whether this replica's state, while it leads, is certain to be the newest.
+    /// Returns true if this replica's state, while it leads, is certain to be the newest.
     fn may_read(&self) -> bool;
 
-    /// Whether this replica leads, and was still the leader after this was called: a quorum is asked, and no clock. May say `false`
+    /// Resolves to true if this replica leads, and was still the leader after this was called: a quorum is asked, and no clock. May say `false`
     /// of one that leads.
     fn confirm(&self) -> Pending<'_, bool>;
 }

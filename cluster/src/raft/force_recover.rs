@@ -132,7 +132,7 @@ impl RecoverySource {
         begin_with((heir, seat), last, term, state, ports).await
     }
 
-    /// Whether a replica's beginning was handed on to it whole.
+    /// Returns true if a replica's beginning was handed on to it whole.
     ///
     /// # Errors
     /// If the disk failed.

@@ -27,7 +27,7 @@ impl Replica {
 pub struct ReplicaGauges {
     /// The replica's group.
     pub group: Group,
-    /// Whether it leads.
+    /// True if it leads.
     pub leads: bool,
     /// In which term it is.
     pub term: u64,

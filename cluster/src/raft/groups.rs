@@ -46,7 +46,7 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta;
     /// The port of a shard over a machine with the state that was recovered.
     fn shard(&self, shard: ShardId, machine: Arc<dyn Replicated<ShardEntry, Outcome>>) -> ProposeShard;
-    /// Whether a snapshot of the group is due.
+    /// Returns true if a snapshot of the group is due.
     fn is_snapshot_due(&self, group: Group) -> bool;
     /// Keeps a snapshot of the group, unless a start would have next to nothing to do after the one there is; what nobody needs any
     /// more goes.
@@ -54,7 +54,7 @@ pub(crate) trait Groups: Send + Sync + 'static {
     /// A replica that cannot be recovered is given up, if others have what lies here: a new one takes its place. `false`: nobody else
     /// has it.
     fn give_up(&self, group: Group, reason: String) -> Pending<'_, bool>;
-    /// Whether a replica of the group belongs here.
+    /// Returns true if a replica of the group belongs here.
     fn holds(&self, group: Group) -> bool;
     /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
     fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey>;

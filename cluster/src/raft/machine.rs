@@ -36,7 +36,7 @@ impl AnyStateMachine {
         }
     }
 
-    /// Whether it is the meta group's: what that has given ids to is never forgotten, in whichever mode.
+    /// Returns true if it is the meta group's: what that has given ids to is never forgotten, in whichever mode.
     pub(super) fn is_meta(&self) -> bool {
         self.kind() == Kind::Meta
     }

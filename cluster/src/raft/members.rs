@@ -16,9 +16,9 @@ use super::types::{LogId, ReplicaNode, leader_id, position_of};
 pub struct Members {
     /// Position of this membership configuration in the log.
     pub at: Option<Position>,
-    /// Whether it is committed.
+    /// True if it is committed.
     pub is_committed: bool,
-    /// Whether two sets of voters are in force, because it is changing.
+    /// True if two sets of voters are in force, because it is changing.
     pub is_joint: bool,
     /// All voters.
     pub voters: BTreeSet<u64>,

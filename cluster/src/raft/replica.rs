@@ -54,7 +54,7 @@ pub(crate) struct ReplicaPorts {
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) carrier: Arc<dyn Carrier>,
     pub(crate) timing: Timing,
-    /// Whether the last writes of a previous run may have been lost in a power failure.
+    /// True if the last writes of a previous run may have been lost in a power failure.
     pub(crate) was_unsynced: bool,
     /// One snapshot at a time is written on a node.
     pub(crate) building: Arc<AsyncMutex<()>>,
@@ -308,7 +308,7 @@ impl Replica {
         lease.checked_sub(acknowledged?).filter(|left| !left.is_zero()).map(Some)
     }
 
-    /// Whether a read at this replica, which leads, needs nobody's word: a quorum has acknowledged it so lately that no other
+    /// Returns true if a read at this replica, which leads, needs nobody's word: a quorum has acknowledged it so lately that no other
     /// leads yet.
     pub(crate) fn holds_lease(&self) -> bool {
         let Some(raft) = self.raft.get() else { return false };
@@ -319,7 +319,7 @@ impl Replica {
             && !self.is_leaving.load(Ordering::SeqCst)
     }
 
-    /// Whether this replica leads, and a quorum said so after this was called.
+    /// Returns true if this replica leads, and a quorum said so after this was called.
     pub(crate) async fn confirm(&self) -> bool {
         let Some(raft) = self.raft.get() else { return false };
         let is_confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.is_ok();
@@ -395,7 +395,7 @@ impl Replica {
         self.id
     }
 
-    /// Whether it has ended, or its core has.
+    /// Returns true if it has ended, or its core has.
     pub(crate) fn is_over(&self) -> bool {
         self.raft.get().is_some_and(|raft| raft.metrics().borrow_watched().running_state.is_err())
     }

@@ -55,7 +55,7 @@ pub(super) struct Store {
     appender: Appender,
     recent: Arc<Mutex<Recent>>,
     applied: Arc<Applied>,
-    /// Whether all of it is synced, whatever the log's durability.
+    /// True if all of it is synced, whatever the log's durability.
     is_synced: bool,
     /// The vote and the log bounds, cached so that reads need no disk access.
     known: Arc<Mutex<Known>>,

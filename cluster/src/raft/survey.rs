@@ -30,7 +30,7 @@ pub(crate) async fn reach(id: u64, ports: &ReplicaPorts) -> io::Result<Reach> {
     Ok(Reach { term: voted.max(last.map_or(0, |last| last.leader_id.term)), last: last.as_ref().map(position_of) })
 }
 
-/// Whether the group can do nothing without this replica, because it is the only voter (of one of two configurations, while the group
+/// Returns true if the group can do nothing without this replica, because it is the only voter (of one of two configurations, while the group
 /// changes). Then what lies here is all there is. O(log since the last configuration).
 ///
 /// # Errors

@@ -54,9 +54,9 @@ pub(crate) struct Part {
     pub(super) number: u64,
     /// Bytes of a piece.
     pub(super) bytes: Vec<u8>,
-    /// Whether they are the last of their piece.
+    /// True if they are the last of their piece.
     pub(super) ends_piece: bool,
-    /// Whether it is the last part.
+    /// True if it is the last part.
     pub(super) is_last: bool,
 }
 

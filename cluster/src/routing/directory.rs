@@ -27,7 +27,7 @@ pub(crate) struct LeadershipGossip {
     pub(crate) word: (u64, u64),
     /// The groups that it leads, each with the term, and no others.
     pub(crate) leads: Vec<(Group, u64)>,
-    /// Whether it takes more.
+    /// True if it takes more.
     pub(crate) takes_leads: bool,
     /// The newest catalogue revision in force there.
     pub(crate) in_force: Revision,
@@ -149,22 +149,22 @@ impl Directory {
         }
     }
 
-    /// Whether this node takes leaderships: from when it is ready until it is about to end.
+    /// Sets whether this node takes leaderships: from when it is ready until it is about to end.
     pub(crate) fn take_leads(&self, takes: bool) {
         self.leaving.store(!takes, Ordering::Relaxed);
     }
 
-    /// Whether this node takes leaderships.
+    /// Returns true if this node takes leaderships.
     pub(crate) fn takes_leads(&self) -> bool {
         !self.leaving.load(Ordering::Relaxed) && !self.unfit.load(Ordering::Relaxed)
     }
 
-    /// Whether this node has been without a catalogue lease for too long to lead anything.
+    /// Sets whether this node has been without a catalogue lease for too long to lead anything.
     pub(crate) fn is_unfit(&self, is_unfit: bool) {
         self.unfit.store(is_unfit, Ordering::Relaxed);
     }
 
-    /// Whether another node can be handed something: it was heard lately, itself, and takes leaderships.
+    /// Returns true if another node can be handed something: it was heard lately, itself, and takes leaderships.
     pub(crate) fn can_lead(&self, node: u64) -> bool {
         let lately = Duration::from_millis(GOSSIP_SILENT_MS);
         let is_heard = |heard: &Heard| heard.itself_at.is_some_and(|at| at.elapsed() < lately);
@@ -176,14 +176,14 @@ impl Directory {
         self.lock_gossip().get(&node).and_then(|heard| heard.via)
     }
 
-    /// Whether a node's word counts though there is no link to it: it is quite new, for the way that it took.
+    /// Returns true if a node's word counts though there is no link to it: it is quite new, for the way that it took.
     pub(crate) fn is_fresh(&self, node: u64) -> bool {
         let within = |heard: &Heard| if heard.via.is_some() { RUMOURS_UNLINKED_MS } else { GOSSIP_UNLINKED_MS };
         let is_new = |heard: &Heard| heard.at.elapsed() < Duration::from_millis(within(heard));
         self.lock_gossip().get(&node).is_some_and(is_new)
     }
 
-    /// Whether another node has a revision in force.
+    /// Returns true if another node has a revision in force.
     pub(crate) fn is_in_force_elsewhere(&self, revision: Revision) -> bool {
         self.lock_gossip().iter().any(|(node, heard)| *node != self.own && heard.in_force >= revision)
     }

@@ -176,7 +176,7 @@ pub trait PeerAdmission: Send + Sync + 'static {
     /// Returns the description of this node to send to others. Called for each connection. Anything beyond 16 KiB is cut off.
     fn about(&self) -> Vec<u8>;
 
-    /// Whether the process that says `hello` is who it says. Called after versions and cluster were found to fit; must not
+    /// Checks that the process that says `hello` is who it says. Called after versions and cluster were found to fit; must not
     /// block. Who is of no cluster yet (node 0) is judged by this alone. `is_met`: this process has been let in before.
     ///
     /// # Errors
@@ -235,7 +235,7 @@ pub enum Unreached {
 /// The status of the control link to a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Whether it is connected.
+    /// True if it is connected.
     pub is_up: bool,
     /// Number of times that the link came up.
     pub times: u64,
@@ -341,7 +341,7 @@ impl Peers {
         drop(forgotten);
     }
 
-    /// Whether the control link to a node is up.
+    /// Returns true if the control link to a node is up.
     pub fn is_up(&self, node: u64) -> bool {
         self.known(node).is_some_and(|known| known.standing.borrow().is_up)
     }

@@ -60,7 +60,7 @@ pub(super) struct Ticket {
 }
 
 impl Registry {
-    /// Whether this process has been let in before, as far as is remembered.
+    /// Returns true if this process has been let in before, as far as is remembered.
     pub(super) fn has_met(&self, hello: &Hello) -> bool {
         let seen = self.seen.lock().expect("no holder panics");
         seen.nodes.get(&hello.node).is_some_and(|process| process.nonce == hello.nonce)

@@ -26,7 +26,7 @@ pub struct Config {
     pub reads: Reads,
     /// The timeouts that determine how fast the cluster detects a failed node. They are the same on all nodes.
     pub timing: Timing,
-    /// Whether the well-known key lets everybody in: a node does not enter a cluster where it is otherwise. `None`: it enters either.
+    /// True if the well-known key lets everybody in: a node does not enter a cluster where it is otherwise. `None`: it enters either.
     pub is_open: Option<bool>,
     /// The highest feature level that this node can.
     pub level: Level,

@@ -169,7 +169,7 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later. One whose outcome is unknown needs its idempotency key for that.
+    /// Returns true if the same call may succeed later. One whose outcome is unknown needs its idempotency key for that.
     pub fn retryable(&self) -> bool {
         match self {
             Error::KeysFull

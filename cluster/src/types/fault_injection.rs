@@ -71,7 +71,7 @@ static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::La
     std::env::var("PROFFER_PLANTED").map_or(0, |name: String| named(name) as u8).into()
 });
 
-/// Whether this program can be given a fault.
+/// True if this program can be given a fault.
 pub const CAN_PLANT: bool = cfg!(feature = "planted");
 
 /// From now on this process has this fault, if it can have one.
@@ -82,7 +82,7 @@ pub fn plant(bug: InjectedFault) {
     let _ = bug;
 }
 
-/// Whether this process has this fault.
+/// Returns true if this process has this fault.
 #[cfg(feature = "planted")]
 pub(crate) fn is(bug: InjectedFault) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::SeqCst) == bug as u8

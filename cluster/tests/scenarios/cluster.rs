@@ -34,7 +34,7 @@ pub(super) struct Cluster {
     pub(super) clocks: Vec<Arc<OddClock>>,
     pub(super) disks: Vec<Arc<MemoryDisk>>,
     starts: usize,
-    /// What nodes are started with, but for who they are.
+    /// The configuration of all nodes, apart from their identities.
     pub(super) config: Config,
     /// Nodes that have crashed.
     down: BTreeSet<usize>,
@@ -170,7 +170,7 @@ impl Cluster {
         &self.disks[number - 1]
     }
 
-    /// Which of the nodes leads the catalogue.
+    /// Returns the node that leads the catalogue.
     pub(super) async fn catalogue_leader(&self) -> usize {
         for _ in 0..1_000 {
             let mut nodes = self.nodes.iter().zip(1..);

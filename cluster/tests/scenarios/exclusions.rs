@@ -103,7 +103,7 @@ async fn an_exclusion_waits_for_the_lease_of_a_node_that_is_cut_off_and_for_no_m
     none_proposes(&cluster).await;
 }
 
-/// What a node answers to the first customer whose shard it leads.
+/// Returns a node's answer to the first customer whose shard it leads.
 async fn proposes_somewhere(cluster: &Cluster, node: usize) -> Option<bool> {
     for number in 0..40 {
         if cluster.node(node).place(&tenant(), &customer(number)) == LeaderLocation::Here {
@@ -244,7 +244,7 @@ async fn a_key_expires_everywhere_at_one_time_whatever_a_nodes_own_clock_shows()
     assert!(!cluster.nodes.iter().any(lets_in));
 }
 
-/// What a clock is put ahead by.
+/// The time by which a clock is put ahead.
 const MONTH_MS: i64 = 30 * 86_400_000;
 
 #[tokio::test(start_paused = true)]

@@ -59,7 +59,7 @@ async fn open(cluster: &Cluster) {
     }
 }
 
-/// What was called and acknowledged, by customer: held out or not, what was proposed or withheld, what they brought of it.
+/// The acknowledged calls, by customer: held out or not, what was proposed or withheld, what they brought of it.
 #[derive(Default)]
 struct Calls(BTreeMap<usize, (bool, OfferKey, Option<i64>)>);
 
@@ -166,7 +166,7 @@ async fn result(node: &Handle) -> ExperimentReport {
     node.experiment(&tenant(), ExperimentId::of("spring"), Slice::default(), None, soon()).await.unwrap()
 }
 
-/// What the node's decisions learn of uplift from: customers of both arms, and those who bought.
+/// Returns the counts from which the node learns uplift: customers of both arms, and those who bought.
 fn learned(node: &Handle) -> [(u64, u64); 2] {
     let mut sum = Cohorts::default();
     node.learned(&tenant()).tallies().strata.iter().for_each(|(_, cohorts)| sum.add(cohorts));

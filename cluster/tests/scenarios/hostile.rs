@@ -111,7 +111,7 @@ const PROFILE_LIMIT: u64 = 2;
 const CUSTOMERS: usize = 12;
 const CLIENTS: u64 = 8;
 
-/// What clients have seen acknowledged.
+/// The calls that clients have seen acknowledged.
 #[derive(Default)]
 struct Seen {
     /// Impressions that count, by customer and offer.

@@ -1,4 +1,4 @@
-//! What is counted in any shard is known to every node within a second, once, whatever happens to the nodes.
+//! The tallies of every shard are known to every node within a second, once, whatever happens to the nodes.
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ fn knows(node: &Handle, offer: OfferKey, shown: u64) -> bool {
     *node.learned(&tenant()).tallies() == expected
 }
 
-/// What is proposed to somebody new, asked at a node.
+/// Returns the proposition for a new customer, asked at a node.
 async fn factors(cluster: &Cluster, entry: usize, number: usize) -> (OfferKey, Factors) {
     let asked = Request { explain: Explain::Full { limit: 5 }, ..request(customer(number)) };
     let decide = async |node: &Handle| node.decide(asked.clone(), Call::until(soon())).await;

@@ -101,7 +101,7 @@ impl Cluster {
     }
 }
 
-/// Whether a decision was given the one unit there is to give.
+/// Makes a decision, and returns 1 if it got the one unit there is to give.
 async fn takes(cluster: &Cluster, entry: usize, number: usize) -> Result<u64, Error> {
     let decided = cluster.at(entry, async |node| decide(node, number).await).await?;
     Ok(decided.decision.propositions.len() as u64)
@@ -279,7 +279,7 @@ const SURVIVOR: u64 = 2;
 const HEIR: u64 = 1 << 20;
 const FLOOR: u64 = 1 << 32;
 
-/// What is left of shard 0: some of it in a snapshot, some in the log after it.
+/// Returns a disk with the survivor of shard 0: some of it in a snapshot, some in the log after it.
 async fn remains() -> MemoryDisk {
     let disk = Arc::new(MemoryDisk::new());
     let node = Kept::on(&disk, LogOptions::default()).await;

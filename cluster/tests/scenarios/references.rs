@@ -70,7 +70,7 @@ fn row(city: &str, is_open: bool, note: &str) -> ReferenceRow {
     Arc::from([Value::text(city), Value::Bool(is_open), Value::text(note)])
 }
 
-/// What is proposed to customers in `city` by each node that leads the shard of one.
+/// Returns the propositions for customers in `city` by each node that leads the shard of one.
 async fn proposes(cluster: &Cluster, city: &str) -> BTreeSet<(usize, bool)> {
     let mut found = BTreeSet::new();
     for number in 0..40 {

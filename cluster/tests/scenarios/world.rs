@@ -28,7 +28,7 @@ use crate::types::error::Error;
 /// Wall and boot time as tokio's paused clock has them.
 pub(super) struct TokioClock(Instant);
 
-/// Where every scenario begins: 2026-11-21, 12:00 UTC.
+/// The start of every scenario: 2026-11-21, 12:00 UTC.
 pub(super) const NOON: i64 = 1_795_262_400_000;
 
 impl TokioClock {
@@ -54,7 +54,7 @@ pub(super) struct OddClock {
     pub(super) stopped_ms: AtomicU64,
     /// Each look finds it so much later.
     pub(super) races_ms: AtomicU64,
-    /// What its wall shows too much.
+    /// The lead of its wall clock.
     pub(super) ahead_ms: AtomicI64,
 }
 

@@ -46,7 +46,7 @@ struct Replica {
     node: NodeName,
     /// Hash of the replica's entire state. Null if the replica did not reach the log entry in time.
     state_hash: Option<String>,
-    /// Whether most hold something else.
+    /// True if most hold something else.
     deviates: bool,
 }
 

@@ -430,7 +430,7 @@ impl<'a> Trial<'a> {
         self.catalog.tenant(self.ctx.tenant()).expect("the trial is of this tenant")
     }
 
-    /// Whether a line is of a model that names others: it comes after them.
+    /// Returns true if a line is of a model that names others: it comes after them.
     fn leaves_scoring(&self, line: &Line) -> bool {
         let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
         if let Some(word) = text("modelType") {
@@ -543,7 +543,7 @@ impl Change {
     }
 }
 
-/// Whether there is anything in it but what each write changes.
+/// Returns true if it holds more than the members that each write changes.
 fn tells_news(members: &Value) -> bool {
     members.as_map().is_some_and(|members| members.keys().any(|name| !["revision", "updatedAt"].contains(&&**name)))
 }

@@ -47,7 +47,7 @@ pub(super) struct WhyNot<'a> {
     offer_id: &'a str,
     decision_flow_key: Option<&'a str>,
     decision_flow_version: u32,
-    /// Whether a recommend would answer with it now.
+    /// True if a recommend would answer with it now.
     proposed: bool,
     /// Each time that it would.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -57,7 +57,7 @@ pub(super) struct Results<'a> {
     /// The model whose challenger and champion are compared. If null, treatment and control are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     model: Option<Split<'a>>,
-    /// Whether every shard is in it.
+    /// True if every shard is in it.
     complete: bool,
     unreachable_shards: Vec<u16>,
     arms: Arms,
@@ -235,7 +235,7 @@ fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<Split<'a>, Prob
     Ok(Split { key: row.body.key.as_deref().unwrap_or_default(), challenger, champion, percent: Number(percent) })
 }
 
-/// Whether any version of any flow has, or had, the experiment; and the flows whose version in force has.
+/// Returns true if any version of any flow has the experiment, and the flows whose version in force has it.
 fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) {
     let (mut is_known, mut found) = (key == GLOBAL_HOLDOUT && catalog.settings().global_holdout.is_some(), Vec::new());
     for row in catalog.flows().iter() {

@@ -125,7 +125,7 @@ impl World {
         }
     }
 
-    /// Whether every group could go on without those.
+    /// Returns true if every group could go on without those.
     fn has_quorums_without(&self, gone: &BTreeSet<u64>) -> bool {
         let all = now(&self.roster)
             .into_values()

@@ -289,7 +289,7 @@ pub(crate) fn too_old(can: Level, at: Level) -> String {
     format!("the cluster is at feature level {at}, and this release can {can}: upgrade it")
 }
 
-/// Whether a node can be reached as it says. One that is alone need not be.
+/// Checks that a node can be reached as it says. One that is alone need not be.
 fn check(info: &NodeInfo, is_alone: bool) -> Result<(), String> {
     for (what, address) in [("peer", &info.peer_address), ("http", &info.http_address)] {
         if address.len() > PEER_ADDRESS_BYTES_MAX {

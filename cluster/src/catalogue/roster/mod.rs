@@ -74,7 +74,7 @@ pub struct Members {
 }
 
 impl Members {
-    /// Whether a replica is one of them.
+    /// Returns true if a replica is one of them.
     pub fn contains(&self, replica: u64) -> bool {
         self.voters.contains(&replica) || self.learners.contains(&replica)
     }
@@ -208,7 +208,7 @@ impl Roster {
         self.nodes.iter().find(|(_, record)| record.info.disk == disk).map(|(node, _)| *node)
     }
 
-    /// Whether this start of a disk is known: a roster that does not know of it may be older than what the node has acted on before
+    /// Returns true if this start of a disk is known: a roster that does not know of it may be older than what the node has acted on before
     /// it was started. O(nodes).
     pub fn knows_start(&self, disk: u128, boots: u64) -> bool {
         self.nodes.values().any(|record| (record.info.disk, record.info.boots) == (disk, boots))
@@ -253,7 +253,7 @@ impl Roster {
         replicas.iter().filter_map(|replica| self.node_of(*replica)).collect()
     }
 
-    /// Whether a replica is in no group any more, and never will be: its node destroys what it holds of it. `false` for one that was
+    /// Returns true if a replica is in no group any more, and never will be: its node destroys what it holds of it. `false` for one that was
     /// placed by an entry later than this roster.
     pub fn has_left(&self, replica: u64) -> bool {
         replica <= self.last_id && !self.replicas.contains_key(&replica)

@@ -1,4 +1,4 @@
-//! Whether the parts of a backup fit together: no unit is in two places, no profile in two shards or in none.
+//! Checks that the parts of a backup fit together: no unit is in two places, no profile in two shards or in none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -117,7 +117,7 @@ impl Checker {
         Ok(State::Shard(state))
     }
 
-    /// Whether the ledger and a shard can have been like this at one time. What is granted and not received is told again; what was given back
+    /// Checks that the ledger and a shard can have been like this at one time. What is granted and not received is told again; what was given back
     /// and is booked must be gone from the shard.
     fn compare(&self, shard: ShardId, state: &ShardState) -> Result<(), ArchiveError> {
         let catalogue = self.catalogue.as_ref().expect("it comes first");

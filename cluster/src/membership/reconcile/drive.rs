@@ -31,7 +31,7 @@ pub(crate) struct Context {
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     /// Takes what was reached to the meta group's leader. What is lost is told again.
     pub(crate) report: Arc<dyn Fn(Configured) + Send + Sync>,
-    /// Whether a node may lead, as far as is known here.
+    /// Returns true if a node may lead, as far as is known here.
     pub(crate) is_fit: Arc<dyn Fn(u64) -> bool + Send + Sync>,
     /// Called when the replica is stuck in a leadership transfer and must be restarted.
     pub(crate) is_stuck: Arc<dyn Fn(Group) + Send + Sync>,

@@ -47,7 +47,7 @@ impl MetaLeader {
         Some((self.in_flight.iter().map(|(command, _)| Arc::clone(command)).collect(), leader))
     }
 
-    /// Whether it wants another batch though nothing is under way: a batch tries no more than an entry's worth.
+    /// Returns true if it wants another batch though nothing is under way: a batch tries no more than an entry's worth.
     pub(crate) fn wants_a_batch(&self) -> bool {
         self.leader.is_some() && self.in_flight.is_empty() && self.has_unproposed()
     }

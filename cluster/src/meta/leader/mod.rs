@@ -83,7 +83,7 @@ pub(crate) struct MetaLeader {
     period_openings: PeriodOpenings,
     coordinator: MembershipCoordinator,
     compiler: Compiler,
-    /// Whether everything committed before this start is applied, as far as is known.
+    /// True if everything committed before this start is applied, as far as is known.
     caught_up: bool,
     lease_granter: LeaseGranter,
     /// Accounts of which a shard may not have heard what it was last granted: told again every round until it reports. Empty where another leads.
@@ -207,7 +207,7 @@ impl MetaLeader {
         self.lease_granter.begin_round()
     }
 
-    /// Whether this was the leader still when it had been asked to be confirmed.
+    /// Takes the result of a request to confirm that this replica leads.
     pub(crate) fn confirmed(&mut self, is_leader: bool) {
         let known = self.context.lease_holder.clock().known();
         let sight = Sight { state: &self.state, clock: &*self.context.clock };
@@ -223,12 +223,12 @@ impl MetaLeader {
         }
     }
 
-    /// Whether something waits to be proposed.
+    /// Returns true if something waits to be proposed.
     pub(crate) fn has_work(&self) -> bool {
         self.has_unproposed() || !self.context.inbox.is_empty()
     }
 
-    /// Whether nothing is under way.
+    /// Returns true if nothing is under way.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.is_empty() && self.jobs.is_empty() && !self.has_work()
     }

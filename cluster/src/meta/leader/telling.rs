@@ -72,7 +72,7 @@ impl MetaLeader {
     }
 }
 
-/// Whether a shard that reports this knows what the message says, as far as it has to.
+/// Returns true if a shard that reports this knows what the message says, as far as it has to.
 fn has_heard(report: &EscrowReport, message: &EscrowMessage) -> bool {
     // Once a soft cap is used up, everybody has to know; before, who counts is told in answer to that.
     let counts = |soft: &SoftTerms| soft.taken_elsewhere.saturating_sub(soft.returned_elsewhere) < soft.limit;

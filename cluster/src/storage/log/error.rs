@@ -130,7 +130,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether a write that got this error certainly left nothing in the log. Otherwise its outcome is unknown.
+    /// Returns true if a write that got this error certainly left nothing in the log. Otherwise its outcome is unknown.
     pub fn nothing_written(&self) -> bool {
         match self {
             LogError::Full

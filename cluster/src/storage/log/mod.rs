@@ -135,7 +135,7 @@ pub struct LogStatus {
     pub segments: usize,
     /// Their bytes.
     pub bytes: u64,
-    /// Whether the last write found the disk full.
+    /// True if the last write found the disk full.
     pub disk_full: bool,
     /// The reason why the log failed, if it did.
     pub failed: Option<String>,
@@ -400,13 +400,13 @@ impl Log {
         self.lock().index.groups.get(&group).map_or(0, |known| known.bytes_after(index))
     }
 
-    /// Whether the group should be snapshotted: [`LogSizes::snapshot`] was appended after its newest snapshot (at index
+    /// Returns true if the group should be snapshotted: [`LogSizes::snapshot`] was appended after its newest snapshot (at index
     /// `newest`), or it [pins](Log::pins) a log that has grown too long. O(groups).
     pub fn snapshot_due(&self, group: GroupId, newest: Option<u64>) -> bool {
         self.bytes_after(group, newest) >= self.options.sizes.snapshot || self.pins(group)
     }
 
-    /// Whether the group's old entries keep the oldest segment of a log that has grown past
+    /// Returns true if the group's old entries keep the oldest segment of a log that has grown past
     /// [`LogSizes::unpinning`]. O(groups).
     pub fn pins(&self, group: GroupId) -> bool {
         let shared = self.lock();
@@ -416,7 +416,7 @@ impl Log {
             && oldest == shared.index.oldest_segment()
     }
 
-    /// Whether the last write found the disk full. One atomic load.
+    /// Returns true if the last write found the disk full. One atomic load.
     pub fn is_full(&self) -> bool {
         self.disk_full.load(Ordering::Acquire)
     }

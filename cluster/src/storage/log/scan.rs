@@ -28,7 +28,7 @@ pub(super) struct Unreadable {
 pub(super) struct Record {
     pub(super) offset: u64,
     pub(super) header: RecordHeader,
-    /// Whether the payload is what was written. A rotten one is listed only below the highest mark.
+    /// True if the payload is what was written. A rotten one is listed only below the highest mark.
     pub(super) sound: bool,
 }
 

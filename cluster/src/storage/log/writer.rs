@@ -89,7 +89,7 @@ struct Active {
     len: u64,
     /// Number of bytes of the segment that are synced.
     synced: u64,
-    /// Whether a mark says so already.
+    /// True if a mark says so already.
     marked: bool,
 }
 

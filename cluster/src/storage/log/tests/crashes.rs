@@ -110,7 +110,7 @@ pub(super) async fn contents(log: &Log, recovery: &Recovery) -> Result<BTreeMap<
     Ok(groups)
 }
 
-/// Whether `found` is `before` with a part of one more act: some of its entries, or all that it changes.
+/// Returns true if `found` is `before` with a part of one more act: some of its entries, or all that it changes.
 pub(super) fn lies_between(before: &Model, found: &BTreeMap<u64, ModelGroup>, after: &Model) -> bool {
     let names = before.groups.keys().chain(after.groups.keys()).chain(found.keys());
     names.into_iter().all(|name| {
