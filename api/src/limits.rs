@@ -21,7 +21,7 @@ pub const CONNECTIONS_OF_ONE: usize = 9;
 /// Number of concurrent customer calls that a node admits, however busy its processors are.
 pub const CALLS_AT_ONCE: usize = 64;
 /// While more are open, it is looked this often whether calls wait for a processor.
-pub const LOOK_AT_LOAD: Duration = Duration::from_millis(5);
+pub const LOAD_POLL: Duration = Duration::from_millis(5);
 /// Scheduling delay above which calls count as waiting for a processor. The node then admits fewer calls.
 pub const LATE: Duration = Duration::from_millis(15);
 /// Suggested retry delay when a node is overloaded.

@@ -9,5 +9,5 @@ use proffer_cluster::ports::spans::SpanPropagator;
 /// Has calls followed.
 pub trait Spans: SpanPropagator + std::fmt::Debug {
     /// Returns the router of this node, with a span around each call that it answers.
-    fn around(&self, node: u64, router: Router) -> Router;
+    fn instrument(&self, node: u64, router: Router) -> Router;
 }

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::ports::offload::{self, Offload};
-use crate::types::limits::{EVIDENCE_POST_MS, LEARN_BULK_BYTES_MAX, LEARN_MERGE_MS};
+use crate::types::limits::{EVIDENCE_PUBLISH_MS, LEARN_BULK_BYTES_MAX, LEARN_MERGE_MS};
 
 /// The version of a shard's tallies. A later mark compares as larger.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -172,10 +172,10 @@ impl Learning {
     }
 
     /// Another node knows this.
-    pub(crate) fn hear(&self, told: Vec<Counted>) {
+    pub(crate) fn hear(&self, counts: Vec<Counted>) {
         let mut board = self.board();
         let mut is_news = false;
-        for counted in told {
+        for counted in counts {
             is_news |= board.put(counted);
         }
         if is_news {
@@ -257,13 +257,13 @@ pub(crate) struct Posting {
 
 impl Posting {
     /// Entries have been applied: what was counted is put up, or soon will be. O(tenants).
-    pub(crate) fn look(&mut self, shard: ShardId, state: &ShardState, learning: &Learning) {
+    pub(crate) fn publish(&mut self, shard: ShardId, state: &ShardState, learning: &Learning) {
         let mark = Mark::of(state);
         if mark == self.posted {
             return;
         }
         let now = Instant::now();
-        let due = self.posted_at.map_or(now, |at| at + Duration::from_millis(EVIDENCE_POST_MS));
+        let due = self.posted_at.map_or(now, |at| at + Duration::from_millis(EVIDENCE_PUBLISH_MS));
         if due > now {
             self.due = Some(due);
             return;
@@ -335,11 +335,11 @@ mod tests {
         let learning = Learning::new(4);
         learning.hear(vec![counted(0, 0, 5), counted(1, 0, 7), counted(2, 0, 9)]);
         let marks = [(ShardId(0), counted(0, 0, 5).mark), (ShardId(1), counted(1, 0, 6).mark)];
-        let (told, has_more) = learning.later_than(&marks, usize::MAX);
-        assert_eq!((told, has_more), (vec![counted(1, 0, 7), counted(2, 0, 9)], false));
+        let (counts, has_more) = learning.later_than(&marks, usize::MAX);
+        assert_eq!((counts, has_more), (vec![counted(1, 0, 7), counted(2, 0, 9)], false));
         let one = counted(1, 0, 7).size();
-        let (told, has_more) = learning.later_than(&marks, one);
-        assert_eq!((told, has_more), (vec![counted(1, 0, 7)], true));
+        let (counts, has_more) = learning.later_than(&marks, one);
+        assert_eq!((counts, has_more), (vec![counted(1, 0, 7)], true));
         assert_eq!(learning.later_than(&marks, 0), (Vec::new(), true));
         assert_eq!(learning.later_than(&learning.marks(), usize::MAX), (Vec::new(), false));
         let large = Tally { shown: u64::MAX, positive: u64::MAX };
@@ -379,9 +379,9 @@ mod tests {
         assert!((8..40).contains(&counted.tenants.values().filter(left).count()), "as many as find room");
         let (here, there) = (Learning::new(1), Learning::new(1));
         here.hear(vec![counted]);
-        let (told, has_more) = here.later_than(&[], LEARN_BULK_BYTES_MAX);
-        assert_eq!((told.len(), has_more), (1, false));
-        there.hear(told);
+        let (counts, has_more) = here.later_than(&[], LEARN_BULK_BYTES_MAX);
+        assert_eq!((counts.len(), has_more), (1, false));
+        there.hear(counts);
         there.merge();
         for (tenant, tallies) in &tenants {
             assert_eq!(there.of(tenant).tallies().all, tallies.all);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use proffer_cluster::types::metrics::Counter;
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LOOK_AT_LOAD};
+use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LOAD_POLL};
 use crate::problem::Problem;
 
 /// More than there are connections.
@@ -85,7 +85,7 @@ impl Load {
 /// Measures how long a due task waits for a processor, as long as many calls are open.
 async fn watch(load: Weak<Load>) {
     loop {
-        let due = Instant::now() + LOOK_AT_LOAD;
+        let due = Instant::now() + LOAD_POLL;
         sleep_until(due).await;
         let Some(load) = load.upgrade() else { return };
         if !load.adapt(due.elapsed()) {
@@ -117,7 +117,7 @@ pub(crate) mod tests {
             tokio::time::sleep(Duration::from_micros(10)).await;
         }
         drop(places);
-        tokio::time::sleep(2 * LOOK_AT_LOAD).await;
+        tokio::time::sleep(2 * LOAD_POLL).await;
         assert!(!load.is_watched.load(Ordering::Relaxed), "nothing runs while nothing is to be done");
     }
 

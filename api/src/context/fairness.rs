@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use proffer_cluster::ports::clock::Clock;
-use proffer_cluster::types::limits::TURN_WAIT;
+use proffer_cluster::types::limits::PLACE_WAIT;
 use proffer_cluster::types::metrics::Counter;
 use proffer_cluster::types::throttle::{Caller, Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
@@ -315,7 +315,7 @@ impl Fairness {
     }
 
     async fn wait<T>(&self, turn: impl Future<Output = T>) -> Result<T, Problem> {
-        timeout(TURN_WAIT, turn).await.map_err(|_late| {
+        timeout(PLACE_WAIT, turn).await.map_err(|_late| {
             self.tenant_shed.add(1);
             let message =
                 "other tenants are busy, and the calls of this tenant exceed its share of the node".to_owned();

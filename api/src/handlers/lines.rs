@@ -74,7 +74,7 @@ pub(super) fn line_with(kind: &str, customer: Option<&CustomerId>, member: &str,
 }
 
 /// Returns the schema of streamed lines: one of `own`, or a line that wraps a response written elsewhere.
-pub(super) fn look(own: &[Schema], generator: &mut SchemaGenerator) -> Schema {
+pub(super) fn line_schema(own: &[Schema], generator: &mut SchemaGenerator) -> Schema {
     let with_written = json_schema!({
         "type": "object",
         "required": ["type"],

@@ -38,7 +38,7 @@ impl Interface {
         let middleware = from_fn_with_state(Arc::clone(&app), surround);
         let router = all().finish().layer(middleware).with_state(Arc::clone(&app));
         let router = match &app.config.spans {
-            Some(spans) => spans.around(app.handle.report().node, router),
+            Some(spans) => spans.instrument(app.handle.report().node, router),
             None => router,
         };
         Interface { app, router }

@@ -446,7 +446,7 @@ impl<'a> Words<'a> {
     }
 
     /// Returns an entry for an absent offer with a custom reason instead of a stage's; `None` if the offer has since been deleted.
-    pub fn told(self, offer: OfferKey, stage: &'static str, detail: Cow<'a, str>) -> Option<RemovedEntry<'a>> {
+    pub fn with_reason(self, offer: OfferKey, stage: &'static str, detail: Cow<'a, str>) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(offer)?;
         Some(RemovedEntry { offer_id: &offer.id, stage, rule_id: None, detail, compared: Vec::new() })
     }

@@ -41,13 +41,13 @@ async fn recommend(node: &Node, customer: &str) -> Value {
 }
 
 /// Each decision's offer, score, P and what that rests on.
-fn told(answer: &Value) -> Vec<Value> {
+fn ratings(answer: &Value) -> Vec<Value> {
     let all = answer["decisions"].as_array().unwrap().iter();
-    let told = all.map(|one| {
+    let ratings = all.map(|one| {
         let scores = &one["explanation"]["rankingScores"];
         json!([one["offerName"], one["score"], scores["propensity"], scores["propensitySource"]])
     });
-    told.collect()
+    ratings.collect()
 }
 
 #[tokio::test]
@@ -62,13 +62,13 @@ async fn a_model_scores_is_explained_and_says_where_it_could_not() {
     let answer = recommend(&node, "ann").await;
     // 1 + 0.5 · 1 − 0.02 · 10, and − 0.02 · 90.
     let p = |z: f64| 1.0 / (1.0 + (-z).exp());
-    let scores: Vec<f64> = told(&answer).iter().map(|one| one[2].as_f64().unwrap()).collect();
+    let scores: Vec<f64> = ratings(&answer).iter().map(|one| one[2].as_f64().unwrap()).collect();
     assert!((scores[0] - p(1.3)).abs() < 1e-9 && (scores[1] - p(-0.3)).abs() < 1e-9, "{answer}");
-    assert_eq!(told(&answer)[0], json!(["B", 0.785835, scores[0], "model"]));
+    assert_eq!(ratings(&answer)[0], json!(["B", 0.785835, scores[0], "model"]));
     assert_eq!(answer["meta"]["degradedScoring"], json!(false));
 
     let answer = recommend(&node, "nobody").await;
-    assert_eq!(told(&answer), [json!(["A", 0.5, 0.5, "default"]), json!(["B", 0.5, 0.5, "default"])]);
+    assert_eq!(ratings(&answer), [json!(["A", 0.5, 0.5, "default"]), json!(["B", 0.5, 0.5, "default"])]);
     assert_eq!(answer["meta"]["degradedScoring"], json!(true), "nobody's age is known");
     let replayed = json!({"trace": answer["meta"]["trace"]["record"]}).to_string();
     assert_eq!(node.ok("POST", "/api/v1/replay", &replayed).await["same"], json!(true));
@@ -85,9 +85,9 @@ async fn what_a_bandit_drew_is_drawn_again_in_a_replay_and_anew_in_the_next_deci
     let (mut first, mut scores) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
     for _ in 0..40 {
         let answer = recommend(&node, "ann").await;
-        assert!(told(&answer).iter().all(|one| one[3] == json!("model")), "{answer}");
-        first.insert(told(&answer)[0][0].to_string());
-        scores.extend(told(&answer).iter().map(|one| one[1].to_string()));
+        assert!(ratings(&answer).iter().all(|one| one[3] == json!("model")), "{answer}");
+        first.insert(ratings(&answer)[0][0].to_string());
+        scores.extend(ratings(&answer).iter().map(|one| one[1].to_string()));
         let replayed = json!({"trace": answer["meta"]["trace"]["record"]}).to_string();
         let replayed = node.ok("POST", "/api/v1/replay", &replayed).await;
         assert_eq!((&replayed["same"], &replayed["difference"]), (&json!(true), &Value::Null), "{replayed}");
@@ -109,18 +109,18 @@ async fn a_challenger_is_told_of_before_it_scores() {
     let draft = json!({"draftConfig": flow("both")["draftConfig"]}).to_string();
     node.ok("PUT", &format!("/api/v1/decision-flows/{}", id.as_str().unwrap()), &draft).await;
     node.ok("POST", "/api/v1/decision-flows/publish", &json!({"id": id}).to_string()).await;
-    let told = async || {
+    let ratings = async || {
         let answer = recommend(&node, "ann").await;
         let scores = &answer["decisions"][0]["explanation"]["rankingScores"];
         json!([scores["model"], scores["propensitySource"], scores["shadow"]])
     };
-    assert_eq!(told().await, json!(["likely-buyers", "default", {"model": "new", "propensity": 0.5}]));
+    assert_eq!(ratings().await, json!(["likely-buyers", "default", {"model": "new", "propensity": 0.5}]));
     let all = json!({"config": {"champion": "likely-buyers", "challenger": "new", "percent": 100}});
     node.ok("PUT", &format!("/api/v1/algorithm-models/{both}"), &all.to_string()).await;
-    assert_eq!(told().await, json!(["new", "model", {"model": "likely-buyers", "propensity": 0.5}]));
+    assert_eq!(ratings().await, json!(["new", "model", {"model": "likely-buyers", "propensity": 0.5}]));
     let pause = r#"{"status": "paused"}"#;
     node.ok("PUT", &format!("/api/v1/algorithm-models/{both}"), pause).await;
-    assert_eq!(told().await, json!(["both", "default", null]));
+    assert_eq!(ratings().await, json!(["both", "default", null]));
 }
 
 #[tokio::test]

@@ -764,6 +764,11 @@ class ImportedChange(TypedDict):
     line: int
 
 
+class IssuedKey(TypedDict):
+    id: str
+    key: str
+
+
 class KeptTrace(TypedDict):
     customerId: str
     decidedAt: str
@@ -1502,11 +1507,6 @@ class TimeWindow(TypedDict):
 class TimeWindowInput(TypedDict, closed=True):
     end: str
     start: str
-
-
-class Told(TypedDict):
-    id: str
-    key: str
 
 
 class Trace(TypedDict):

@@ -2750,6 +2750,10 @@ export interface components {
             id: string;
             line: number;
         };
+        IssuedKey: {
+            id: string;
+            key: string;
+        };
         KeptTrace: {
             customerId: string;
             decidedAt: string;
@@ -3866,10 +3870,6 @@ export interface components {
             end: string;
             start: string;
         };
-        Told: {
-            id: string;
-            key: string;
-        };
         Trace: {
             decidedAt: string;
             id: string;
@@ -4480,7 +4480,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
-                    "application/json": components["schemas"]["Told"];
+                    "application/json": components["schemas"]["IssuedKey"];
                 };
             };
             default: components["responses"]["problem"];
@@ -4552,7 +4552,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
-                    "application/json": components["schemas"]["Told"];
+                    "application/json": components["schemas"]["IssuedKey"];
                 };
             };
             default: components["responses"]["problem"];
@@ -8416,7 +8416,7 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content: {
-                    "application/json": components["schemas"]["Told"];
+                    "application/json": components["schemas"]["IssuedKey"];
                 };
             };
             default: components["responses"]["problem"];

@@ -18,7 +18,9 @@ use crate::meta::leader::Context;
 use crate::requests::Changed;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARDS_TOLD_MS, TELL_SHARDS_AGAIN_MS};
+use crate::types::limits::{
+    ESCROW_MESSAGES_MAX, OVER_READ_MS, OVER_READS_MAX, SHARD_NOTICE_WAIT_MS, TELL_SHARDS_AGAIN_MS,
+};
 
 /// Does what is left to do, then answers. Shards are waited for a little, that the next decision finds units where there are some, and what a
 /// lowered limit no longer covers is given back; one that nobody leads is told by the ledger's rounds, and of fences by
@@ -44,9 +46,9 @@ async fn see_to(
     (duties, generations): (Duties, BTreeMap<ShardId, u64>),
     fenced: Option<oneshot::Receiver<()>>,
 ) -> Option<Vec<Result<Changed, Error>>> {
-    let told = tell(context, duties.told, &generations);
+    let sent = tell(context, duties.notices, &generations);
     // The ledger's rounds go on with whom this leaves out.
-    let _ = tokio::time::timeout(Duration::from_millis(SHARDS_TOLD_MS), told).await;
+    let _ = tokio::time::timeout(Duration::from_millis(SHARD_NOTICE_WAIT_MS), sent).await;
     let over_by = give_back(context, duties.over).await;
     for changed in answers.iter_mut().flatten() {
         changed.over_by = over_by;
@@ -58,9 +60,9 @@ async fn see_to(
 }
 
 /// Returns when every shard has committed its totals.
-async fn tell(context: &Context, told: Vec<(ShardId, EscrowMessage)>, generations: &BTreeMap<ShardId, u64>) {
+async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generations: &BTreeMap<ShardId, u64>) {
     let mut messages: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
-    for (shard, message) in told {
+    for (shard, message) in notices {
         messages.entry(shard).or_default().push(message);
     }
     let ops = messages.into_iter().map(|(shard, messages)| {
@@ -172,7 +174,7 @@ mod tests {
         let reply = context.inbox.next_call().unwrap().reply;
         let account = AccountId { tenant: 0, cap: CapKey(1), ordinal: 0 };
         let mut duties = Duties::default();
-        duties.told.push((ShardId(0), message(account)));
+        duties.notices.push((ShardId(0), message(account)));
         let (answers, generations) = (Vec::new(), BTreeMap::new());
         (Acknowledgement { answers, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
     }
@@ -183,7 +185,7 @@ mod tests {
         let (fence, fenced) = oneshot::channel();
         let (ready, mut answer) = ready(&context, Some(fenced));
         tokio::spawn(acknowledge(context.clone(), ready));
-        tokio::time::sleep(Duration::from_millis(2 * SHARDS_TOLD_MS)).await;
+        tokio::time::sleep(Duration::from_millis(2 * SHARD_NOTICE_WAIT_MS)).await;
         assert!(answer.try_recv().is_err(), "a node may decide without the exclusion");
         fence.send(()).unwrap();
         tokio::time::timeout(Duration::from_millis(1), answer)
@@ -199,7 +201,7 @@ mod tests {
         let (_fence, fenced) = oneshot::channel();
         let (ready, answer) = ready(&context, Some(fenced));
         let acknowledging = tokio::spawn(acknowledge(context.clone(), ready));
-        tokio::time::sleep(Duration::from_millis(2 * SHARDS_TOLD_MS)).await;
+        tokio::time::sleep(Duration::from_millis(2 * SHARD_NOTICE_WAIT_MS)).await;
         assert!(!acknowledging.is_finished(), "a node may decide without the exclusion");
         drop(answer);
         tokio::time::timeout(Duration::from_millis(1), acknowledging).await.expect("nobody waits for it").unwrap();

@@ -221,7 +221,7 @@ impl ShardBody {
     /// Publishes the gauges and tallies of the committed state. Fails if the state is at a feature level that this release does not support.
     fn publish_state(&mut self) -> Result<(), ActorProcessingErr> {
         let (state, Context { shard, learning, .. }) = (self.leader.state(), &self.context.leader);
-        self.posting.look(*shard, state, learning);
+        self.posting.publish(*shard, state, learning);
         self.context.inbox.note(state);
         check_level(state.level(), self.context.can)
     }

@@ -130,7 +130,7 @@ pub enum MetaOutcome {
     /// The catalogue refused the change. Nothing changed.
     Refused(catalog::Refusal),
     /// The result of any other command: totals to send to shards.
-    Told(Vec<(ShardId, EscrowMessage)>),
+    Notices(Vec<(ShardId, EscrowMessage)>),
     /// Another leader's entry: nothing happened.
     WrongLeader,
     /// The result of an enrolment.
@@ -150,7 +150,7 @@ pub struct Change {
     /// The result that the catalogue returned.
     pub changed: catalog::Changed,
     /// Totals that shards are to be told: limits were lowered, caps are gone.
-    pub told: Vec<(ShardId, EscrowMessage)>,
+    pub notices: Vec<(ShardId, EscrowMessage)>,
     /// Accounts whose limit is exceeded by what shards hold.
     pub over: Vec<AccountId>,
 }

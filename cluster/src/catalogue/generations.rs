@@ -105,7 +105,7 @@ impl Shard {
     }
 }
 
-struct World {
+struct Fixture {
     meta: MetaState,
     index: u64,
     now: Timestamp,
@@ -121,10 +121,10 @@ struct World {
     sold: [u64; 2],
 }
 
-impl World {
+impl Fixture {
     fn new(limits: [u64; 2]) -> Self {
         let shards = (0..SHARDS).map(|_| Some(Shard::default())).collect();
-        let mut world = World {
+        let mut fixture = Fixture {
             meta: MetaState::new(),
             index: 0,
             now: Timestamp(5),
@@ -136,11 +136,11 @@ impl World {
             held: Vec::new(),
             sold: [0; 2],
         };
-        world.meta(MetaOp::Found(Founding::new([1; 16], SHARDS as u16)));
+        fixture.meta(MetaOp::Found(Founding::new([1; 16], SHARDS as u16)));
         let info = NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() };
-        world.meta(MetaOp::Enroll(info));
-        world.open(0);
-        world
+        fixture.meta(MetaOp::Enroll(info));
+        fixture.open(0);
+        fixture
     }
 
     fn open(&mut self, account: usize) {
@@ -158,8 +158,8 @@ impl World {
         let position = Position { leader: LEADER, index: self.index };
         let command = MetaCommand::V1(MetaCommandV1 { now: self.now, leader: LEADER, op });
         let outcome = self.meta.apply(position, &command);
-        if let MetaOutcome::Told(told) = &outcome {
-            for (shard, message) in told {
+        if let MetaOutcome::Notices(notices) = &outcome {
+            for (shard, message) in notices {
                 self.mail.push(Mail::ToShard(*shard, self.generation(*shard), *message));
             }
         }
@@ -275,7 +275,7 @@ impl World {
         let generation = self.generation(ShardId(number as u16)) + 1;
         let last = Position { leader: LEADER, index: lost.log.len() as u64 };
         let recover = Recover { group, generation, survivor, last, by: "test".to_owned() };
-        assert_eq!(self.meta(MetaOp::Recover(recover)), MetaOutcome::Told(Vec::new()));
+        assert_eq!(self.meta(MetaOp::Recover(recover)), MetaOutcome::Notices(Vec::new()));
         self.lost.push((number, lost));
     }
 
@@ -301,7 +301,7 @@ impl World {
         let members = Members { voters: record.now.voters.clone(), ..Members::default() };
         let at = Position { leader: LEADER, index: 1 };
         let outcome = self.meta(MetaOp::Configured(Configured { group, members, at, targets: record.targets }));
-        assert_eq!(outcome, MetaOutcome::Told(Vec::new()));
+        assert_eq!(outcome, MetaOutcome::Notices(Vec::new()));
     }
 
     fn run(&mut self, step: Step) {
@@ -378,10 +378,10 @@ impl World {
 
 #[test]
 fn a_shard_that_nobody_leads_yet_has_no_share_of_a_pool() {
-    let mut world = World::new([0, 1_200]);
-    world.recover(0);
-    world.open(1);
-    let account = world.meta.ledger().account(ACCOUNTS[1]).unwrap();
+    let mut fixture = Fixture::new([0, 1_200]);
+    fixture.recover(0);
+    fixture.open(1);
+    let account = fixture.meta.ledger().account(ACCOUNTS[1]).unwrap();
     let granted: Vec<u64> = account.totals().map(|(_, totals)| totals.granted).filter(|granted| *granted > 0).collect();
     assert_eq!(granted.len(), SHARDS - 1);
     assert_eq!(granted[0], 1_200 / (4 * (SHARDS as u64 - 1)), "the others share it");
@@ -396,30 +396,30 @@ proptest! {
         second in 12..60_u64,
         steps in proptest::collection::vec(step(), 0..160),
     ) {
-        let mut world = World::new([first, second]);
+        let mut fixture = Fixture::new([first, second]);
         for step in steps {
-            world.run(step);
-            world.check();
+            fixture.run(step);
+            fixture.check();
         }
-        world.heal();
-        world.check();
+        fixture.heal();
+        fixture.check();
         for (number, id) in ACCOUNTS.into_iter().enumerate() {
-            if world.meta.ledger().account(id).is_none() {
+            if fixture.meta.ledger().account(id).is_none() {
                 continue;
             }
             // What neither was sold nor can have been is sold now, by one: who asked before asks no more.
             for _ in 0..80 {
-                world.now = world.now.plus_ms(60_000);
+                fixture.now = fixture.now.plus_ms(60_000);
                 for shard in 0..SHARDS {
-                    world.report(shard, u64::from(shard == 0));
+                    fixture.report(shard, u64::from(shard == 0));
                 }
-                world.deliver_all();
-                world.take(0, number, true);
+                fixture.deliver_all();
+                fixture.take(0, number, true);
             }
-            world.check();
-            let states = world.shards.iter().flatten().enumerate();
+            fixture.check();
+            let states = fixture.shards.iter().flatten().enumerate();
             let held = states.filter_map(|(shard, of)| Some((ShardId(shard as u16), of.state.account(id)?)));
-            let found = world.meta.ledger().whereabouts(id, held).unwrap();
+            let found = fixture.meta.ledger().whereabouts(id, held).unwrap();
             prop_assert_eq!((found.pool, found.in_flight, found.free), (0, 0, 0));
         }
     }
@@ -427,43 +427,43 @@ proptest! {
 
 #[test]
 fn what_the_lost_may_have_spent_is_spent_and_what_a_survivor_holds_weighs_nothing() {
-    let mut world = World::new([12, 0]);
-    for mail in std::mem::take(&mut world.mail) {
-        world.deliver(mail);
+    let mut fixture = Fixture::new([12, 0]);
+    for mail in std::mem::take(&mut fixture.mail) {
+        fixture.deliver(mail);
     }
     // Shard 0 has one of the twelve, holds it for somebody; nobody but the lost knows what became of it.
-    world.take(0, 0, false);
-    world.recover(0);
-    world.begin(0, 100);
-    let account = |world: &World| world.shards[0].as_ref().unwrap().state.account(ACCOUNTS[0]).unwrap().clone();
-    let begun = account(&world);
+    fixture.take(0, 0, false);
+    fixture.recover(0);
+    fixture.begin(0, 100);
+    let account = |fixture: &Fixture| fixture.shards[0].as_ref().unwrap().state.account(ACCOUNTS[0]).unwrap().clone();
+    let begun = account(&fixture);
     assert_eq!((begun.free(), begun.reserved(), begun.spent(), begun.granted_seen()), (0, 0, 1, 1));
     // Another unit comes, and is held; letting the first go does not give it back.
-    world.lead(0);
+    fixture.lead(0);
     for _ in 0..2 {
-        world.report(0, 1);
-        for mail in std::mem::take(&mut world.mail) {
-            world.deliver(mail);
+        fixture.report(0, 1);
+        for mail in std::mem::take(&mut fixture.mail) {
+            fixture.deliver(mail);
         }
     }
-    let free = account(&world).free();
+    let free = account(&fixture).free();
     assert!(free > 0);
-    world.take(0, 0, false);
-    world.release(0);
-    let after = account(&world);
+    fixture.take(0, 0, false);
+    fixture.release(0);
+    let after = account(&fixture);
     assert_eq!((after.free(), after.reserved(), after.spent()), (free - 1, 1, 1));
 }
 
 #[test]
 fn a_rolling_caps_units_are_free_again_a_window_after_the_last_instant_they_can_have_been_spent() {
-    let mut world = World::new([12, 0]);
+    let mut fixture = Fixture::new([12, 0]);
     let rolling = AccountId { tenant: 0, cap: CapKey(5), ordinal: 0 };
     let terms = Terms { limit: 120, span: Span::ALWAYS, unit: 1, cooling_ms: 6_400, soft: false };
-    world.meta(MetaOp::Open(vec![(rolling, terms)]));
-    world.recover(1);
+    fixture.meta(MetaOp::Open(vec![(rolling, terms)]));
+    fixture.recover(1);
     let shard = ShardId(1);
     let mut state = ShardState::new();
-    state.begin_generation(1, (world.meta.ledger(), shard), Revision(4), Timestamp(1_000));
+    state.begin_generation(1, (fixture.meta.ledger(), shard), Revision(4), Timestamp(1_000));
     assert_eq!((state.generation(), state.fence()), (1, Revision(4)));
     let mut account = state.account(rolling).unwrap().clone();
     assert_eq!((account.free(), account.spent()), (0, 9), "it never heard of the account, and was granted nine");

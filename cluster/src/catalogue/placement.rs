@@ -16,7 +16,7 @@ pub const REPLICAS: usize = 3;
 
 /// A node as placement sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeSeat {
+pub struct Candidate {
     /// Its id.
     pub node: u64,
     /// Nodes of one zone fail together.
@@ -50,8 +50,8 @@ pub type Placement = BTreeMap<u64, Placed>;
 ///
 /// With one node every group has one voter, with two a voter and a learner, from three on three voters. Nodes differ by at most one in
 /// members and, where their voters allow it, in leaders. Planning twice changes nothing more.
-pub fn plan(nodes: &[NodeSeat], now: &Placement) -> Placement {
-    let nodes: Vec<&NodeSeat> = nodes.iter().filter(|node| node.takes).collect();
+pub fn plan(nodes: &[Candidate], now: &Placement) -> Placement {
+    let nodes: Vec<&Candidate> = nodes.iter().filter(|node| node.takes).collect();
     if nodes.is_empty() {
         return now.clone();
     }
@@ -66,21 +66,21 @@ pub fn plan(nodes: &[NodeSeat], now: &Placement) -> Placement {
 }
 
 struct Members<'a> {
-    nodes: &'a [&'a NodeSeat],
+    nodes: &'a [&'a Candidate],
     of_group: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 impl Members<'_> {
     fn takes(&self, node: u64) -> bool {
-        self.nodes.iter().any(|seat| seat.node == node)
+        self.nodes.iter().any(|candidate| candidate.node == node)
     }
 
     fn zone(&self, node: u64) -> &str {
-        self.nodes.iter().find(|seat| seat.node == node).map_or("", |seat| seat.zone.as_str())
+        self.nodes.iter().find(|candidate| candidate.node == node).map_or("", |candidate| candidate.zone.as_str())
     }
 
     fn loads(&self) -> BTreeMap<u64, usize> {
-        let mut loads: BTreeMap<u64, usize> = self.nodes.iter().map(|seat| (seat.node, 0)).collect();
+        let mut loads: BTreeMap<u64, usize> = self.nodes.iter().map(|candidate| (candidate.node, 0)).collect();
         for node in self.of_group.values().flatten() {
             *loads.entry(*node).or_default() += 1;
         }
@@ -109,7 +109,7 @@ impl Members<'_> {
                 *loads.entry(gone).or_default() -= 1;
             }
             while members.len() < replicas {
-                let free = self.nodes.iter().map(|seat| seat.node).filter(|node| !members.contains(node));
+                let free = self.nodes.iter().map(|candidate| candidate.node).filter(|node| !members.contains(node));
                 let Some(best) = free.min_by_key(|node| {
                     (self.neighbours(&members, *node, None), loads[node], u64::MAX - weight(group, *node))
                 }) else {
@@ -167,7 +167,7 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
         placed.leader = placed.leader.filter(|leader| placed.voters.contains(leader));
         plan.insert(*group, placed);
     }
-    let mut leaders: BTreeMap<u64, usize> = members.nodes.iter().map(|seat| (seat.node, 0)).collect();
+    let mut leaders: BTreeMap<u64, usize> = members.nodes.iter().map(|candidate| (candidate.node, 0)).collect();
     for placed in plan.values() {
         if let Some(leader) = placed.leader {
             *leaders.entry(leader).or_default() += 1;
@@ -232,9 +232,9 @@ mod tests {
 
     use super::*;
 
-    fn nodes(count: u64, zones: u64) -> Vec<NodeSeat> {
-        let seat = |node| NodeSeat { node, zone: format!("z{}", node % zones), takes: true };
-        (1..=count).map(seat).collect()
+    fn nodes(count: u64, zones: u64) -> Vec<Candidate> {
+        let candidate = |node| Candidate { node, zone: format!("z{}", node % zones), takes: true };
+        (1..=count).map(candidate).collect()
     }
 
     fn founded(groups: u64) -> Placement {
@@ -274,7 +274,7 @@ mod tests {
         assert!(spread((1..=5).map(|node| leads(&five, node))) <= 1);
         assert_eq!(moved(&three, &five), members(&five, 4) + members(&five, 5), "only what the new nodes get");
         let mut shrinking = nodes(5, 5);
-        shrinking.iter_mut().filter(|seat| seat.node > 3).for_each(|seat| seat.takes = false);
+        shrinking.iter_mut().filter(|candidate| candidate.node > 3).for_each(|candidate| candidate.takes = false);
         let back = plan(&shrinking, &five);
         assert!(back.values().all(|placed| placed.voters == [1, 2, 3].into()));
         assert!(spread((1..=3).map(|node| leads(&back, node))) <= 1);
@@ -298,17 +298,17 @@ mod tests {
             groups in 1_u64..40,
             steps in prop::collection::vec((1_u64..9, any::<bool>()), 0..6),
         ) {
-            let mut seats = nodes(count, zones);
-            let mut placement = plan(&seats, &founded(groups));
+            let mut candidates = nodes(count, zones);
+            let mut placement = plan(&candidates, &founded(groups));
             for (which, takes) in steps {
-                if let Some(seat) = seats.iter_mut().find(|seat| seat.node == which) {
-                    seat.takes = takes;
+                if let Some(candidate) = candidates.iter_mut().find(|candidate| candidate.node == which) {
+                    candidate.takes = takes;
                 }
-                if seats.iter().all(|seat| !seat.takes) {
-                    seats[0].takes = true;
+                if candidates.iter().all(|candidate| !candidate.takes) {
+                    candidates[0].takes = true;
                 }
-                placement = plan(&seats, &placement);
-                let taking: Vec<u64> = seats.iter().filter(|seat| seat.takes).map(|seat| seat.node).collect();
+                placement = plan(&candidates, &placement);
+                let taking: Vec<u64> = candidates.iter().filter(|candidate| candidate.takes).map(|candidate| candidate.node).collect();
                 for placed in placement.values() {
                     let expected = match taking.len() { 1 => (1, 0), 2 => (1, 1), _ => (3, 0) };
                     prop_assert_eq!((placed.voters.len(), placed.learners.len()), expected);
@@ -323,7 +323,7 @@ mod tests {
                     // Every node can be reached from every other over groups they share.
                     prop_assert!(zones > 1 || leaders <= 1, "{}", leaders);
                 }
-                prop_assert_eq!(&plan(&seats, &placement), &placement, "planning again changes nothing");
+                prop_assert_eq!(&plan(&candidates, &placement), &placement, "planning again changes nothing");
             }
         }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proffer_engine::keys::ShardId;
 
 use crate::catalogue::command::MetaOp;
-use crate::catalogue::placement::{self, NodeSeat, Placed, Placement, REPLICAS};
+use crate::catalogue::placement::{self, Candidate, Placed, Placement, REPLICAS};
 use crate::catalogue::roster::{Members, NodeRecord, NodeStanding, Roster};
 use crate::types::group::Group;
 use crate::types::limits::{LEADERS_MOVED_PER_ROUND, SHARDS_MOVING_MAX};
@@ -134,11 +134,11 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
         .filter(|(place, (unfitness, ..))| *unfitness == 0 || *place < needed)
         .map(|(_, (.., node))| *node)
         .collect();
-    let seats: Vec<NodeSeat> = roster
+    let candidates: Vec<Candidate> = roster
         .nodes()
-        .map(|(node, record)| NodeSeat { node, zone: record.info.zone.clone(), takes: chosen.contains(&node) })
+        .map(|(node, record)| Candidate { node, zone: record.info.zone.clone(), takes: chosen.contains(&node) })
         .collect();
-    let mut plan = placement::plan(&seats, &now);
+    let mut plan = placement::plan(&candidates, &now);
     let is_fit = |node: &u64| takes(roster, silent, *node);
     for (group, record) in roster.groups().filter(|(_, record)| record.pinned) {
         let Group::Shard(shard) = group else { continue };

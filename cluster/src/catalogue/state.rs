@@ -60,9 +60,9 @@ pub(crate) fn touched_offers(catalog: &TenantCatalog, effect: &[Touched]) -> Vec
 }
 
 /// The outcome of a change to the roster that has nothing more to say.
-fn told_or_barred(done: Result<(), String>) -> MetaOutcome {
+fn applied_or_barred(done: Result<(), String>) -> MetaOutcome {
     match done {
-        Ok(()) => MetaOutcome::Told(Vec::new()),
+        Ok(()) => MetaOutcome::Notices(Vec::new()),
         Err(reason) => MetaOutcome::Barred(reason),
     }
 }
@@ -145,13 +145,15 @@ impl MetaState {
         match op {
             MetaOp::Found(founding) => {
                 self.founding.get_or_insert(*founding);
-                MetaOutcome::Told(Vec::new())
+                MetaOutcome::Notices(Vec::new())
             }
             MetaOp::Change(command) => self.change(Revision(position.index), command),
-            MetaOp::Open(accounts) => MetaOutcome::Told(self.open(accounts)),
-            MetaOp::Settle { shard, reports } => MetaOutcome::Told(self.book_reports((*shard, 0), reports, violations)),
+            MetaOp::Open(accounts) => MetaOutcome::Notices(self.open(accounts)),
+            MetaOp::Settle { shard, reports } => {
+                MetaOutcome::Notices(self.book_reports((*shard, 0), reports, violations))
+            }
             MetaOp::SettleOf { generation, shard, reports } => {
-                MetaOutcome::Told(self.book_reports((*shard, *generation), reports, violations))
+                MetaOutcome::Notices(self.book_reports((*shard, *generation), reports, violations))
             }
             MetaOp::Recover(recover) => {
                 let (now, revision) = (self.log_time, Revision(position.index));
@@ -160,7 +162,7 @@ impl MetaState {
                     self.ledger.begin_generation(shard, now);
                     (self.revision, self.fence) = (revision, revision);
                 }
-                told_or_barred(done)
+                applied_or_barred(done)
             }
             MetaOp::EndPeriods => {
                 let now = self.log_time;
@@ -171,11 +173,11 @@ impl MetaState {
                     .map(|(id, _)| id)
                     .collect();
                 self.ledger.end_periods(now);
-                let mut told = Vec::new();
+                let mut notices = Vec::new();
                 for id in ended {
-                    self.tell_holders(id, &mut told);
+                    self.tell_holders(id, &mut notices);
                 }
-                MetaOutcome::Told(told)
+                MetaOutcome::Notices(notices)
             }
             MetaOp::Enroll(info) => {
                 let (shards, index) = (self.shards(), position.index);
@@ -190,16 +192,16 @@ impl MetaState {
                     Err(reason) => MetaOutcome::Barred(reason),
                 }
             }
-            MetaOp::Able { disk, level } => told_or_barred(self.arrange(|roster| roster.enable(*disk, *level))),
-            MetaOp::Level(level) => told_or_barred(self.arrange(|roster| roster.raise(*level))),
-            MetaOp::Retarget { group, voters, learners, leader, pinned } => told_or_barred(
+            MetaOp::Able { disk, level } => applied_or_barred(self.arrange(|roster| roster.enable(*disk, *level))),
+            MetaOp::Level(level) => applied_or_barred(self.arrange(|roster| roster.raise(*level))),
+            MetaOp::Retarget { group, voters, learners, leader, pinned } => applied_or_barred(
                 self.arrange(|roster| roster.retarget(*group, voters, learners, (*leader, *pinned), position.index)),
             ),
-            MetaOp::Configured(report) => told_or_barred(self.arrange(|roster| roster.configure(report))),
+            MetaOp::Configured(report) => applied_or_barred(self.arrange(|roster| roster.configure(report))),
             MetaOp::SetStanding { node, standing } => {
-                told_or_barred(self.arrange(|roster| roster.set_standing(*node, *standing)))
+                applied_or_barred(self.arrange(|roster| roster.set_standing(*node, *standing)))
             }
-            MetaOp::Forget { node } => told_or_barred(self.arrange(|roster| roster.forget(*node))),
+            MetaOp::Forget { node } => applied_or_barred(self.arrange(|roster| roster.forget(*node))),
         }
     }
 
@@ -274,12 +276,12 @@ impl MetaState {
         let catalog::Command::V1(CommandV1 { tenant, .. }) = command;
         let next = u32::try_from(self.numbers.len()).expect("fewer tenants than that");
         let number = *self.numbers.entry(tenant.clone()).or_insert(next);
-        let (mut told, mut over) = (Vec::new(), Vec::new());
+        let (mut notices, mut over) = (Vec::new(), Vec::new());
         for offer in self.catalog.tenant(tenant).map_or(Vec::new(), |catalog| touched_offers(catalog, &changed.effect))
         {
-            self.follow_caps(tenant, number, offer, &mut told, &mut over);
+            self.follow_caps(tenant, number, offer, &mut notices, &mut over);
         }
-        MetaOutcome::Changed(Box::new(Change { changed, told, over }))
+        MetaOutcome::Changed(Box::new(Change { changed, notices, over }))
     }
 
     /// Gives an offer's accounts the limits and prices in force, and closes those whose cap is gone.
@@ -288,7 +290,7 @@ impl MetaState {
         tenant: &TenantId,
         number: u32,
         offer: OfferKey,
-        told: &mut Vec<(ShardId, EscrowMessage)>,
+        notices: &mut Vec<(ShardId, EscrowMessage)>,
         over: &mut Vec<AccountId>,
     ) {
         let now = self.log_time;
@@ -298,7 +300,7 @@ impl MetaState {
         for gone in before.iter().filter(|cap| !caps.iter().any(|(kept, ..)| kept == *cap)) {
             for id in self.open_accounts(number, *gone) {
                 self.ledger.close(id, now).expect("listed above");
-                self.tell_holders(id, told);
+                self.tell_holders(id, notices);
             }
         }
         let shards = self.shards();
@@ -315,11 +317,11 @@ impl MetaState {
                 if is_over {
                     over.push(id);
                 } else {
-                    self.feed(id, told);
+                    self.feed(id, notices);
                 }
                 // After a new price, each holder's rest may no longer pay for one action; a soft cap's limit is seen to by each.
                 if is_over || old_unit != terms.unit || was_soft || terms.soft {
-                    self.tell_holders(id, told);
+                    self.tell_holders(id, notices);
                 }
             }
         }
@@ -336,7 +338,7 @@ impl MetaState {
     /// Opens accounts. A pool large enough for all gives each shard its first share; a small one is given to who asks.
     fn open(&mut self, accounts: &[(AccountId, Terms)]) -> Vec<(ShardId, EscrowMessage)> {
         let shards = self.shards();
-        let mut told = Vec::new();
+        let mut notices = Vec::new();
         for (id, terms) in accounts {
             // Opened twice by a proposer that did not know: the first holds.
             if self.ledger.open(*id, *terms, shards).is_err() {
@@ -349,15 +351,15 @@ impl MetaState {
                 } else {
                     self.message(*id, shard)
                 };
-                told.extend(message.map(|message| (shard, message)));
+                notices.extend(message.map(|message| (shard, message)));
             }
             self.forget_closed_before(*id);
         }
-        told
+        notices
     }
 
     /// Grants to those who starve what the pool has.
-    fn feed(&mut self, id: AccountId, told: &mut Vec<(ShardId, EscrowMessage)>) {
+    fn feed(&mut self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
         let (now, active) = (self.log_time, self.active_shards());
         let starving: Vec<ShardId> = self.ledger.starving(id, now).collect();
         for hungry in starving {
@@ -371,13 +373,13 @@ impl MetaState {
             if let Ok(message) = self.ledger.grant(id, hungry, seen, active, now)
                 && Some(message.granted) != before
             {
-                told.push((hungry, message));
+                notices.push((hungry, message));
             }
         }
     }
 
-    fn tell_holders(&self, id: AccountId, told: &mut Vec<(ShardId, EscrowMessage)>) {
-        told.extend((0..self.shards()).map(ShardId).filter_map(|shard| Some((shard, self.message(id, shard)?))));
+    fn tell_holders(&self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
+        notices.extend((0..self.shards()).map(ShardId).filter_map(|shard| Some((shard, self.message(id, shard)?))));
     }
 
     /// Closed periods are forgotten when a later one of the cap is open, so that its number stays in use.
@@ -473,8 +475,8 @@ mod tests {
                 as_of: Timestamp(0),
             };
             let op = MetaOp::Settle { shard: ShardId(shard), reports: vec![report] };
-            let MetaOutcome::Told(told) = self.apply(op) else { panic!("nothing was told") };
-            told
+            let MetaOutcome::Notices(notices) = self.apply(op) else { panic!("nothing was told") };
+            notices
         }
 
         fn pool(&self) -> i128 {
@@ -504,10 +506,10 @@ mod tests {
         group.ask(0);
         group.ask(1);
         let fed = group.relimit(3);
-        assert!(fed.told.iter().any(|(shard, message)| *shard == ShardId(1) && message.granted == 1), "{fed:?}");
+        assert!(fed.notices.iter().any(|(shard, message)| *shard == ShardId(1) && message.granted == 1), "{fed:?}");
         let lowered = group.relimit(0);
         assert_eq!(lowered.over, [ACCOUNT]);
-        assert!(lowered.told.iter().all(|(_, message)| message.recall == Recall::All));
+        assert!(lowered.notices.iter().all(|(_, message)| message.recall == Recall::All));
         assert_eq!(group.pool(), -2);
         assert_eq!(group.ask(2)[0].1.granted, 0, "nothing is granted from a pool below zero");
     }
@@ -533,8 +535,8 @@ mod tests {
         let mut group = Group::founded(1_000);
         let patch = Value::map([("status", Value::text("archived"))]);
         let change = group.change(Op::Update { kind: EntityKind::Offer, id: "one".to_owned(), patch, expected: None });
-        assert_eq!(change.told.len(), 4);
-        assert!(change.told.iter().all(|(_, message)| message.recall == Recall::All));
+        assert_eq!(change.notices.len(), 4);
+        assert!(change.notices.iter().all(|(_, message)| message.recall == Recall::All));
     }
 
     #[test]

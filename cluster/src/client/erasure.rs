@@ -26,7 +26,7 @@ pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
         if let Err(error) = groups.roll_log().await {
             tracing::error!(%error, "no log segment was begun; erased data stays on the disk");
         }
-        for group in groups.seats().into_keys() {
+        for group in groups.assigned().into_keys() {
             if let Some(replica) = groups.replica(group)
                 && let Err(error) = replica.scrub().await
             {

@@ -62,7 +62,7 @@ impl Merging {
             self.step(of, of.target, MergeStep::Abandon, deadline).await?;
             if !matches!(moved, Err(Error::Moved { .. })) {
                 // It may be sealed. If this fails, its shard's leader opens it a little later.
-                let _ = self.look_after(of, deadline).await;
+                let _ = self.resume_merge(of, deadline).await;
             }
         }
         match moved {
@@ -99,7 +99,7 @@ impl Merging {
     }
 
     /// Looks up the state of the merge for which a profile is sealed, and acts on it.
-    async fn look_after(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
+    async fn resume_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
         let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
         let request = ShardRequest::Lookup(tenant, Lookup::Arrival { customer, merge });
         let answer = self.leader_client.call(self.router.shard(of.tenant, of.target), &request, deadline).await?;
@@ -166,7 +166,7 @@ impl Merging {
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
             None => {
                 let leaves = Pair { tenant, source: &id.customer, target: other, merge };
-                self.look_after(leaves, soon()).await
+                self.resume_merge(leaves, soon()).await
             }
         };
         if let Err(error) = went_on {

@@ -60,23 +60,23 @@ pub(crate) struct Draft {
 impl Inputs {
     /// Decides as the batch did, with the larger budget of an explanation.
     fn decide_explained(&self) -> Decision {
-        let look = self.overlay.view(&self.state);
+        let reader = self.overlay.view(&self.state);
         let id = self.profile_id();
-        let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
+        let escrow = Searched::new(&reader, self.view.number, self.barren).seen_from(self.present);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
         scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
-        let subject = look.subject(&id);
+        let subject = reader.subject(&id);
         let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
         decide_on(snapshot, subject, &mut binding, &escrow, learned, request, &self.at, self.seed, &mut scratch)
     }
 
     /// Decides within the budget of a real call, and without an explanation.
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
-        let look = self.overlay.view(&self.state);
+        let reader = self.overlay.view(&self.state);
         let id = self.profile_id();
-        let escrow = Searched::new(&look, self.view.number, self.barren).seen_from(self.present);
+        let escrow = Searched::new(&reader, self.view.number, self.barren).seen_from(self.present);
         let noting = Noting::new(&escrow);
-        let subject = look.subject(&id);
+        let subject = reader.subject(&id);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
         let (snapshot, learned, request) = (&self.view.snapshot, &self.learned, &self.request);
         let unexplained = Request { explain: Explain::Off, ..request.clone() };
@@ -141,11 +141,11 @@ impl Inputs {
     fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
         let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
         let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
-        let look = self.overlay.view(&self.state);
+        let reader = self.overlay.view(&self.state);
         let situation = Situation {
             snapshot: &self.view.snapshot,
-            subject: look.subject(&self.profile_id()),
-            escrow: &look.escrow(self.view.number),
+            subject: reader.subject(&self.profile_id()),
+            escrow: &reader.escrow(self.view.number),
             learned: &self.learned,
             request: &self.request,
             at: &self.at,

@@ -44,7 +44,7 @@ impl Offloaded {
 
 /// The tenant's escrow, and what a decision looked for there in vain.
 pub(crate) struct Searched<'a, L: ?Sized> {
-    look: &'a L,
+    reader: &'a L,
     tenant: u32,
     pub(crate) missed: RefCell<Vec<AccountId>>,
     /// Nothing is free: the last resort of a decision that others keep outrunning.
@@ -54,8 +54,8 @@ pub(crate) struct Searched<'a, L: ?Sized> {
 }
 
 impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
-    pub(crate) fn new(look: &'a L, tenant: u32, barren: bool) -> Self {
-        Searched { look, tenant, missed: RefCell::default(), barren, present: None }
+    pub(crate) fn new(reader: &'a L, tenant: u32, barren: bool) -> Self {
+        Searched { reader, tenant, missed: RefCell::default(), barren, present: None }
     }
 
     pub(crate) fn seen_from(self, present: Option<Timestamp>) -> Self {
@@ -65,7 +65,7 @@ impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
 
 impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
-        let escrow = self.look.escrow(self.tenant);
+        let escrow = self.reader.escrow(self.tenant);
         if let Some(present) = self.present {
             let account = |at| escrow.free(cap, at).map(|free| free.account);
             if account(present) != account(now) {
@@ -87,6 +87,6 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
 }
 
 /// Returns the offers that earlier calls with the same page key were given.
-pub(crate) fn offers_on_page(look: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
-    call.page.and_then(|page| Some(look.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
+pub(crate) fn offers_on_page(reader: &impl StateReader, id: &ProfileId, call: &Call, now: Timestamp) -> Vec<OfferKey> {
+    call.page.and_then(|page| Some(reader.profile(id)?.offers_on(page, now).collect())).unwrap_or_default()
 }

@@ -256,8 +256,8 @@ mod tests {
     }
 
     fn grant(granter: &mut Granter, node: u64, in_force: u64, fence: u64, now: u64) {
-        let told = (Revision(100), Revision(fence));
-        let granted = granter.grant(&renew(node, in_force, 0), told, Timestamp(5), ms(now));
+        let revisions = (Revision(100), Revision(fence));
+        let granted = granter.grant(&renew(node, in_force, 0), revisions, Timestamp(5), ms(now));
         let expected = Grant { fence: Revision(fence), revision: Revision(100), wall: Timestamp(5), lease_ms: 2_000 };
         assert_eq!(granted, Some(expected));
     }
@@ -378,7 +378,7 @@ mod tests {
     }
 
     /// A leader since `since`, and what nodes 1, 2, 3 … said then that their clocks show.
-    fn told(walls: &[i64], since: u64) -> Granter {
+    fn with_clocks(walls: &[i64], since: u64) -> Granter {
         let mut granter = leader();
         granter.lead(ms(since));
         for (node, wall) in (1..).zip(walls) {
@@ -391,7 +391,7 @@ mod tests {
     fn a_clock_is_off_when_most_others_say_so() {
         let clocks = |walls: &[i64], own: i64| {
             let voters: Vec<u64> = (1..).take(walls.len()).collect();
-            told(walls, 0).clocks(Timestamp(own + 100), &voters, ms(10_100))
+            with_clocks(walls, 0).clocks(Timestamp(own + 100), &voters, ms(10_100))
         };
         assert_eq!(clocks(&[], 5), Clocks::Right, "whoever founds is alone");
         assert_eq!(clocks(&[5_000], 5_000), Clocks::Right);
@@ -401,15 +401,15 @@ mod tests {
         assert_eq!(clocks(&[5_000, 1_000, 1_100], 5_000), Clocks::Off(3_900));
         assert_eq!(clocks(&[5_000, 5_000, 90_000, 90_000], 5_000), Clocks::Right);
         assert_eq!(clocks(&[5_000, 5_000, 5_000, 90_000, 90_000], 90_000), Clocks::Off(85_000));
-        let late = told(&[0, 0, 0], 0).clocks(Timestamp(50_000), &[1, 2, 3], ms(12_100));
+        let late = with_clocks(&[0, 0, 0], 0).clocks(Timestamp(50_000), &[1, 2, 3], ms(12_100));
         assert_eq!(late, Clocks::TooFewHeard, "nobody has told it lately");
     }
 
     #[test]
     fn with_a_voter_gone_a_leader_of_long_standing_whose_clock_jumps_is_not_right() {
-        let clocks = |own: i64| told(&[5_000, 5_000], 0).clocks(Timestamp(own + 100), &[1, 2, 3], ms(10_100));
+        let clocks = |own: i64| with_clocks(&[5_000, 5_000], 0).clocks(Timestamp(own + 100), &[1, 2, 3], ms(10_100));
         assert_eq!((clocks(5_000), clocks(25_000)), (Clocks::Right, Clocks::Off(20_000)));
-        let jumped = |own: i64| told(&[own, 5_000], 0).clocks(Timestamp(own + 100), &[1, 2, 3], ms(10_100));
+        let jumped = |own: i64| with_clocks(&[own, 5_000], 0).clocks(Timestamp(own + 100), &[1, 2, 3], ms(10_100));
         assert_eq!((jumped(25_000), jumped(-15_000)), (Clocks::Disagreeing, Clocks::Disagreeing));
     }
 
@@ -427,7 +427,7 @@ mod tests {
 
     #[test]
     fn a_clock_of_which_something_is_long_under_way_is_not_taken_for_slow() {
-        let mut granter = told(&[5_000, 5_000, 5_000], 0);
+        let mut granter = with_clocks(&[5_000, 5_000, 5_000], 0);
         for node in 1..=3 {
             granter.showed(&renew(node, 0, 5_100), ms(12_000));
         }
@@ -446,7 +446,7 @@ mod tests {
     fn a_new_leaders_clock_says_nothing_before_most_have_been_heard_and_all_if_those_disagree() {
         let voters = [1, 2, 3];
         let clocks = |walls: &[i64], now: i64| {
-            told(walls, 9_000).clocks(Timestamp(now - 5_000), &voters, ms(now.unsigned_abs()))
+            with_clocks(walls, 9_000).clocks(Timestamp(now - 5_000), &voters, ms(now.unsigned_abs()))
         };
         assert_eq!(clocks(&[5_000], 10_000), Clocks::TooFewHeard);
         assert_eq!(clocks(&[5_000, 5_900], 10_000), Clocks::Right);

@@ -63,7 +63,7 @@ struct Question {
     asked_at: Duration,
 }
 
-struct World {
+struct Fixture {
     flaw: Flaw,
     draws: SeededEntropy,
     /// Leaders learn late what they have committed.
@@ -92,7 +92,7 @@ struct Seen {
     lost_leaders: u64,
 }
 
-impl World {
+impl Fixture {
     fn new(seed: u64, flaw: Flaw) -> Self {
         let draws = SeededEntropy::new(seed);
         let nodes = (0..NODES).map(|_| {
@@ -113,7 +113,7 @@ impl World {
                 unnoted: Vec::new(),
             }
         });
-        let mut world = World {
+        let mut fixture = Fixture {
             flaw,
             is_sluggish: seed % 2 == 1,
             nodes: nodes.collect(),
@@ -127,8 +127,8 @@ impl World {
             reports: Vec::new(),
             seen: Seen::default(),
         };
-        world.elect(0);
-        world
+        fixture.elect(0);
+        fixture
     }
 
     fn below(&mut self, bound: usize) -> usize {
@@ -136,7 +136,7 @@ impl World {
     }
 
     /// One of a list: mostly taken out, sometimes left there to come again.
-    fn deliver<T: Clone>(&mut self, from: fn(&mut World) -> &mut Vec<T>) -> Option<T> {
+    fn deliver<T: Clone>(&mut self, from: fn(&mut Fixture) -> &mut Vec<T>) -> Option<T> {
         let (count, again) = (from(self).len(), self.below(8) == 0);
         // The newest come soon as a rule, and the others at some time.
         let at = match self.below(3) {
@@ -228,13 +228,13 @@ impl World {
             return;
         }
         for (question, renew) in round {
-            let told = (Revision(node.applied), Revision(node.applied));
+            let revisions = (Revision(node.applied), Revision(node.applied));
             if self.flaw == Flaw::NotedLater {
-                let (revision, fence) = told;
+                let (revision, fence) = revisions;
                 let grant = Grant { fence, revision, wall: Timestamp(0), lease_ms: LEASE_MS };
                 self.answers.push((question, grant));
                 node.unnoted.push((renew, node.applied));
-            } else if let Some(grant) = node.granter.grant(&renew, told, Timestamp(0), now) {
+            } else if let Some(grant) = node.granter.grant(&renew, revisions, Timestamp(0), now) {
                 self.answers.push((question, grant));
             }
         }
@@ -335,7 +335,7 @@ impl World {
         match self.below(100) {
             0..=11 => self.ask(at),
             12..=26 => {
-                if let Some(question) = self.deliver(|world| &mut world.questions) {
+                if let Some(question) = self.deliver(|fixture| &mut fixture.questions) {
                     let leader = if self.below(4) == 0 { at } else { self.leader };
                     if self.nodes[leader].term.is_some() {
                         self.nodes[leader].waiting.push(question);
@@ -351,7 +351,7 @@ impl World {
                 self.end_round(at);
             }
             49..=60 => {
-                if let Some((question, grant)) = self.deliver(|world| &mut world.answers) {
+                if let Some((question, grant)) = self.deliver(|fixture| &mut fixture.answers) {
                     self.answer(question, grant);
                 }
             }
@@ -359,7 +359,7 @@ impl World {
             64 if !self.is_sluggish || self.below(4) == 0 => self.catch_up(),
             65..=71 => self.put_in_force(at),
             72..=79 => {
-                if let Some(report) = self.deliver(|world| &mut world.reports) {
+                if let Some(report) = self.deliver(|fixture| &mut fixture.reports) {
                     let leader = if self.below(4) == 0 { at } else { self.leader };
                     self.nodes[leader].granter.reported(report);
                 }
@@ -387,11 +387,11 @@ impl World {
 }
 
 fn run(seed: u64, steps: usize, flaw: Flaw) -> Result<Seen, String> {
-    let mut world = World::new(seed, flaw);
+    let mut fixture = Fixture::new(seed, flaw);
     for step in 0..steps {
-        world.step().map_err(|wrong| format!("seed {seed}, step {step}: {wrong}"))?;
+        fixture.step().map_err(|wrong| format!("seed {seed}, step {step}: {wrong}"))?;
     }
-    Ok(world.seen)
+    Ok(fixture.seen)
 }
 
 proptest! {

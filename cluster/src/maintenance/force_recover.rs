@@ -27,14 +27,14 @@ use crate::types::limits::GENERATION_GRACE_MS;
 /// [`StartError::Config`] with words if it is refused, and nothing was done; [`StartError::Recovery`] if what lies there cannot be read.
 pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<String, StartError> {
     let disk = Arc::clone(&ports.disk);
-    let found = offload::call(&*ports.offload, Pool::Bulk, move || identity::look(&*disk)).await;
+    let found = offload::call(&*ports.offload, Pool::Bulk, move || identity::read_if_present(&*disk)).await;
     let found = found.map_err(unread)?.map_err(unread)?;
     let identity_store =
         found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
     let shards = identity_store.founding.shards;
     let groups = std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard));
     let missing: Vec<String> =
-        groups.filter(|group| !identity_store.seats.contains_key(group)).map(|group| group.to_string()).collect();
+        groups.filter(|group| !identity_store.assigned.contains_key(group)).map(|group| group.to_string()).collect();
     if !missing.is_empty() {
         return Err(refused(&format!(
             "{} of {} groups do not lie on this disk ({}): it cannot be all that is left",
@@ -76,10 +76,10 @@ impl Offline {
 
     /// Until the last write here everything lies as it lay; that names all the new replicas at once.
     async fn begin(self, belonging: Belonging, by: String) -> Result<String, StartError> {
-        let Belonging { node, seats, .. } = belonging;
-        let groups = RaftGroups::new(node, seats.clone(), self.replicas.clone());
+        let Belonging { node, assigned, .. } = belonging;
+        let groups = RaftGroups::new(node, assigned.clone(), self.replicas.clone());
         let mut found = BTreeMap::new();
-        for (group, replica) in &seats {
+        for (group, replica) in &assigned {
             let last = groups.last_of(*replica, *group).await.map_err(unread)?;
             let last = last.ok_or_else(|| refused(&format!("nothing of {group} lies here but its name")))?;
             found.insert(*group, (*replica, last));
@@ -105,9 +105,9 @@ impl Offline {
         let heirs: BTreeMap<Group, u64> =
             roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
         let settled = self.identity_store.change_belonging(|belonging| {
-            belonging.leaving.extend(seats.values());
-            belonging.left.extend(&seats);
-            belonging.seats = heirs;
+            belonging.leaving.extend(assigned.values());
+            belonging.left.extend(&assigned);
+            belonging.assigned = heirs;
             belonging.peers.clear();
         });
         settled.await.map_err(unread)?;

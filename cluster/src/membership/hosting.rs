@@ -78,7 +78,7 @@ impl Hosting {
             }
             patience = HOSTING_RETRY_MS;
         }
-        for (group, replica) in self.groups.seats() {
+        for (group, replica) in self.groups.assigned() {
             if roster.has_left(replica) {
                 self.leave(group, replica).await?;
             }
@@ -96,9 +96,9 @@ impl Hosting {
         for group in std::mem::take(&mut self.unbegun) {
             self.begin(group).await?;
         }
-        let seats = self.groups.seats();
+        let assigned = self.groups.assigned();
         for (replica, group) in roster.replicas_of(self.node) {
-            let is_new = !seats.contains_key(&group) && left.get(&group).is_none_or(|newest| *newest < replica);
+            let is_new = !assigned.contains_key(&group) && left.get(&group).is_none_or(|newest| *newest < replica);
             // Without what the survivor left it would begin empty, and call that the state of the group.
             let is_founder = roster.recovery(group).is_some_and(|recovery| recovery.founder == replica);
             if is_new && !is_founder {
@@ -139,7 +139,8 @@ impl Hosting {
         let is_alone = |(group, replica): &(Group, u64)| {
             roster.group(*group).is_some_and(|record| record.now.voters.iter().eq([replica]))
         };
-        let alone: BTreeSet<Group> = self.groups.seats().into_iter().filter(is_alone).map(|(group, _)| group).collect();
+        let alone: BTreeSet<Group> =
+            self.groups.assigned().into_iter().filter(is_alone).map(|(group, _)| group).collect();
         let noted = self.identity_store.change(|identity| identity.notes.alone = alone).await;
         noted.map_err(|error| error.to_string())
     }
@@ -151,8 +152,12 @@ impl Hosting {
             let (Group::Shard(shard), survivor, heir) = (group, recovery.of.survivor, recovery.founder) else {
                 continue;
             };
-            let held =
-                self.identity_store.identity().await.cluster.and_then(|belonging| belonging.seats.get(&group).copied());
+            let held = self
+                .identity_store
+                .identity()
+                .await
+                .cluster
+                .and_then(|belonging| belonging.assigned.get(&group).copied());
             if roster.node_of(heir) != Some(self.node) || held != Some(survivor) {
                 continue;
             }
@@ -172,12 +177,12 @@ impl Hosting {
             };
             self.groups.force_recover_shard((survivor, heir), recovery.term_floor(), amend_state).await?;
             self.change_belonging(|belonging| {
-                belonging.seats.insert(group, heir);
+                belonging.assigned.insert(group, heir);
                 belonging.leaving.insert(survivor);
                 belonging.left.insert(group, survivor);
             })
             .await?;
-            self.groups.seat(group, heir);
+            self.groups.assign(group, heir);
             self.begin(group).await?;
         }
         Ok(())
@@ -210,7 +215,7 @@ impl Hosting {
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "a replica leaves this node");
         self.change_belonging(|belonging| {
-            belonging.seats.remove(&group);
+            belonging.assigned.remove(&group);
             belonging.leaving.insert(replica);
             belonging.left.insert(group, replica);
         })
@@ -224,10 +229,10 @@ impl Hosting {
     async fn take_in(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "a replica begins on this node");
         self.change_belonging(|belonging| {
-            belonging.seats.insert(group, replica);
+            belonging.assigned.insert(group, replica);
         })
         .await?;
-        self.groups.seat(group, replica);
+        self.groups.assign(group, replica);
         self.begin(group).await
     }
 

@@ -182,7 +182,7 @@ pub(crate) async fn join(
                     let belonging = Belonging {
                         founding,
                         node,
-                        seats: [(Group::Meta, replica)].into(),
+                        assigned: [(Group::Meta, replica)].into(),
                         left: BTreeMap::new(),
                         leaving: BTreeSet::new(),
                         peers,

@@ -22,7 +22,7 @@ impl Belonging {
         if is(InjectedFault::ReplicaIdReused) {
             return;
         }
-        if let Some(replica) = self.seats.remove(&group) {
+        if let Some(replica) = self.assigned.remove(&group) {
             self.leaving.insert(replica);
             self.left.insert(group, replica);
         }
@@ -56,10 +56,10 @@ pub(crate) async fn open_log(
     };
     let words = OpenError::Corrupt(corruptions.clone()).to_string();
     tracing::error!(reason = %words, groups = ?hurt.keys().collect::<Vec<_>>(), "replicas are given up, and renewed from others");
-    let can_be_told =
+    let can_report =
         corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(InjectedFault::ReplicaIdReused);
     let kept = identity_store.change(|identity| {
-        if !can_be_told {
+        if !can_report {
             identity.log = None;
         }
         if let Some(cluster) = &mut identity.cluster {
@@ -67,7 +67,7 @@ pub(crate) async fn open_log(
         }
     });
     kept.await.map_err(|error| failed("the disk's identity", error))?;
-    let options = if can_be_told {
+    let options = if can_report {
         LogOptions { on_corruption: OnCorruption::Isolate, ..options }
     } else {
         let (disk, boots) = (Arc::clone(&ports.disk), identity.boots);
@@ -83,7 +83,7 @@ pub(crate) async fn open_log(
 fn hurt(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> {
     let cluster = identity.cluster.as_ref()?;
     let mut hurt = GivenUp::new();
-    for (group, replica) in &cluster.seats {
+    for (group, replica) in &cluster.assigned {
         let is_of = |corruption: &&Corruption| corruption.group.is_none_or(|whose| whose.0 == *replica);
         if let Some(corruption) = corruptions.iter().find(is_of) {
             hurt.insert(*group, format!("its log is rotten: {corruption}"));
@@ -111,8 +111,8 @@ pub(crate) async fn give_up_unsynced(
 ) -> Result<GivenUp, StartError> {
     let identity = identity_store.identity().await;
     let mut given_up = GivenUp::new();
-    let seats = identity.cluster.map(|cluster| cluster.seats).unwrap_or_default();
-    let shards = seats.into_iter().filter(|(group, _)| identity.notes.unsynced && *group != Group::Meta);
+    let assigned = identity.cluster.map(|cluster| cluster.assigned).unwrap_or_default();
+    let shards = assigned.into_iter().filter(|(group, _)| identity.notes.unsynced && *group != Group::Meta);
     for (group, replica) in shards {
         match is_indispensable(replica, ports).await {
             Ok(true) => tracing::warn!(%group, "its only voter goes on with what the disk holds"),

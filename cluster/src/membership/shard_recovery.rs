@@ -15,7 +15,7 @@ use crate::raft::ReplicaSurvey;
 use crate::routing::{Answer, LeaderClient, Message, Request, Retry, ToNode, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{PLACE_LOOK_MS, SURVEY_MS};
+use crate::types::limits::{LEADER_POLL_MS, SURVEY_MS};
 
 /// The surviving replicas of a group, according to the nodes that answer.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ impl LeaderClient {
                 None => false,
             }
         };
-        let soon = deadline.checked_sub(Duration::from_millis(PLACE_LOOK_MS)).unwrap_or(deadline);
+        let soon = deadline.checked_sub(Duration::from_millis(LEADER_POLL_MS)).unwrap_or(deadline);
         let is_fenced = timeout_at(soon, everywhere).await.unwrap_or(false);
         let later = if is_fenced {
             ""

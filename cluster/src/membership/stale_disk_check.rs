@@ -167,7 +167,7 @@ mod tests {
         #[test]
         fn nobody_is_refused_who_is_what_he_was(steps in prop::collection::vec((0..3_u8, 1..20_u64, any::<bool>()), 1..60)) {
             let (mut now, stale_disk_check, mut late) = (reach(1, None), StaleDiskCheck::default(), Vec::new());
-            for (kind, by, is_told) in steps {
+            for (kind, by, is_reported) in steps {
                 let index = now.last.map_or(0, |last| last.index);
                 match kind {
                     0 => now = reach(now.term, Some((now.term, index + by))),
@@ -180,7 +180,7 @@ mod tests {
                     }
                 }
                 prop_assert!(stale_disk_check.judge(&[(1, now)]).is_ok());
-                if is_told { stale_disk_check.note(&[(1, now)]) } else { late.push((1, now)) }
+                if is_reported { stale_disk_check.note(&[(1, now)]) } else { late.push((1, now)) }
                 if by == 7 { stale_disk_check.note(&late) }
                 prop_assert!(stale_disk_check.judge(&[(1, now)]).is_ok());
             }

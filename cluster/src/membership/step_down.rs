@@ -24,7 +24,7 @@ struct Lacking(Option<(Revision, Instant)>);
 
 impl Lacking {
     /// Returns the revision that has been missing for at least `patience`.
-    fn look(&mut self, named: Revision, in_force: Revision, patience: Duration) -> Option<Revision> {
+    fn observe(&mut self, named: Revision, in_force: Revision, patience: Duration) -> Option<Revision> {
         let known = self.0.take().filter(|(lacked, _)| *lacked > in_force);
         self.0 = known.or_else(|| (named > in_force).then(|| (named, Instant::now())));
         self.0.filter(|(_, since)| since.elapsed() >= patience).map(|(lacked, _)| lacked)
@@ -50,7 +50,7 @@ impl StepDown {
             let (fenced, named, in_force) = self.lease_holder.named();
             let lacks = [(&mut fence, fenced, FENCE_LACKING_MS), (&mut newest, named, REVISION_LACKING_MS)].map(
                 |(lacking, named, ms)| {
-                    let lacked = lacking.look(named, in_force, Duration::from_millis(ms));
+                    let lacked = lacking.observe(named, in_force, Duration::from_millis(ms));
                     // What nobody else has, nobody else is better for.
                     lacked.is_some_and(|revision| self.directory.is_in_force_elsewhere(revision))
                 },
@@ -102,7 +102,7 @@ impl StepDown {
     fn heir(&self, replica: &Replica) -> Option<u64> {
         let members = replica.members()?;
         let takes = |voter: &u64| {
-            let node = members.seats.get(voter).map(|seat| seat.node);
+            let node = members.nodes.get(voter).map(|host| host.node);
             *voter != replica.id() && node.is_some_and(|node| self.directory.can_lead(node))
         };
         let candidates = members.voters.iter().copied().filter(takes);
@@ -118,14 +118,14 @@ mod tests {
     async fn a_revision_is_lacking_from_when_it_was_named_and_not_from_the_next_one() {
         let ms = Duration::from_millis;
         let mut lacking = Lacking::default();
-        assert_eq!(lacking.look(Revision(3), Revision(3), ms(500)), None);
-        assert_eq!(lacking.look(Revision(4), Revision(3), ms(500)), None);
+        assert_eq!(lacking.observe(Revision(3), Revision(3), ms(500)), None);
+        assert_eq!(lacking.observe(Revision(4), Revision(3), ms(500)), None);
         tokio::time::advance(ms(300)).await;
-        assert_eq!(lacking.look(Revision(5), Revision(3), ms(500)), None);
+        assert_eq!(lacking.observe(Revision(5), Revision(3), ms(500)), None);
         tokio::time::advance(ms(200)).await;
-        assert_eq!(lacking.look(Revision(6), Revision(3), ms(500)), Some(Revision(4)));
-        assert_eq!(lacking.look(Revision(6), Revision(4), ms(500)), None, "it goes on, if always a little behind");
+        assert_eq!(lacking.observe(Revision(6), Revision(3), ms(500)), Some(Revision(4)));
+        assert_eq!(lacking.observe(Revision(6), Revision(4), ms(500)), None, "it goes on, if always a little behind");
         tokio::time::advance(ms(499)).await;
-        assert_eq!(lacking.look(Revision(6), Revision(6), ms(500)), None);
+        assert_eq!(lacking.observe(Revision(6), Revision(6), ms(500)), None);
     }
 }

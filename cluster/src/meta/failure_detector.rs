@@ -46,7 +46,7 @@ pub(super) struct FailureDetector {
 
 impl FailureDetector {
     /// Looks who was heard since the last look; `nodes` are all there are but the own one.
-    pub(super) fn look(&mut self, heartbeats: &Heartbeats, nodes: impl Iterator<Item = u64>, now: Instant) {
+    pub(super) fn observe(&mut self, heartbeats: &Heartbeats, nodes: impl Iterator<Item = u64>, now: Instant) {
         let step = self.last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
         let step = step.min(Duration::from_millis(SILENCE_STEP_MS_MAX));
         self.last = Some(now);
@@ -81,18 +81,18 @@ mod tests {
     async fn a_node_is_silent_when_it_was_looked_for_often_enough_and_not_after_one_long_pause() {
         let heartbeats = Heartbeats::new(Duration::from_secs(5));
         let mut failure_detector = FailureDetector::default();
-        failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
+        failure_detector.observe(&heartbeats, [2, 3].into_iter(), Instant::now());
         tokio::time::advance(Duration::from_secs(3_600)).await;
-        failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
+        failure_detector.observe(&heartbeats, [2, 3].into_iter(), Instant::now());
         assert!(failure_detector.gone().is_empty(), "this process was stopped");
         for _ in 0..10 {
             heartbeats.hear(2);
             tokio::time::advance(Duration::from_millis(500)).await;
-            failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
+            failure_detector.observe(&heartbeats, [2, 3].into_iter(), Instant::now());
         }
         assert_eq!((failure_detector.gone(), failure_detector.silent(&heartbeats)), ([3].into(), [3].into()));
         heartbeats.hear(3);
-        failure_detector.look(&heartbeats, [2, 3].into_iter(), Instant::now());
+        failure_detector.observe(&heartbeats, [2, 3].into_iter(), Instant::now());
         assert!(failure_detector.gone().is_empty());
     }
 }

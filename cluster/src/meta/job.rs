@@ -97,7 +97,7 @@ pub(crate) struct Duties {
     /// The tenants whose catalogues are changed.
     pub(super) tenants: BTreeSet<TenantId>,
     /// Totals that shards must have.
-    pub(crate) told: Vec<(ShardId, EscrowMessage)>,
+    pub(crate) notices: Vec<(ShardId, EscrowMessage)>,
     /// Every shard must refuse what was decided under an older revision.
     pub(crate) fence: bool,
     /// Accounts whose limit may be exceeded.
@@ -118,10 +118,10 @@ pub(crate) struct Acknowledgement {
 }
 
 /// The totals that an applied command has for shards.
-pub(super) fn told_of(outcome: &MetaOutcome) -> &[(ShardId, EscrowMessage)] {
+pub(super) fn notices_of(outcome: &MetaOutcome) -> &[(ShardId, EscrowMessage)] {
     match outcome {
-        MetaOutcome::Changed(change) => &change.told,
-        MetaOutcome::Told(told) => told,
+        MetaOutcome::Changed(change) => &change.notices,
+        MetaOutcome::Notices(notices) => notices,
         MetaOutcome::Refused(_) | MetaOutcome::WrongLeader | MetaOutcome::Enrolled { .. } | MetaOutcome::Barred(_) => {
             &[]
         }

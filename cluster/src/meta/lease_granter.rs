@@ -18,7 +18,7 @@ use crate::lease::{Clocks, Grant, Granter, Renew};
 use crate::ports::clock::Clock;
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{CLOCK_WARNING_MS, LEASE_LOOK_MS, LEASE_MS};
+use crate::types::limits::{CLOCK_WARNING_MS, LEASE_MS, LEASE_POLL_MS};
 
 /// The newest renewal request of each node, with its reply channel.
 type WaitingRenewals = BTreeMap<u64, (Renew, oneshot::Sender<Grant>)>;
@@ -117,7 +117,7 @@ impl LeaseGranter {
         if !is_leader {
             return None;
         }
-        let (told, wall, now) =
+        let (revisions, wall, now) =
             ((sight.state.revision(), sight.state.fence()), sight.clock.wall(), sight.clock.boottime());
         for (renew, _) in round.values() {
             self.granter.showed(renew, now);
@@ -129,7 +129,7 @@ impl LeaseGranter {
         let known = known.or_else(|| self.granter.known(now));
         let Some(wall) = cluster_time(clocks, wall, known) else { return Some(clocks) };
         for (renew, reply) in round.into_values() {
-            if let Some(grant) = self.granter.grant(&renew, told, wall, now) {
+            if let Some(grant) = self.granter.grant(&renew, revisions, wall, now) {
                 let _ = reply.send(grant);
             }
         }
@@ -183,8 +183,8 @@ impl LeaseGranter {
         let lapses = self.fences.iter().filter_map(|(fence, _)| self.granter.may_decide_without(*fence, &nodes, now));
         let lapses = lapses.filter(|until| *until != Duration::MAX);
         let lapses = lapses.min().map(|until| until.saturating_sub(now));
-        let look = (!self.everywhere.is_empty()).then_some(Duration::from_millis(LEASE_LOOK_MS));
-        lapses.into_iter().chain(look).min().map(|wait| Instant::now() + wait)
+        let poll = (!self.everywhere.is_empty()).then_some(Duration::from_millis(LEASE_POLL_MS));
+        lapses.into_iter().chain(poll).min().map(|wait| Instant::now() + wait)
     }
 }
 

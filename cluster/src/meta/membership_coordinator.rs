@@ -203,7 +203,7 @@ impl MembershipCoordinator {
         self.next_round = now + Duration::from_millis(PLANNER_ROUND_MS);
         let own = roster.node_of_disk(self.context.info.disk);
         let others = roster.nodes().map(|(node, _)| node).filter(|node| Some(*node) != own);
-        self.failure_detector.look(&self.context.heartbeats, others, now);
+        self.failure_detector.observe(&self.context.heartbeats, others, now);
         let silent = self.failure_detector.silent(&self.context.heartbeats);
         let is_settled =
             self.settled.as_ref().is_some_and(|(known, before)| Arc::ptr_eq(known, roster) && *before == silent);
@@ -224,7 +224,7 @@ impl MembershipCoordinator {
         }
         let PendingMembershipChange::Caller(reply, answer) = change else { return };
         reply.send(match outcome {
-            MetaOutcome::Told(_) => Ok(answer),
+            MetaOutcome::Notices(_) => Ok(answer),
             MetaOutcome::Enrolled { node, replica } => Ok(MetaAnswer::Enrolled { node, replica }),
             MetaOutcome::Barred(reason) => Ok(MetaAnswer::Barred(reason)),
             MetaOutcome::Changed(_) | MetaOutcome::Refused(_) | MetaOutcome::WrongLeader => Err(Error::Unknown),

@@ -52,7 +52,7 @@ use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
-use crate::types::limits::{START_IN_TROUBLE_MS, START_UNLED_MS_MAX};
+use crate::types::limits::{DEGRADED_START_MS, START_UNLED_MS_MAX};
 use crate::types::memory::Memory;
 use crate::types::sharding::Router;
 use crate::types::task;
@@ -107,7 +107,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         identity.log = Some(log.id());
         if identity.cluster.is_none() {
             let is_founder = belonging.node == FOUNDER;
-            identity.notes.alone = belonging.seats.keys().copied().filter(|_| is_founder).collect();
+            identity.notes.alone = belonging.assigned.keys().copied().filter(|_| is_founder).collect();
             identity.notes.seen = noted;
             identity.cluster = Some(belonging);
         }
@@ -141,11 +141,11 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     let belonging = identity_store.identity().await.cluster.expect("settled above");
     let stale_disk_check = Arc::new(StaleDiskCheck::new(seen));
     let mut reaches = BTreeMap::new();
-    for replica in belonging.seats.values() {
+    for replica in belonging.assigned.values() {
         // What cannot be read shows when it is recovered.
         reaches.extend(raft::reach(*replica, &replica_ports).await.ok().map(|reach| (*replica, reach)));
     }
-    let groups = RaftGroups::new(belonging.node, belonging.seats.clone(), replica_ports);
+    let groups = RaftGroups::new(belonging.node, belonging.assigned.clone(), replica_ports);
     let groups = Arc::new(groups.renewed_by(Arc::clone(&identity_store), given_up).begun_at(reaches));
     let whereabouts = Whereabouts::of(info.clone());
     let heartbeats = Arc::clone(&whereabouts.heartbeats);
@@ -491,11 +491,11 @@ impl Handle {
             }
         };
         let in_trouble = async {
-            let mut patience = START_IN_TROUBLE_MS;
+            let mut patience = DEGRADED_START_MS;
             while patience > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 patience =
-                    if inner.groups.trouble().is_some() { patience.saturating_sub(10) } else { START_IN_TROUBLE_MS };
+                    if inner.groups.trouble().is_some() { patience.saturating_sub(10) } else { DEGRADED_START_MS };
             }
         };
         tokio::select! {

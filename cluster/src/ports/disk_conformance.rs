@@ -12,7 +12,7 @@ pub fn disk_conformance<D: Disk>(make: impl Fn() -> D) {
     truncation_cuts_and_appends_go_on_from_there(&make());
     renames_replace(&make());
     removed_files_are_gone(&make());
-    mistakes_are_told_apart(&make());
+    errors_are_distinct(&make());
     names_are_listed_in_order(&make());
     files_are_used_from_several_threads(&make());
 }
@@ -86,7 +86,7 @@ fn removed_files_are_gone(disk: &dyn Disk) {
     assert_eq!(disk.len("a"), Ok(0), "a name used again starts empty");
 }
 
-fn mistakes_are_told_apart(disk: &dyn Disk) {
+fn errors_are_distinct(disk: &dyn Disk) {
     let missing = Some(DiskError::NotFound { name: "b".to_owned() });
     assert_eq!(disk.append("b", b"x").err(), missing);
     assert_eq!(disk.len("b").err(), missing);

@@ -122,14 +122,14 @@ impl RecoverySource {
     pub(crate) async fn hand_on(
         self,
         heir: u64,
-        seat: ReplicaNode,
+        host: ReplicaNode,
         term_floor: u64,
         state: Pieces,
         ports: &ReplicaPorts,
     ) -> Result<(), String> {
         let last = self.last.ok_or("its log is empty: there is nothing to begin anew with")?;
         let term = term_floor.max(self.term).max(last.leader_id.term);
-        begin_with((heir, seat), last, term, state, ports).await
+        begin_with((heir, host), last, term, state, ports).await
     }
 
     /// Returns true if a replica's beginning was handed on to it whole.
@@ -152,14 +152,14 @@ impl RecoverySource {
 /// # Errors
 /// The disk failed: it can be tried again.
 async fn begin_with(
-    (replica, seat): (u64, ReplicaNode),
+    (replica, host): (u64, ReplicaNode),
     last: LogId,
     term: u64,
     state: Pieces,
     ports: &ReplicaPorts,
 ) -> Result<(), String> {
     let group = GroupId(replica);
-    let members = Membership::new(vec![[replica].into()], BTreeMap::from([(replica, seat)]));
+    let members = Membership::new(vec![[replica].into()], BTreeMap::from([(replica, host)]));
     let members = members.map_err(|error| error.to_string())?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
     let snapshots = ports.snapshots.clone();
@@ -178,11 +178,11 @@ async fn begin_with(
 /// # Errors
 /// The disk failed.
 pub(crate) async fn transplant(
-    (replica, seat): (u64, ReplicaNode),
+    (replica, host): (u64, ReplicaNode),
     index: u64,
     state: Pieces,
     ports: &ReplicaPorts,
 ) -> Result<(), String> {
     let last = LogId::new(LeaderId { term: 1, node_id: replica }, index);
-    begin_with((replica, seat), last, 1, state, ports).await
+    begin_with((replica, host), last, 1, state, ports).await
 }

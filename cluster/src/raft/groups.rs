@@ -113,7 +113,7 @@ pub(crate) struct RaftGroups {
     node: u64,
     ports: ReplicaPorts,
     /// The id of the replica assigned to this node, by group.
-    seats: Mutex<BTreeMap<Group, u64>>,
+    assigned: Mutex<BTreeMap<Group, u64>>,
     hosted: Mutex<BTreeMap<Group, Hosted>>,
     /// The store that records that a replica was given up.
     identity_store: Option<Arc<NodeIdentityStore>>,
@@ -131,9 +131,9 @@ enum Hosted {
 
 impl RaftGroups {
     /// Creates the groups of a node that holds the given replicas.
-    pub(crate) fn new(node: u64, seats: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
-        let (seats, hosted, given_up) = (Mutex::new(seats), Mutex::default(), Mutex::default());
-        RaftGroups { node, ports, seats, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
+    pub(crate) fn new(node: u64, assigned: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
+        let (assigned, hosted, given_up) = (Mutex::new(assigned), Mutex::default(), Mutex::default());
+        RaftGroups { node, ports, assigned, hosted, identity_store: None, given_up, begun_at: BTreeMap::new() }
     }
 
     /// Replicas that cannot be recovered are given up from now on. These were already.
@@ -150,30 +150,30 @@ impl RaftGroups {
     pub(crate) fn reaches(&self) -> Vec<(u64, Reach)> {
         let is_synced = |group: Group| group == Group::Meta || self.ports.log.durability() == Durability::Fsync;
         let begun_at = |replica: u64| self.begun_at.get(&replica).copied();
-        let seats = self.seats();
+        let assigned = self.assigned();
         let hosted = self.hosted();
         let reach = |(group, replica): (Group, u64)| match hosted.get(&group) {
             Some(Hosted::Running(running)) => running.reach(begun_at(replica)),
             Some(Hosted::Found(_)) | None => None,
         };
-        let synced = seats.into_iter().filter(|(group, _)| is_synced(*group));
+        let synced = assigned.into_iter().filter(|(group, _)| is_synced(*group));
         synced.filter_map(|(group, replica)| Some((replica, reach((group, replica))?))).collect()
     }
 
     /// Returns the replicas assigned to this node.
-    pub(crate) fn seats(&self) -> BTreeMap<Group, u64> {
-        self.lock_seats().clone()
+    pub(crate) fn assigned(&self) -> BTreeMap<Group, u64> {
+        self.lock_assigned().clone()
     }
 
     /// From now on a replica of the group belongs here, in place of none.
-    pub(crate) fn seat(&self, group: Group, replica: u64) {
-        self.lock_seats().insert(group, replica);
+    pub(crate) fn assign(&self, group: Group, replica: u64) {
+        self.lock_assigned().insert(group, replica);
         self.given_up.lock().expect("no holder panics").remove(&group);
     }
 
     /// The group's replica does not belong here any more. It is ended, and nothing starts it again.
     pub(crate) async fn unseat(&self, group: Group) {
-        self.lock_seats().remove(&group);
+        self.lock_assigned().remove(&group);
         let running = self.hosted().remove(&group);
         if let Some(Hosted::Running(replica)) = running {
             replica.end().await;
@@ -302,12 +302,12 @@ impl RaftGroups {
         self.hosted().iter().filter_map(|(group, hosted)| Some((*group, term(hosted)?))).collect()
     }
 
-    fn lock_seats(&self) -> MutexGuard<'_, BTreeMap<Group, u64>> {
-        self.seats.lock().expect("no holder panics")
+    fn lock_assigned(&self) -> MutexGuard<'_, BTreeMap<Group, u64>> {
+        self.assigned.lock().expect("no holder panics")
     }
 
     fn replica_id(&self, group: Group) -> Result<u64, String> {
-        self.lock_seats().get(&group).copied().ok_or_else(|| format!("no replica of {group} belongs here"))
+        self.lock_assigned().get(&group).copied().ok_or_else(|| format!("no replica of {group} belongs here"))
     }
 
     fn hosted(&self) -> MutexGuard<'_, BTreeMap<Group, Hosted>> {
@@ -502,7 +502,7 @@ impl Groups for RaftGroups {
     }
 
     fn holds(&self, group: Group) -> bool {
-        self.lock_seats().contains_key(&group)
+        self.lock_assigned().contains_key(&group)
     }
 
     fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey> {

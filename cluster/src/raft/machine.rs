@@ -169,7 +169,7 @@ pub(super) struct RaftMachine {
     snapshot_store: SnapshotStore,
     applied: Option<LogId>,
     /// The same, for the store.
-    told: Arc<Applied>,
+    progress: Arc<Applied>,
     members: StoredMembership,
     current: Arc<Mutex<Option<SnapshotMeta>>>,
     /// Snapshots of others' that took the place of the state.
@@ -183,14 +183,14 @@ impl RaftMachine {
         machine: AnyStateMachine,
         snapshot_store: SnapshotStore,
         snapshot: Option<SnapshotMeta>,
-        told: Arc<Applied>,
+        progress: Arc<Applied>,
         marks: Arc<Marks>,
     ) -> Self {
         let (applied, members) =
             snapshot.as_ref().map_or_else(Default::default, |meta| (meta.last_log_id, meta.last_membership.clone()));
-        told.note(applied);
+        progress.note(applied);
         let current = Arc::new(Mutex::new(snapshot));
-        RaftMachine { machine, snapshot_store, applied, told, members, current, installs: 0, marks }
+        RaftMachine { machine, snapshot_store, applied, progress, members, current, installs: 0, marks }
     }
 }
 
@@ -272,7 +272,7 @@ impl RaftStateMachine<Types> for RaftMachine {
                 }
             };
             self.applied = Some(log_id);
-            self.told.note(self.applied);
+            self.progress.note(self.applied);
             if let Some(responder) = responder {
                 responder.send(results);
             }
@@ -294,7 +294,7 @@ impl RaftStateMachine<Types> for RaftMachine {
         }
         self.installs += 1;
         self.applied = meta.last_log_id;
-        self.told.note(self.applied);
+        self.progress.note(self.applied);
         self.members = meta.last_membership.clone();
         // The log ends here and goes on from here: an older snapshot could not be fallen back to.
         self.snapshot_store.keep_only(meta).await?;

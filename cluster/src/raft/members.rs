@@ -25,7 +25,7 @@ pub struct Members {
     /// The voters after the membership change completes.
     pub next_voters: BTreeSet<u64>,
     /// All members, with their nodes.
-    pub seats: BTreeMap<u64, ReplicaNode>,
+    pub nodes: BTreeMap<u64, ReplicaNode>,
     /// Number of entries that each member lacks, as far as this leader knows. Includes only members that answered within the longest election
     /// timeout.
     pub behind: BTreeMap<u64, u64>,
@@ -77,7 +77,7 @@ impl Replica {
             is_joint: stored.get_joint_config().len() > 1,
             voters: stored.voter_ids().collect(),
             next_voters: stored.get_joint_config().last().cloned().unwrap_or_default(),
-            seats: stored.nodes().map(|(replica, seat)| (*replica, *seat)).collect(),
+            nodes: stored.nodes().map(|(replica, host)| (*replica, *host)).collect(),
             behind: replication
                 .iter()
                 .filter(|(replica, _)| is_there(replica))
@@ -98,7 +98,7 @@ impl Replica {
     ) -> Result<(), StepError> {
         let raft = self.raft().ok_or_else(|| StepError::Overtaken("the replica is starting".to_owned()))?;
         let (change, retain) = match step {
-            Step::AddLearners(seats) => (ChangeMembers::AddNodes(seats), true),
+            Step::AddLearners(nodes) => (ChangeMembers::AddNodes(nodes), true),
             Step::SetVoters(voters) => (ChangeMembers::ReplaceAllVoters(voters), true),
             Step::Remove(learners) => (ChangeMembers::RemoveNodes(learners), true),
         };

@@ -30,11 +30,11 @@ use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 /// Contract: a message arrives at most once, or not at all; answers are matched to their messages. A message that is lost with its
 /// connection ends in [`Unreached`] or not at all: callers set the time they wait.
 pub(crate) trait Carrier: Send + Sync + 'static {
-    /// Asks the replica `to`, which was placed on `seat`, and gives its answer.
+    /// Asks the replica `to`, which was placed on `host`, and gives its answer.
     fn ask(
         &self,
         to: u64,
-        seat: ReplicaNode,
+        host: ReplicaNode,
         message: RaftMessage,
         within: Duration,
     ) -> Pending<'_, Result<RaftAnswer, Unreached>>;
@@ -70,7 +70,7 @@ pub(super) struct Network {
 pub(super) struct Way {
     own: u64,
     to: u64,
-    seat: ReplicaNode,
+    host: ReplicaNode,
     carrier: Arc<dyn Carrier>,
     offload: Arc<dyn Offload>,
     pace: Arc<Pace>,
@@ -85,7 +85,7 @@ impl RaftNetworkFactory<Types> for Network {
         Way {
             own: self.own,
             to: target,
-            seat: *node,
+            host: *node,
             carrier: Arc::clone(&self.carrier),
             offload: Arc::clone(&self.offload),
             pace: Arc::clone(&self.pace),
@@ -102,7 +102,7 @@ impl Way {
         action: RPCTypes,
         within: Duration,
     ) -> Result<RaftAnswer, RPCError<Types>> {
-        let answer = self.carrier.ask(self.to, self.seat, message, within);
+        let answer = self.carrier.ask(self.to, self.host, message, within);
         let answer = match tokio::time::timeout(within, answer).await {
             Ok(answer) => answer,
             Err(_) => Err(Unreached::TimedOut),

@@ -34,7 +34,7 @@ enum PayloadBytes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Members {
     voters: Vec<BTreeSet<u64>>,
-    seats: BTreeMap<u64, ReplicaNode>,
+    nodes: BTreeMap<u64, ReplicaNode>,
 }
 
 /// A vote.
@@ -98,18 +98,18 @@ impl From<&Membership> for Members {
     fn from(membership: &Membership) -> Self {
         Members {
             voters: membership.get_joint_config().clone(),
-            seats: membership.nodes().map(|(replica, seat)| (*replica, *seat)).collect(),
+            nodes: membership.nodes().map(|(replica, host)| (*replica, *host)).collect(),
         }
     }
 }
 
 impl Members {
     fn into_membership(self) -> Result<Membership, DecodeError> {
-        if self.voters.is_empty() && self.seats.is_empty() {
+        if self.voters.is_empty() && self.nodes.is_empty() {
             return Ok(Membership::default());
         }
-        let Members { voters, seats } = self;
-        Membership::new(voters, seats).map_err(|error| DecodeError::new("a configuration", error.to_string()))
+        let Members { voters, nodes } = self;
+        Membership::new(voters, nodes).map_err(|error| DecodeError::new("a configuration", error.to_string()))
     }
 }
 

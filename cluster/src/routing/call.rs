@@ -9,7 +9,7 @@ use super::{Answer, LeaderClient, Message, not_led};
 use crate::requests::LeaderLocation;
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{BULK_WAIT_MS, PLACE_LOOK_MS};
+use crate::types::limits::{BULK_WAIT_MS, LEADER_POLL_MS};
 
 /// A request to the leader of a group.
 ///
@@ -80,7 +80,7 @@ impl Attempts {
         };
         self.in_doubt |= is_lost && self.retry == Retry::Idempotent;
         // The call ends a little early, so that its caller still learns that nothing was begun.
-        if may_repeat && left > Duration::from_millis(PLACE_LOOK_MS) {
+        if may_repeat && left > Duration::from_millis(LEADER_POLL_MS) {
             return Ok(Wait::Leader);
         }
         let error = match self.waits_for_room && matches!(error, Error::Overloaded { .. }) {
@@ -108,7 +108,7 @@ where
             Ok(result) => return Ok(result),
             Err(error) => attempts.failed(error, deadline.saturating_duration_since(Instant::now()))?,
         };
-        sleep(Duration::from_millis(PLACE_LOOK_MS)).await;
+        sleep(Duration::from_millis(LEADER_POLL_MS)).await;
     }
 }
 
@@ -163,7 +163,7 @@ impl LeaderClient {
     /// Waits until the leader is no longer at `was`. The wait is short, because inboxes and links change without notice to the directory.
     async fn wait_for_other_leader(&self, group: Group, was: LeaderLocation) {
         let mut changes = self.directory.watch();
-        let until = Instant::now() + Duration::from_millis(PLACE_LOOK_MS);
+        let until = Instant::now() + Duration::from_millis(LEADER_POLL_MS);
         while self.locate(group) == Ok(was) && matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {}
     }
 }
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     const LONG: Duration = Duration::from_secs(1);
-    const SHORT: Duration = Duration::from_millis(PLACE_LOOK_MS);
+    const SHORT: Duration = Duration::from_millis(LEADER_POLL_MS);
     const BUSY: Error = Error::Overloaded { retry_after_ms: 7 };
 
     fn attempts(retry: Retry) -> Attempts {

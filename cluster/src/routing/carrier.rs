@@ -16,7 +16,7 @@ impl Carrier for PeerCarrier {
     fn ask(
         &self,
         to: u64,
-        seat: ReplicaNode,
+        host: ReplicaNode,
         message: RaftMessage,
         within: Duration,
     ) -> Pending<'_, Result<RaftAnswer, Unreached>> {
@@ -24,7 +24,7 @@ impl Carrier for PeerCarrier {
             let no_way = || Unreached::Unreachable(format!("this node has no way to replica {to}"));
             let peers = self.0.load_full().ok_or_else(no_way)?;
             let body = codec::encode(&(to, message));
-            let answer = peers.ask(seat.node, Class::Raft, body, within).await;
+            let answer = peers.ask(host.node, Class::Raft, body, within).await;
             let answer = answer.map_err(|unreached| match unreached {
                 transport::Unreached::Unreachable(why) => Unreached::Unreachable(why),
                 transport::Unreached::TimedOut => Unreached::TimedOut,

@@ -275,18 +275,21 @@ mod tests {
         let (directory, between) = (Directory::new(1), Directory::new(2));
         between.hear(3, says(3, 1, &[(SHARD, 7)]));
         tokio::time::advance(Duration::from_millis(200)).await;
-        let told = between.rumours();
-        assert_eq!(told[0].age_ms, 200);
-        assert!(directory.hear(2, told[0].clone()));
+        let rumours = between.rumours();
+        assert_eq!(rumours[0].age_ms, 200);
+        assert!(directory.hear(2, rumours[0].clone()));
         assert_eq!((directory.leader(SHARD), directory.way_to(3)), (Some((3, 7)), Some(2)));
         assert!(!directory.can_lead(3), "there is no telling whether it would hear of it");
         assert!(directory.rumours().is_empty(), "what was heard of others is not passed on");
-        assert!(!directory.hear(2, LeadershipGossip { node: 1, word: (9, 9), ..told[0].clone() }), "it knows better");
+        assert!(
+            !directory.hear(2, LeadershipGossip { node: 1, word: (9, 9), ..rumours[0].clone() }),
+            "it knows better"
+        );
         tokio::time::advance(Duration::from_millis(RUMOURS_UNLINKED_MS - 201)).await;
         assert!(directory.is_fresh(3));
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(!directory.is_fresh(3));
-        assert!(!directory.hear(2, told[0].clone()), "the same again makes it no newer");
+        assert!(!directory.hear(2, rumours[0].clone()), "the same again makes it no newer");
         tokio::time::advance(Duration::from_millis(GOSSIP_SILENT_MS)).await;
         directory.lose_silent();
         assert_eq!(directory.leader(SHARD), None);

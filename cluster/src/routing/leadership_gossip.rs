@@ -19,11 +19,11 @@ pub(crate) async fn gossip_leadership(
     boots: u64,
 ) {
     let own = leader_client.directory.own();
-    let (mut told, mut told_at, mut words) = (None, Instant::now(), 0);
+    let (mut last_sent, mut sent_at, mut words) = (None, Instant::now(), 0);
     loop {
         let claims = groups.led();
-        let is_news = told.as_ref() != Some(&claims);
-        if is_news || told_at.elapsed() >= Duration::from_millis(GOSSIP_INTERVAL_MS) {
+        let is_news = last_sent.as_ref() != Some(&claims);
+        if is_news || sent_at.elapsed() >= Duration::from_millis(GOSSIP_INTERVAL_MS) {
             words += 1;
             let claim = LeadershipGossip {
                 node: own,
@@ -37,7 +37,7 @@ pub(crate) async fn gossip_leadership(
             leader_client.directory.lose_silent();
             let heard = [claim].into_iter().chain(leader_client.directory.rumours()).collect();
             leader_client.tell_all(&Message::Leading(heard), Duration::from_millis(GOSSIP_INTERVAL_MS));
-            (told, told_at) = (Some(claims), Instant::now());
+            (last_sent, sent_at) = (Some(claims), Instant::now());
         }
         tokio::time::sleep(Duration::from_millis(GOSSIP_POLL_MS)).await;
     }

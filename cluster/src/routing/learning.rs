@@ -27,12 +27,12 @@ async fn learn_from(leader_client: &LeaderClient, learning: &Learning, node: u64
         let deadline = Instant::now() + Duration::from_millis(within);
         let message = Message::Learn(learning.marks());
         // Safe to lose: it is asked again.
-        let Ok(Answer::Learned(told, has_more)) =
+        let Ok(Answer::Learned(counts, has_more)) =
             leader_client.send(node, (lane, Class::Own), &message, deadline).await
         else {
             return;
         };
-        learning.hear(told);
+        learning.hear(counts);
         if !has_more {
             return;
         }

@@ -140,7 +140,7 @@ impl EscrowClient {
     }
 
     /// Returns true if the ledger has answered every request.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.requested.is_empty()
     }
 
@@ -355,7 +355,7 @@ mod tests {
         commit(&mut escrow_client, &mut state, granted(1));
         escrow_client.want(&[ACCOUNT]);
         escrow_client.reports(&state);
-        assert!(!escrow_client.is_settled());
+        assert!(!escrow_client.is_idle());
         let to_commit = escrow_client.receive(&state, Notice { messages: vec![granted(2)], ..Notice::default() });
         assert_eq!(to_commit, [granted(2)]);
         escrow_client.want(&[ACCOUNT]);

@@ -63,7 +63,7 @@ pub struct Belonging {
     /// The node that it is.
     pub node: u64,
     /// The replicas that lie here, by group.
-    pub seats: BTreeMap<Group, u64>,
+    pub assigned: BTreeMap<Group, u64>,
     /// The newest replica of each group that has left: none as old as it begins here again, whatever an older roster says.
     pub left: BTreeMap<Group, u64>,
     /// Replicas that have left, and of which something may lie here still.
@@ -78,7 +78,7 @@ impl Belonging {
         Belonging {
             founding,
             node: FOUNDER,
-            seats: first_replicas(founding.shards).collect(),
+            assigned: first_replicas(founding.shards).collect(),
             left: BTreeMap::new(),
             leaving: BTreeSet::new(),
             peers: BTreeMap::new(),
@@ -168,7 +168,7 @@ pub fn remember(disk: &dyn Disk, identity: &DiskIdentity) -> Result<(), Identity
 ///
 /// # Errors
 /// See [`IdentityError`].
-pub(crate) fn look(disk: &dyn Disk) -> Result<Option<DiskIdentity>, IdentityError> {
+pub(crate) fn read_if_present(disk: &dyn Disk) -> Result<Option<DiskIdentity>, IdentityError> {
     if !disk.list()?.iter().any(|name| name == NAME) {
         return Ok(None);
     }

@@ -134,8 +134,8 @@ impl FrameWriter {
     }
 }
 
-async fn in_time<T>(silence: Duration, deed: impl Future<Output = io::Result<T>>) -> Result<T, Ended> {
-    match timeout(silence, deed).await {
+async fn in_time<T>(silence: Duration, action: impl Future<Output = io::Result<T>>) -> Result<T, Ended> {
+    match timeout(silence, action).await {
         Ok(done) => Ok(done?),
         Err(_) => Err(Ended::Silent(silence)),
     }

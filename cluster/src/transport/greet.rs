@@ -92,9 +92,9 @@ async fn meet(
         Some(_) | None => Ok(()),
     };
     if let Err(reason) = proven.and_then(|()| judge(common, &hello)) {
-        let told = [&MAGIC[..], &refusal(&reason)].concat();
+        let bytes = [&MAGIC[..], &refusal(&reason)].concat();
         let reason = format!("node {} at {}: {reason}", hello.node, reason_of(hello.address.as_bytes()));
-        return Err(refuse(writer, &told, reason).await);
+        return Err(refuse(writer, &bytes, reason).await);
     }
     writer.write(&[&MAGIC[..], &common.hello(hello.lane).pack()].concat()).await?;
     writer.flush().await?;
@@ -123,9 +123,9 @@ async fn listen(reader: &mut FrameReader) -> Result<Hello, Ended> {
     }
 }
 
-async fn refuse(writer: &mut FrameWriter, told: &[u8], reason: String) -> Ended {
+async fn refuse(writer: &mut FrameWriter, bytes: &[u8], reason: String) -> Ended {
     let telling = async {
-        writer.write(told).await?;
+        writer.write(bytes).await?;
         writer.flush().await?;
         writer.close().await
     };

@@ -137,7 +137,7 @@ impl Dialler {
         let common = Arc::clone(&self.common);
         let config = &common.config;
         let mut back_off = config.back_off_min;
-        let mut told = String::new();
+        let mut logged = String::new();
         let created = Instant::now();
         loop {
             match self.lane {
@@ -166,9 +166,9 @@ impl Dialler {
             let reason = ended.to_string();
             let may_be_starting =
                 created.elapsed() < Duration::from_millis(PEER_START_GRACE_MS) && !matches!(ended, Ended::Refused(_));
-            if was_up || told != reason && !may_be_starting {
+            if was_up || logged != reason && !may_be_starting {
                 tracing::warn!(node = self.node, lane = ?self.lane, address, reason, "a peer is not connected");
-                told.clone_from(&reason);
+                logged.clone_from(&reason);
             }
             // After a sound connection calls wait for the next; otherwise there is no reason to hope.
             self.state.send_replace(if was_sound { State::Starting } else { State::Down(reason) });

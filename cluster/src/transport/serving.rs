@@ -94,11 +94,11 @@ impl Serving {
                 place.insert(Work { class, slot, task: None });
             }
         }
-        let unfinished = Unfinished { serving: Arc::clone(self), id };
+        let guard = AnswerGuard { serving: Arc::clone(self), id };
         // Noted before, so that it finds itself whenever it ends; not under the lock, which it takes if it ends here and now, as in a
         // runtime that is closing.
         let task = task::spawn(async move {
-            let Unfinished { serving, id } = &unfinished;
+            let AnswerGuard { serving, id } = &guard;
             let request = Request { class, lane: serving.from.lane, within, body };
             let answer = timeout(within, serving.service.serve(&serving.from, request)).await;
             serving.finish(*id, answer.map_err(|_| Failure::Late));
@@ -134,12 +134,12 @@ impl Serving {
 }
 
 /// Says that there is no answer if the work ends without one: a panic of the service.
-struct Unfinished {
+struct AnswerGuard {
     serving: Arc<Serving>,
     id: u64,
 }
 
-impl Drop for Unfinished {
+impl Drop for AnswerGuard {
     fn drop(&mut self) {
         self.serving.finish(self.id, Err(Failure::Lost));
     }

@@ -58,7 +58,7 @@ pub const WORK_NS_START: u64 = 20_000;
 /// Share of a shard's room that bulk writes may use, as a divisor.
 pub const BULK_SHARE_DIVISOR: usize = 4;
 /// Time that a call waits before it looks up its shard's leader again, if it gets no update, in milliseconds.
-pub const PLACE_LOOK_MS: u64 = 20;
+pub const LEADER_POLL_MS: u64 = 20;
 /// The `Retry-After` value for a caller that was not admitted, in milliseconds.
 pub const RETRY_AFTER_BUSY_MS: u64 = 50;
 /// The `Retry-After` value while a component is starting, in milliseconds.
@@ -197,7 +197,7 @@ pub const OVER_READS_MAX: usize = 10;
 /// Wait between those looks, in milliseconds.
 pub const OVER_READ_MS: u64 = 5;
 /// Maximum time that the response to a catalogue change waits for the shards to receive their totals, in milliseconds.
-pub const SHARDS_TOLD_MS: u64 = 300;
+pub const SHARD_NOTICE_WAIT_MS: u64 = 300;
 /// Delay before a message that a shard did not confirm is resent, in milliseconds.
 pub const TELL_SHARDS_AGAIN_MS: u64 = 50;
 /// Interval between checks for due snapshots, in milliseconds.
@@ -303,7 +303,7 @@ pub const PEER_WARNING_MS: u64 = 60_000;
 /// Wait after a connection could not be accepted, in milliseconds.
 pub const PEER_ACCEPT_PAUSE_MS: u64 = 20;
 /// Maximum time that startup waits for group leaders while nothing can be written, in milliseconds. The node then reports what is missing.
-pub const START_IN_TROUBLE_MS: u64 = 10_000;
+pub const DEGRADED_START_MS: u64 = 10_000;
 /// Duration of a catalogue lease, in milliseconds (docs/adr/0013).
 pub const LEASE_MS: u32 = 2_000;
 /// Interval at which a node renews its catalogue lease, in milliseconds.
@@ -321,7 +321,7 @@ pub const LEASE_REQUESTS_MAX: usize = 4_096;
 /// Longest wait for the answer to a renewal before another is asked for, in milliseconds.
 pub const LEASE_ANSWER_MS: u64 = 600;
 /// Interval between checks whether a revision is in force on all nodes, in milliseconds. The check also runs when a node reports.
-pub const LEASE_LOOK_MS: u64 = 100;
+pub const LEASE_POLL_MS: u64 = 100;
 /// Minimum interval between warnings that the leader's clock is wrong, in milliseconds.
 pub const CLOCK_WARNING_MS: u64 = 60_000;
 
@@ -357,7 +357,7 @@ pub const GOSSIP_UNLINKED_MS: u64 = 300;
 /// The same of one that only others hear: its words have two rounds to come.
 pub const RUMOURS_UNLINKED_MS: u64 = 2 * GOSSIP_INTERVAL_MS + 100;
 /// Interval at which a replica reports its counts for learning to its node, in milliseconds.
-pub const EVIDENCE_POST_MS: u64 = 200;
+pub const EVIDENCE_PUBLISH_MS: u64 = 200;
 /// Minimum interval at which a node sums up the shards' counts, in milliseconds.
 pub const LEARN_MERGE_MS: u64 = 50;
 /// Interval at which a node asks the other nodes for their counts, in milliseconds. Together with the two intervals above, a count reaches every node

@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::cluster::{Cluster, address, age, put};
+use super::fixture::*;
 use super::merging::{pair, show};
-use super::world::*;
 use crate::catalogue::state::MetaState;
 use crate::client::handle::Handle;
 use crate::maintenance::backup::{ArchiveError, Contents, check, restore};

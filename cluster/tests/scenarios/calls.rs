@@ -8,8 +8,8 @@ use proffer_engine::value::Value;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, address};
+use super::fixture::*;
 use super::links::Parts;
-use super::world::*;
 use crate::requests::{Call, Decided};
 use crate::routing::{Answer, CallResult};
 use crate::types::error::Error;

@@ -11,7 +11,7 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
 use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::state::MetaState;

@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::state::MetaState;
 use crate::client::handle::Handle;
 use crate::node::start::launch;
@@ -209,11 +209,11 @@ impl Cluster {
     pub(super) async fn at<T>(
         &self,
         entry: usize,
-        deed: impl AsyncFn(&Handle) -> Result<T, Error>,
+        action: impl AsyncFn(&Handle) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let deadline = Instant::now() + Duration::from_secs(5);
         loop {
-            match deed(self.node(entry)).await {
+            match action(self.node(entry)).await {
                 Err(Error::NotLed { .. } | Error::UnknownTenant(_)) if Instant::now() < deadline => {
                     sleep(Duration::from_millis(20)).await
                 }
@@ -384,7 +384,7 @@ async fn a_node_that_has_left_a_group_never_takes_that_replica_in_again_whatever
     sleep(Duration::from_secs(5)).await;
     let now = held(&before);
     for (group, replica) in left {
-        assert_ne!(now.seats.get(&group), Some(&replica), "{now:?}");
+        assert_ne!(now.assigned.get(&group), Some(&replica), "{now:?}");
         assert!(now.left[&group] >= replica);
     }
 }

@@ -12,7 +12,7 @@ use proffer_engine::value::Value;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::clock::Clock;

@@ -8,7 +8,7 @@ use proffer_engine::catalog::Op;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::entropy::{Entropy, SeededEntropy};

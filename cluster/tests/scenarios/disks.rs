@@ -11,7 +11,7 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::disk::Disk;
@@ -230,10 +230,10 @@ impl Kept {
         };
         let (log, _) = Log::open(options, log_ports).await.unwrap();
         let snapshots = Snapshots::open(ports.disk, fatal).unwrap();
-        let seats = Belonging::founder(Founding::new([7; 16], 2)).seats;
+        let assigned = Belonging::founder(Founding::new([7; 16], 2)).assigned;
         let groups = RaftGroups::new(
             FOUNDER,
-            seats,
+            assigned,
             ReplicaPorts {
                 log: log.clone(),
                 snapshots,

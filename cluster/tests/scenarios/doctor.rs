@@ -10,7 +10,7 @@ use proffer_engine::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, put};
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::state::MetaState;
 use crate::maintenance::doctor::Comparison;
 use crate::types::group::Group;

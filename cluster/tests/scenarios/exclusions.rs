@@ -9,7 +9,7 @@ use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, address};
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::ports::clock::Clock;
 use crate::requests::{Call, LeaderLocation};

@@ -13,7 +13,7 @@ use proffer_engine::value::Value;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::cluster::{Cluster, address};
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::node::start::start;
 use crate::ports::memory_disk::MemoryDisk;
@@ -122,10 +122,10 @@ impl Calls {
 }
 
 /// Does something at a node; once more where it is not known what became of it.
-async fn twice<T>(cluster: &Cluster, entry: usize, deed: impl AsyncFn(&Handle) -> Result<T, Error>) -> T {
+async fn twice<T>(cluster: &Cluster, entry: usize, action: impl AsyncFn(&Handle) -> Result<T, Error>) -> T {
     let until = Instant::now() + Duration::from_secs(30);
     loop {
-        match cluster.at(entry, &deed).await {
+        match cluster.at(entry, &action).await {
             Ok(done) => return done,
             Err(error) => assert!(error.retryable() && Instant::now() < until, "{error:?}"),
         }

@@ -13,7 +13,7 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
 use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::state::MetaState;

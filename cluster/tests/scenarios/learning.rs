@@ -14,7 +14,7 @@ use proffer_engine::value::Value;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, address};
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::requests::Call;
 

@@ -11,7 +11,7 @@ use proffer_engine::value::Value;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::roster::NodeInfo;
 use crate::client::handle::Handle;
 use crate::inbox::meta::LeaseRequest;

@@ -8,7 +8,7 @@ use proffer_engine::level::Level;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, address, age, put};
-use super::world::*;
+use super::fixture::*;
 use crate::node::start::{launch, start};
 use crate::ports::memory_disk::MemoryDisk;
 use crate::types::config::Config;

@@ -7,7 +7,7 @@ use proffer_engine::value::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Cluster, address, age, put};
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::requests::{Call, LeaderLocation};
 use crate::types::error::Error;

@@ -9,7 +9,7 @@ use proffer_engine::value::Value;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::cluster::{Cluster, address};
-use super::world::*;
+use super::fixture::*;
 use crate::client::merging::Pair;
 use crate::requests::{Call, LeaderLocation, ProfileWrite};
 use crate::types::error::Error;

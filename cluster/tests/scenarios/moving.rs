@@ -7,7 +7,7 @@ use proffer_engine::value::Value;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, age, put};
-use super::world::*;
+use super::fixture::*;
 use crate::requests::Operation;
 use crate::types::group::Group;
 

@@ -15,7 +15,7 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::state::MetaState;
 use crate::client::handle::Handle;
 use crate::node::start::start;

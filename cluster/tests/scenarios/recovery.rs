@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Cluster, address, age, put};
 use super::disks::{self, Kept};
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::maintenance::force_recover::begin_alone;
 use crate::node::start::launch;
@@ -208,7 +208,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let founder = entry.roster().recovery(group).unwrap().founder;
     let is_gone = |number: usize| {
         let belonging = identity::peek(cluster.disk(number)).cluster.unwrap();
-        belonging.seats.get(&group).is_none_or(|replica| *replica > founder) && belonging.leaving.is_empty()
+        belonging.assigned.get(&group).is_none_or(|replica| *replica > founder) && belonging.leaving.is_empty()
     };
     until("what was lost is destroyed", || loss.lost.iter().all(|lost| is_gone(*lost))).await;
     let is_whole = |node: &Handle| {
@@ -323,7 +323,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         assert!(whole.profiles_of(&tenant()).count() >= 10, "the survivor is as it was");
         node.groups.unseat(Group::Shard(ShardId(0))).await;
         node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.unwrap();
-        node.groups.seat(Group::Shard(ShardId(0)), HEIR);
+        node.groups.assign(Group::Shard(ShardId(0)), HEIR);
         node.groups.destroy(SURVIVOR).await.unwrap();
         let (heir, propose) = node.shard(0).await.unwrap();
         assert_eq!(disks::profiles(&heir), 30, "after {calls} calls");
@@ -333,7 +333,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         node.groups.close().await;
         // It is read again as any other is.
         let node = Kept::on(&disk, LogOptions::default()).await;
-        node.groups.seat(Group::Shard(ShardId(0)), HEIR);
+        node.groups.assign(Group::Shard(ShardId(0)), HEIR);
         assert_eq!(node.log.bounds(GroupId(HEIR)).unwrap().first, last + 1);
         assert_eq!(disks::profiles(&node.shard(0).await.unwrap().0), 31);
     }

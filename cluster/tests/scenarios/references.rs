@@ -11,7 +11,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
-use super::world::*;
+use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::requests::{Call, LeaderLocation};
 use crate::types::error::Error;

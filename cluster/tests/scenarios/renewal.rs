@@ -9,7 +9,7 @@ use proffer_engine::value::Value;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, address, age, put};
-use super::world::*;
+use super::fixture::*;
 use crate::node::start::start;
 use crate::ports::disk::{Disk, read_all};
 use crate::ports::memory_disk::MemoryDisk;
@@ -20,13 +20,13 @@ use crate::types::group::Group;
 const CUSTOMERS: usize = 12;
 
 /// The replicas that lie on a disk.
-fn seats(disk: &MemoryDisk) -> BTreeMap<Group, u64> {
-    identity::peek(disk).cluster.unwrap().seats
+fn assigned(disk: &MemoryDisk) -> BTreeMap<Group, u64> {
+    identity::peek(disk).cluster.unwrap().assigned
 }
 
 /// Those of them that an in-memory start gives up: the meta group's is synced in every mode.
 fn shards(disk: &MemoryDisk) -> BTreeMap<Group, u64> {
-    seats(disk).into_iter().filter(|(group, _)| *group != Group::Meta).collect()
+    assigned(disk).into_iter().filter(|(group, _)| *group != Group::Meta).collect()
 }
 
 /// The first file of the log that lies on a disk, with its frames: where each is, and of a record whose entry it is.
@@ -62,7 +62,7 @@ impl Cluster {
     async fn renewed(&self, number: usize, old: &BTreeMap<Group, u64>) {
         let waited = timeout(Duration::from_secs(60), async {
             loop {
-                let now = seats(&self.disks[number - 1]);
+                let now = assigned(&self.disks[number - 1]);
                 let roster = self.node(number).roster();
                 let is_new = |(group, old): (&Group, &u64)| now.get(group).is_some_and(|new| new > old);
                 if old.iter().all(is_new) && old.values().all(|old| roster.has_left(*old)) {
@@ -71,7 +71,7 @@ impl Cluster {
                 sleep(Duration::from_millis(50)).await;
             }
         });
-        assert!(waited.await.is_ok(), "{:?}\n{:#?}", seats(&self.disks[number - 1]), self.node(1).roster());
+        assert!(waited.await.is_ok(), "{:?}\n{:#?}", assigned(&self.disks[number - 1]), self.node(1).roster());
         self.wait_for_placement(self.nodes.len()).await;
     }
 }
@@ -107,7 +107,7 @@ async fn a_node_alone_keeps_its_replicas_and_what_its_disk_holds_in_memory_too()
         let (ports, _) = ports(Arc::clone(&disk) as _, 7);
         let config = Config { durability: Durability::Memory, ..Config::founding(name, 2) };
         let handle = start(config, ports).await.unwrap();
-        assert_eq!(*before.get_or_insert_with(|| seats(&disk)), seats(&disk));
+        assert_eq!(*before.get_or_insert_with(|| assigned(&disk)), assigned(&disk));
         if handle.tenant(&tenant()).is_none() {
             change(&handle, command(Op::CreateTenant)).await;
             put(&handle, 1, 5.0).await.unwrap();
@@ -127,11 +127,11 @@ async fn after_a_run_in_memory_the_replicas_are_new_whatever_the_next_run_promis
     cluster.crash(2, false).await;
     cluster.revive(2).await;
     cluster.renewed(2, &old).await;
-    let kept = seats(&cluster.disks[1]);
+    let kept = assigned(&cluster.disks[1]);
     cluster.crash(2, false).await;
     cluster.revive(2).await;
     cluster.reads(2, 1.0).await;
-    assert_eq!(seats(&cluster.disks[1]), kept, "what was synced goes on");
+    assert_eq!(assigned(&cluster.disks[1]), kept, "what was synced goes on");
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,7 +139,7 @@ async fn a_rotten_log_costs_its_node_what_is_hurt_and_nobody_a_write() {
     let mut cluster = Cluster::of("rotten", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
     cluster.write(1, 1.0).await;
-    let old = seats(&cluster.disks[2]);
+    let old = assigned(&cluster.disks[2]);
     // In a payload: whose it was can be told.
     cluster.crash(3, true).await;
     let disk = Arc::clone(&cluster.disks[2]);
@@ -148,19 +148,19 @@ async fn a_rotten_log_costs_its_node_what_is_hurt_and_nobody_a_write() {
     let (at, _) = found.into_iter().filter(|(_, of)| *of == Some(entry)).nth(2).unwrap();
     disk.flip(&name, at + 29, 1);
     cluster.revive(3).await;
-    let now = seats(&disk);
+    let now = assigned(&disk);
     assert!(old.iter().filter(|(group, replica)| now.get(group) == Some(replica)).count() + 1 == old.len(), "{now:?}");
     let hurt: BTreeMap<_, _> = old.iter().filter(|(_, replica)| **replica == entry).map(|(g, r)| (*g, *r)).collect();
     cluster.renewed(3, &hurt).await;
     cluster.write(3, 2.0).await;
     // In a header: nobody can tell whose it was, the log is set aside.
-    let old = seats(&disk);
+    let old = assigned(&disk);
     cluster.crash(3, true).await;
     let disk = Arc::clone(&cluster.disks[2]);
     let (name, found) = frames(&disk);
     disk.flip(&name, found[found.len() / 2].0 + 13, 1);
     cluster.revive(3).await;
-    assert!(seats(&disk).iter().all(|(group, now)| old[group] != *now));
+    assert!(assigned(&disk).iter().all(|(group, now)| old[group] != *now));
     cluster.renewed(3, &old).await;
     assert!(disk.list().unwrap().iter().any(|name| name.ends_with(".bad")), "{:?}", disk.list());
     cluster.reads(3, 2.0).await;
@@ -218,7 +218,7 @@ async fn of_two_nodes_in_memory_the_one_that_votes_keeps_its_replica_and_the_oth
         cluster.crash(number, power).await;
         cluster.revive(number).await;
         for (group, replica) in voting {
-            assert_eq!(seats(&cluster.disks[number - 1]).get(&group), Some(&replica), "{group}");
+            assert_eq!(assigned(&cluster.disks[number - 1]).get(&group), Some(&replica), "{group}");
         }
         cluster.renewed(number, &following).await;
         cluster.write(2, 2.0 + round as f64).await;

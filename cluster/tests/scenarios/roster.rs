@@ -10,7 +10,7 @@ use proffer_engine::profile::command::{Leader, Position};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::world::TokioClock;
+use super::fixture::TokioClock;
 use crate::catalogue::command::{Command, MetaOutcome};
 use crate::catalogue::roster::{Configured, NodeInfo, NodeStanding, Roster};
 use crate::catalogue::state::MetaState;

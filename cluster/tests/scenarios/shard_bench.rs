@@ -14,7 +14,7 @@ use proffer_engine::value::Value;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::world::*;
+use super::fixture::*;
 use crate::catalogue::command::{MetaCommand, MetaCommandV1, MetaOp, MetaOutcome};
 use crate::catalogue::compile::Compiler;
 use crate::catalogue::state::MetaState;

@@ -9,8 +9,8 @@ use proffer_engine::profile::shard::ShardState;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
+use super::fixture::*;
 use super::shard_bench::*;
-use super::world::*;
 use crate::catalogue::view::InForce;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};

@@ -10,8 +10,8 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, advance};
 
+use super::fixture::*;
 use super::shard_bench::*;
-use super::world::*;
 use crate::inbox::shard_request::{Notice, ShardAnswer, ShardRequest};
 use crate::ports::propose::{Committed, Proposed, Reason};
 use crate::requests::{Call, CallKey, Degraded};

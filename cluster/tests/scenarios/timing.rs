@@ -7,7 +7,7 @@ use proffer_engine::catalog::Op;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, address, put};
-use super::world::*;
+use super::fixture::*;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::requests::GroupReport;
 use crate::types::config::Config;

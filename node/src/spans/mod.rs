@@ -115,7 +115,7 @@ struct Following {
 }
 
 impl Spans for Following {
-    fn around(&self, node: u64, router: Router) -> Router {
+    fn instrument(&self, node: u64, router: Router) -> Router {
         let following = *self;
         router.layer(from_fn(move |request: Request, next: Next| async move {
             let Some(span) = following.span(node, &request) else { return next.run(request).await };

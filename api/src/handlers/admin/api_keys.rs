@@ -79,7 +79,7 @@ pub(super) struct List<'a> {
 
 /// The one answer that holds a whole key.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-pub(super) struct Told<'a> {
+pub(super) struct IssuedKey<'a> {
     id: &'a str,
     key: &'a str,
 }
@@ -193,7 +193,7 @@ fn instant(ctx: &RequestContext, moment: &Moment) -> Timestamp {
 }
 
 fn tell(status: StatusCode, key: &KeyText, revision: Revision) -> Response {
-    let response = json(status, &Told { id: key.id(), key: key.as_str() });
+    let response = json(status, &IssuedKey { id: key.id(), key: key.as_str() });
 
     at_revision(response, revision)
 }

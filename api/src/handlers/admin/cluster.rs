@@ -294,7 +294,7 @@ pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
     let shard = ctx.param("shard").parse().map(ShardId);
     let shard = shard.map_err(|_| Problem::invalid("/path/shard", "must be a shard's number"))?;
     let accept_loss = !ctx.body.is_empty() && typed::<Recover>(&ctx.json()?)?.accept_loss;
-    told(ctx.handle().recover(shard, accept_loss, caller(&ctx), ctx.deadline).await?)
+    operation_response(ctx.handle().recover(shard, accept_loss, caller(&ctx), ctx.deadline).await?)
 }
 
 /// `POST /cluster/rebalance`.
@@ -314,11 +314,11 @@ pub fn caller(ctx: &RequestContext) -> String {
 
 async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
     tracing::warn!(by = caller(ctx), ?operation, "an operator changes the cluster");
-    told(ctx.handle().operate(operation, ctx.deadline).await?)
+    operation_response(ctx.handle().operate(operation, ctx.deadline).await?)
 }
 
 /// Builds a response that says what was done, or why it was not.
-fn told(done: Result<String, String>) -> HandlerResult {
+fn operation_response(done: Result<String, String>) -> HandlerResult {
     match done {
         Ok(message) => Ok(json(StatusCode::OK, &Done { message })),
         Err(message) => Err(Problem::Conflict { message, faults: Vec::new() }),

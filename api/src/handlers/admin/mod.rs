@@ -40,7 +40,7 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
             write("POST", "/api/v1/api-keys", ADMIN)
                 .says("Makes an API key and tells it, once")
                 .takes(Takes::Whole(api_keys::Create::shape))
-                .answers(&[201], Content::Json(schema_of::<api_keys::Told<'_>>)),
+                .answers(&[201], Content::Json(schema_of::<api_keys::IssuedKey<'_>>)),
             api_keys::create,
         )
         .on(
@@ -52,7 +52,7 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
             write("POST", "/api/v1/api-keys/{id}/rotate", ADMIN)
                 .says("Gives an API key another secret and tells it, once")
                 .takes(Takes::Options(api_keys::Rotate::shape))
-                .tells::<api_keys::Told<'_>>(),
+                .tells::<api_keys::IssuedKey<'_>>(),
             api_keys::rotate,
         )
         .on(
@@ -142,7 +142,7 @@ pub(crate) fn cluster_routes(routes: Routes) -> Routes {
             write("POST", "/cluster/tenants/{tenant}/api-keys", OPERATE)
                 .says("Makes an operator's key, or the first administrator's of a tenant, and tells it, once")
                 .takes(Takes::Whole(api_keys::Create::shape))
-                .answers(&[201], Content::Json(schema_of::<api_keys::Told<'_>>)),
+                .answers(&[201], Content::Json(schema_of::<api_keys::IssuedKey<'_>>)),
             tenants::create_key,
         );
     quotas::serve(routes)

@@ -107,7 +107,7 @@ struct Change {
     after: serde_json::Value,
 }
 
-/// The result of a trial run of a batch.
+/// The result of a dry run of a batch.
 #[derive(Default)]
 struct Tried {
     created: usize,
@@ -228,7 +228,7 @@ enum Naming {
     KindsAndLines,
 }
 
-/// The batches that passed the trial run.
+/// The batches that passed the dry run.
 struct Plan {
     batches: Vec<(Batch, Writes)>,
     imported: Vec<Imported>,
@@ -247,18 +247,19 @@ impl Plan {
         dry_run: bool,
         pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
-        let mut trial = Trial::of(ctx, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, ctx.query.flag("replace")?, pace);
+        let mut scratch =
+            DryRun::of(ctx, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, ctx.query.flag("replace")?, pace);
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
         for mut batch in batches {
             if naming == Naming::KindsAndLines {
                 bad.of_kind(&batch.name);
             }
             if batch.kind == Kind::Entity(EntityKind::Model) {
-                batch.lines.sort_by_key(|line| trial.leaves_scoring(line));
+                batch.lines.sort_by_key(|line| scratch.leaves_scoring(line));
             }
             let lines = batch.lines.len();
             let (writes, Tried { created, unchanged, changes, warnings, reads, ids }) =
-                trial.plan(&mut batch, &mut bad)?;
+                scratch.plan(&mut batch, &mut bad)?;
             let updated = lines.saturating_sub(created);
             let kind = batch.name.clone();
             plan.imported.push(Imported {
@@ -408,26 +409,26 @@ pub fn whole(message: &str) -> Fault {
 }
 
 /// A copy of the tenant's catalogue that takes every line first: what refers to an earlier line finds it there.
-struct Trial<'a> {
+struct DryRun<'a> {
     ctx: &'a RequestContext,
     catalog: Catalog,
     revision: Revision,
     /// Maximum number of changes reported per kind.
-    told: usize,
+    changes_listed: usize,
     /// Parts that a line gives are replaced, not merged.
     replace: bool,
     pace: &'a dyn Fn(),
 }
 
-impl<'a> Trial<'a> {
-    fn of(ctx: &'a RequestContext, told: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
+impl<'a> DryRun<'a> {
+    fn of(ctx: &'a RequestContext, changes_listed: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
         let view = &ctx.view;
         let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        Trial { ctx, catalog, revision: Revision(view.revision.0 + 1), told, replace, pace }
+        DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), changes_listed, replace, pace }
     }
 
     fn tenant(&self) -> &TenantCatalog {
-        self.catalog.tenant(self.ctx.tenant()).expect("the trial is of this tenant")
+        self.catalog.tenant(self.ctx.tenant()).expect("the copy is of this tenant")
     }
 
     /// Returns true if a line is of a model that names others: it comes after them.
@@ -522,7 +523,7 @@ impl<'a> Trial<'a> {
                     tried.warnings.extend(
                         name.filter(|_| id.is_none()).and_then(|name| warnings::of_move(kind, name, &change.before)),
                     );
-                    if tried.changes.len() < self.told {
+                    if tried.changes.len() < self.changes_listed {
                         tried.changes.push(Change::of(line.number, change));
                     }
                     tried.ids.push(changed.id);

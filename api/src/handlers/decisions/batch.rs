@@ -30,9 +30,9 @@ pub async fn decide(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 /// Returns the schema of the response lines.
-pub(super) fn look(generator: &mut SchemaGenerator) -> Schema {
+pub(super) fn line_schema(generator: &mut SchemaGenerator) -> Schema {
     let own = [generator.subschema_for::<Word<'_>>()];
-    lines::look(&own, generator)
+    lines::line_schema(&own, generator)
 }
 
 /// A batch under way.

@@ -245,7 +245,7 @@ pub(super) struct BatchRun {
     /// After how many customers it is told how far it is.
     stride: u64,
     /// Number of customers answered at the last progress report.
-    told: u64,
+    reported: u64,
     is_over: bool,
 }
 
@@ -264,7 +264,7 @@ impl BatchRun {
             failed: 0,
             unavailable: 0,
             stride,
-            told: 0,
+            reported: 0,
             is_over: false,
         }
     }
@@ -274,8 +274,8 @@ impl BatchRun {
         if self.is_over {
             return None;
         }
-        if self.decided + self.failed >= self.told + self.stride {
-            self.told = self.decided + self.failed;
+        if self.decided + self.failed >= self.reported + self.stride {
+            self.reported = self.decided + self.failed;
             return Some(Step::Progress(self.progress()));
         }
         let most = self.spec.most.unwrap_or(u64::MAX);

@@ -38,7 +38,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .reading_customers()
                 .says("Decides for a segment or everybody")
                 .takes(Takes::Whole(BatchDecisions::shape))
-                .answers(&[200], Content::Lines(batch::look))
+                .answers(&[200], Content::Lines(batch::line_schema))
                 .keyed(),
             batch::decide,
         )
@@ -65,7 +65,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .reading_customers()
                 .says("What decisions would be after changes that are not made")
                 .takes(Takes::Whole(what_if::WhatIf::shape))
-                .answers(&[200], Content::JsonOrLines(schema_of::<what_if::Report>, what_if::look)),
+                .answers(&[200], Content::JsonOrLines(schema_of::<what_if::Report>, what_if::line_schema)),
             what_if::what_if,
         )
         .on(

@@ -138,7 +138,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     let decisions: Vec<Entry<'_>> = decisions.collect();
     let removed = words.removed(decided).pop().or_else(|| {
         let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| row.body.kind), offer);
-        words.told(offer, stage, Cow::Borrowed(detail))
+        words.with_reason(offer, stage, Cow::Borrowed(detail))
     });
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
     let answer = WhyNot {

@@ -8,7 +8,7 @@ use crate::catalogue::roster::tests::{as_meant, founded, says};
 use crate::ports::entropy::{Entropy, SeededEntropy};
 
 /// A cluster whose groups do as they are told, in an order that is drawn.
-struct World {
+struct Fixture {
     roster: Roster,
     silent: BTreeSet<u64>,
     zones: u128,
@@ -16,10 +16,10 @@ struct World {
     draws: SeededEntropy,
 }
 
-impl World {
+impl Fixture {
     fn of(shards: u16, zones: u128, seed: u64) -> Self {
         let (roster, draws) = (founded(shards), SeededEntropy::new(seed));
-        World { roster, silent: BTreeSet::new(), zones, index: 2, draws }
+        Fixture { roster, silent: BTreeSet::new(), zones, index: 2, draws }
     }
 
     fn join(&mut self, disk: u128) -> u64 {
@@ -141,138 +141,138 @@ fn one_node_is_left_alone() {
 
 #[test]
 fn a_cluster_grows_from_one_node_to_five_drains_two_and_removes_them() {
-    let mut world = World::of(16, 1, 7);
+    let mut fixture = Fixture::of(16, 1, 7);
     for disk in 1..5 {
-        world.join(disk);
-        world.finish_moves();
+        fixture.join(disk);
+        fixture.finish_moves();
     }
-    let five = world.nodes();
+    let five = fixture.nodes();
     for node in &five[3..] {
-        let words = check_drain(&world.roster, *node, &BTreeSet::new()).unwrap();
+        let words = check_drain(&fixture.roster, *node, &BTreeSet::new()).unwrap();
         assert!(words.contains("replicas"), "{words}");
-        world.stand(*node, NodeStanding::Draining);
+        fixture.stand(*node, NodeStanding::Draining);
     }
-    world.finish_moves();
+    fixture.finish_moves();
     for node in &five[3..] {
-        assert_eq!(world.roster.replicas_of(*node).count(), 1, "of the catalogue");
-        let words = check_removal(&world.roster, *node, &BTreeSet::new(), false).unwrap();
+        assert_eq!(fixture.roster.replicas_of(*node).count(), 1, "of the catalogue");
+        let words = check_removal(&fixture.roster, *node, &BTreeSet::new(), false).unwrap();
         assert!(words.contains("0 replicas"), "{words}");
-        world.stand(*node, NodeStanding::Removing);
+        fixture.stand(*node, NodeStanding::Removing);
     }
-    world.finish_moves();
-    assert_eq!(world.nodes(), five[..3]);
-    assert_eq!(world.roster.removed().count(), 2);
+    fixture.finish_moves();
+    assert_eq!(fixture.nodes(), five[..3]);
+    assert_eq!(fixture.roster.removed().count(), 2);
 }
 
 #[test]
 fn with_nowhere_to_go_a_drained_node_keeps_its_replicas_and_leads_nothing() {
     for others in 1..3 {
-        let mut world = World::of(8, 1, 3);
+        let mut fixture = Fixture::of(8, 1, 3);
         for disk in 0..others {
-            world.join(disk);
+            fixture.join(disk);
         }
-        world.finish_moves();
-        let words = check_drain(&world.roster, 1, &BTreeSet::new()).unwrap();
+        fixture.finish_moves();
+        let words = check_drain(&fixture.roster, 1, &BTreeSet::new()).unwrap();
         assert!(words.contains("nowhere"), "{words}");
-        world.stand(1, NodeStanding::Draining);
-        world.finish_moves();
-        assert_eq!(world.roster.replicas_of(1).count(), 9);
-        assert!(world.roster.groups().all(|(_, record)| record.leader != Some(1)));
-        let meta = world.roster.group(Group::Meta).unwrap();
+        fixture.stand(1, NodeStanding::Draining);
+        fixture.finish_moves();
+        assert_eq!(fixture.roster.replicas_of(1).count(), 9);
+        assert!(fixture.roster.groups().all(|(_, record)| record.leader != Some(1)));
+        let meta = fixture.roster.group(Group::Meta).unwrap();
         assert!(others == 1 || meta.leader.is_some(), "a voter that should not lead is not left to chance");
-        let refused = check_removal(&world.roster, 1, &BTreeSet::new(), false).unwrap_err();
+        let refused = check_removal(&fixture.roster, 1, &BTreeSet::new(), false).unwrap_err();
         assert!(refused.contains("--reduce-redundancy"), "{refused}");
-        check_removal(&world.roster, 1, &BTreeSet::new(), true).unwrap();
-        world.stand(1, NodeStanding::Removing);
-        world.finish_moves();
-        assert_eq!(world.nodes().len() as u128, others);
+        check_removal(&fixture.roster, 1, &BTreeSet::new(), true).unwrap();
+        fixture.stand(1, NodeStanding::Removing);
+        fixture.finish_moves();
+        assert_eq!(fixture.nodes().len() as u128, others);
     }
 }
 
 /// Seed 277 of the simulator: its removal was refused for ever, for something that would not move.
 #[test]
 fn a_node_that_keeps_its_replicas_because_others_are_drained_too_can_be_removed() {
-    let mut world = World::of(1, 1, 3);
-    let others = [2, 3, 4].map(|disk| world.join(disk));
-    world.finish_moves();
+    let mut fixture = Fixture::of(1, 1, 3);
+    let others = [2, 3, 4].map(|disk| fixture.join(disk));
+    fixture.finish_moves();
     let nobody = BTreeSet::new();
-    let holds = |world: &World, node| world.roster.replicas_of(node).any(|(_, group)| group != Group::Meta);
-    let kept = [others[1], others[2], 1].into_iter().find(|node| holds(&world, *node)).unwrap();
-    let empty = [1, others[0], others[1], others[2]].into_iter().find(|node| !holds(&world, *node)).unwrap();
+    let holds = |fixture: &Fixture, node| fixture.roster.replicas_of(node).any(|(_, group)| group != Group::Meta);
+    let kept = [others[1], others[2], 1].into_iter().find(|node| holds(&fixture, *node)).unwrap();
+    let empty = [1, others[0], others[1], others[2]].into_iter().find(|node| !holds(&fixture, *node)).unwrap();
     for node in [empty, kept] {
-        world.stand(node, NodeStanding::Draining);
-        world.finish_moves();
+        fixture.stand(node, NodeStanding::Draining);
+        fixture.finish_moves();
     }
-    assert!(holds(&world, kept), "there are two others that are up, and three replicas");
-    let words = check_removal(&world.roster, kept, &nobody, false).unwrap();
+    assert!(holds(&fixture, kept), "there are two others that are up, and three replicas");
+    let words = check_removal(&fixture.roster, kept, &nobody, false).unwrap();
     assert!(words.contains("1 replicas"), "{words}");
-    world.stand(kept, NodeStanding::Removing);
-    world.finish_moves();
-    assert!(!world.nodes().contains(&kept) && holds(&world, empty), "{:?}", world.nodes());
+    fixture.stand(kept, NodeStanding::Removing);
+    fixture.finish_moves();
+    assert!(!fixture.nodes().contains(&kept) && holds(&fixture, empty), "{:?}", fixture.nodes());
 }
 
 #[test]
 fn what_a_silent_node_held_is_replaced_where_there_are_others_and_kept_where_not() {
-    let mut world = World::of(8, 1, 5);
-    let (two, three) = (world.join(2), world.join(3));
-    world.finish_moves();
-    world.silent = [three].into();
-    world.finish_moves();
-    assert_eq!(world.roster.replicas_of(three).count(), 9, "three nodes, three replicas");
-    assert!(world.roster.groups().all(|(_, record)| record.leader != Some(three)));
-    let four = world.join(4);
-    world.finish_moves();
-    assert_eq!(world.roster.replicas_of(three).map(|(_, group)| group).collect::<Vec<_>>(), [Group::Meta]);
-    assert_eq!(world.roster.replicas_of(four).count(), 9);
-    let meta = &world.roster.group(Group::Meta).unwrap().now;
-    assert_eq!(world.roster.nodes_of(&meta.voters), [1, two, four].into());
-    world.silent.clear();
-    world.finish_moves();
+    let mut fixture = Fixture::of(8, 1, 5);
+    let (two, three) = (fixture.join(2), fixture.join(3));
+    fixture.finish_moves();
+    fixture.silent = [three].into();
+    fixture.finish_moves();
+    assert_eq!(fixture.roster.replicas_of(three).count(), 9, "three nodes, three replicas");
+    assert!(fixture.roster.groups().all(|(_, record)| record.leader != Some(three)));
+    let four = fixture.join(4);
+    fixture.finish_moves();
+    assert_eq!(fixture.roster.replicas_of(three).map(|(_, group)| group).collect::<Vec<_>>(), [Group::Meta]);
+    assert_eq!(fixture.roster.replicas_of(four).count(), 9);
+    let meta = &fixture.roster.group(Group::Meta).unwrap().now;
+    assert_eq!(fixture.roster.nodes_of(&meta.voters), [1, two, four].into());
+    fixture.silent.clear();
+    fixture.finish_moves();
 }
 
 #[test]
 fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
-    let mut world = World::of(4, 1, 9);
+    let mut fixture = Fixture::of(4, 1, 9);
     let nobody = BTreeSet::new();
-    assert!(check_drain(&world.roster, 1, &nobody).unwrap_err().contains("only one"));
-    assert!(check_drain(&world.roster, 9, &nobody).unwrap_err().contains("no node n9"));
-    let two = world.join(2);
-    world.finish_moves();
-    assert!(check_removal(&world.roster, two, &nobody, true).unwrap_err().contains("drain it first"));
+    assert!(check_drain(&fixture.roster, 1, &nobody).unwrap_err().contains("only one"));
+    assert!(check_drain(&fixture.roster, 9, &nobody).unwrap_err().contains("no node n9"));
+    let two = fixture.join(2);
+    fixture.finish_moves();
+    assert!(check_removal(&fixture.roster, two, &nobody, true).unwrap_err().contains("drain it first"));
     assert!(
-        check_removal(&world.roster, 1, &[1].into(), true).unwrap_err().contains("quorum"),
+        check_removal(&fixture.roster, 1, &[1].into(), true).unwrap_err().contains("quorum"),
         "only its own disk has it all"
     );
-    let three = world.join(3);
-    world.finish_moves();
-    let refused = check_drain(&world.roster, 1, &[two].into()).unwrap_err();
+    let three = fixture.join(3);
+    fixture.finish_moves();
+    let refused = check_drain(&fixture.roster, 1, &[two].into()).unwrap_err();
     assert!(refused.contains("would lose its quorum"), "{refused}");
-    assert!(check_drain(&world.roster, 1, &[two, three].into()).unwrap_err().contains("only one"));
-    assert!(check_removal(&world.roster, two, &[two].into(), false).unwrap_err().contains("--reduce-redundancy"));
-    check_removal(&world.roster, two, &[two].into(), true).unwrap();
-    assert!(check_removal(&world.roster, two, &[two, three].into(), true).unwrap_err().contains("quorum"));
-    let four = world.join(4);
-    world.finish_moves();
-    check_removal(&world.roster, two, &[two].into(), false).unwrap();
-    world.stand(four, NodeStanding::Draining);
-    let busy = world.roster.replicas_of(four).count() > 1;
-    assert!(busy && check_removal(&world.roster, four, &nobody, false).unwrap_err().contains("drained still"));
+    assert!(check_drain(&fixture.roster, 1, &[two, three].into()).unwrap_err().contains("only one"));
+    assert!(check_removal(&fixture.roster, two, &[two].into(), false).unwrap_err().contains("--reduce-redundancy"));
+    check_removal(&fixture.roster, two, &[two].into(), true).unwrap();
+    assert!(check_removal(&fixture.roster, two, &[two, three].into(), true).unwrap_err().contains("quorum"));
+    let four = fixture.join(4);
+    fixture.finish_moves();
+    check_removal(&fixture.roster, two, &[two].into(), false).unwrap();
+    fixture.stand(four, NodeStanding::Draining);
+    let busy = fixture.roster.replicas_of(four).count() > 1;
+    assert!(busy && check_removal(&fixture.roster, four, &nobody, false).unwrap_err().contains("drained still"));
 }
 
 #[test]
 fn voters_of_the_catalogue_lie_in_different_zones_and_stay_where_they_are() {
-    let mut world = World::of(2, 3, 4);
+    let mut fixture = Fixture::of(2, 3, 4);
     for disk in [3, 4, 6, 7, 5] {
         // Zones 0, 1, 0, 1, 2; the founder's has no name.
-        world.join(disk);
+        fixture.join(disk);
     }
-    world.finish_moves();
-    let meta = &world.roster.group(Group::Meta).unwrap().now;
-    let zones: Vec<_> = world
+    fixture.finish_moves();
+    let meta = &fixture.roster.group(Group::Meta).unwrap().now;
+    let zones: Vec<_> = fixture
         .roster
         .nodes_of(&meta.voters)
         .into_iter()
-        .map(|node| world.roster.node(node).unwrap().info.zone.clone())
+        .map(|node| fixture.roster.node(node).unwrap().info.zone.clone())
         .collect();
     assert_eq!(zones.iter().collect::<BTreeSet<_>>().len(), 4, "{zones:?}");
 }
@@ -285,40 +285,40 @@ proptest! {
         shards in 1_u16..12,
         zones in 1_u128..4,
         seed in any::<u64>(),
-        deeds in prop::collection::vec((0_u8..6, any::<prop::sample::Index>(), 0_usize..12), 1..14),
+        actions in prop::collection::vec((0_u8..6, any::<prop::sample::Index>(), 0_usize..12), 1..14),
     ) {
-        let mut world = World::of(shards, zones, seed);
-        for (disk, (deed, which, steps)) in (2_000_u128..).zip(deeds) {
-            let nodes = world.nodes();
+        let mut fixture = Fixture::of(shards, zones, seed);
+        for (disk, (action, which, steps)) in (2_000_u128..).zip(actions) {
+            let nodes = fixture.nodes();
             let node = nodes[which.index(nodes.len())];
-            match deed {
+            match action {
                 0 | 1 if nodes.len() < 7 => {
-                    world.join(disk);
+                    fixture.join(disk);
                 }
                 2 => {
-                    let deed = check_drain(&world.roster, node, &world.silent);
-                    if deed.is_ok() {
-                        world.stand(node, NodeStanding::Draining);
+                    let action = check_drain(&fixture.roster, node, &fixture.silent);
+                    if action.is_ok() {
+                        fixture.stand(node, NodeStanding::Draining);
                     }
                 }
                 3 => {
-                    if check_removal(&world.roster, node, &world.silent, true).is_ok() {
-                        world.stand(node, NodeStanding::Removing);
+                    if check_removal(&fixture.roster, node, &fixture.silent, true).is_ok() {
+                        fixture.stand(node, NodeStanding::Removing);
                     }
                 }
                 4 => {
-                    let mut silent = world.silent.clone();
+                    let mut silent = fixture.silent.clone();
                     silent.insert(node);
-                    if world.has_quorums_without(&silent) {
-                        world.silent = silent;
+                    if fixture.has_quorums_without(&silent) {
+                        fixture.silent = silent;
                     }
                 }
-                _ => world.silent.clear(),
+                _ => fixture.silent.clear(),
             }
             for _ in 0..steps {
-                world.step();
+                fixture.step();
             }
         }
-        world.finish_moves();
+        fixture.finish_moves();
     }
 }

@@ -17,19 +17,19 @@ impl MetaState {
         reports: &[EscrowReport],
         violations: &mut Vec<Violation>,
     ) -> Vec<(ShardId, EscrowMessage)> {
-        let mut told = Vec::new();
+        let mut notices = Vec::new();
         // A lost generation may still report. That is harmless: all its units already count as spent.
         if generation != self.roster.generation(Group::Shard(shard)) {
-            return told;
+            return notices;
         }
         for report in reports {
-            let Err(error) = self.book_report(shard, report, &mut told) else { continue };
+            let Err(error) = self.book_report(shard, report, &mut notices) else { continue };
             violations.extend(self.violation(shard, report, error));
             if self.ledger.audit(shard, report, self.shards()) {
-                self.tell_holders(report.account, &mut told);
+                self.tell_holders(report.account, &mut notices);
             }
         }
-        told
+        notices
     }
 
     /// Returns the violation that a refused report shows, unless the refusal is harmless.
@@ -55,7 +55,7 @@ impl MetaState {
         &mut self,
         shard: ShardId,
         report: &EscrowReport,
-        told: &mut Vec<(ShardId, EscrowMessage)>,
+        notices: &mut Vec<(ShardId, EscrowMessage)>,
     ) -> Result<(), LedgerError> {
         let (id, now, active) = (report.account, self.log_time, self.active_shards());
         let is_closed = |state: &Self| state.ledger.account(id).is_some_and(|of| of.state() == AccountState::Closed);
@@ -65,24 +65,24 @@ impl MetaState {
         self.ledger.see(shard, *report, now)?;
         if is_closed(self) && !was_closed {
             // The last unit is settled: every shard may forget the account.
-            self.tell_holders(id, told);
+            self.tell_holders(id, notices);
             return Ok(());
         }
         if is_used_up(self) != was_used_up {
             // A soft cap: it is for every shard to stop, or to go on.
-            self.tell_holders(id, told);
+            self.tell_holders(id, notices);
             return Ok(());
         }
         if report.wish > 0 {
             // A refusal leaves the answer below: the totals as they are.
             let _ = self.ledger.grant(id, shard, report.granted_seen, active, now);
         }
-        told.extend(self.message(id, shard).map(|message| (shard, message)));
-        self.feed(id, told);
+        notices.extend(self.message(id, shard).map(|message| (shard, message)));
+        self.feed(id, notices);
         // Still somebody without: the others are asked.
         for holder in self.ledger.recall_plan(id, now) {
             if holder != shard {
-                told.extend(self.message(id, holder).map(|message| (holder, message)));
+                notices.extend(self.message(id, holder).map(|message| (holder, message)));
             }
         }
         Ok(())

@@ -56,8 +56,8 @@ pub async fn restore(
     let founding = Founding { restored: Some(Restored { number: ports.entropy.u64(), lost }), ..founding };
     let mut checker = Checker::new(reader.manifest);
     let replicas = replicas_of(&ports, None, false).await?;
-    let seats: Vec<(Group, u64)> = first_replicas(founding.shards).collect();
-    for (group, replica) in seats {
+    let assigned: Vec<(Group, u64)> = first_replicas(founding.shards).collect();
+    for (group, replica) in assigned {
         let next = move || {
             let taken =
                 reader.next().and_then(|part| part.map(|part| Ok((part.position, checker.take(part)?))).transpose());
@@ -93,7 +93,7 @@ pub async fn restore(
     let disk_id = u128::from(ports.entropy.u64()) << 64 | u128::from(ports.entropy.u64());
     let belonging = Belonging::founder(founding);
     // What lies here lies nowhere else.
-    let notes = Notes { alone: belonging.seats.keys().copied().collect(), ..Notes::default() };
+    let notes = Notes { alone: belonging.assigned.keys().copied().collect(), ..Notes::default() };
     let identity = DiskIdentity { disk_id, boots: 0, log: Some(log), cluster: Some(belonging), notes };
     let disk = Arc::clone(&ports.disk);
     let written = offload::call(&*ports.offload, Pool::Bulk, move || identity::remember(&*disk, &identity)).await;

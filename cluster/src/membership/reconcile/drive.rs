@@ -51,7 +51,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Contex
         let roster = Arc::clone(&context.roster.borrow_and_update());
         let pause = match leader {
             Some(leader) if roster.knows_start(context.own.disk, context.own.boots) => {
-                match drive.turn(&replica, leader, &roster, &context).await {
+                match drive.reconcile_once(&replica, leader, &roster, &context).await {
                     Ok(pause) => pause,
                     Err(Stuck) => {
                         (context.is_stuck)(group);
@@ -88,7 +88,7 @@ struct Drive {
 
 impl Drive {
     /// One look and what comes of it; after how many milliseconds to look again.
-    async fn turn(
+    async fn reconcile_once(
         &mut self,
         replica: &Replica,
         leader: Leader,
@@ -96,7 +96,7 @@ impl Drive {
         context: &Context,
     ) -> Result<u64, Stuck> {
         let Some(members) = replica.members() else { return Ok(RECONCILE_MS) };
-        self.caught_up.look(&members);
+        self.caught_up.observe(&members);
         let patience = Duration::from_millis(CATCH_UP_MS_MAX);
         let doing = next_step(leader.replica, self.group, &members, roster, &self.caught_up, &*context.is_fit);
         if doing != Doing::Wait || self.filling.as_ref().is_some_and(|(_, since)| since.elapsed() > patience) {
@@ -125,11 +125,11 @@ impl Drive {
             }
             Doing::HandOver(to) => hand_over(replica, self.group, to).await,
             Doing::Report(report) => {
-                let is_told = self.reported.is_some_and(|(at, targets, when)| {
+                let is_reported = self.reported.is_some_and(|(at, targets, when)| {
                     (at, targets) == (report.at, report.targets)
                         && when.elapsed() < Duration::from_millis(REPORT_AGAIN_MS)
                 });
-                if !is_told {
+                if !is_reported {
                     self.reported = Some((report.at, report.targets, Instant::now()));
                     (context.report)(report);
                 }

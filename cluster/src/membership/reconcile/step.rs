@@ -31,7 +31,7 @@ pub struct CaughtUp {
 
 impl CaughtUp {
     /// Takes note of a look.
-    pub fn look(&mut self, members: &Members) {
+    pub fn observe(&mut self, members: &Members) {
         let now: BTreeSet<u64> = members
             .behind
             .iter()
@@ -94,7 +94,7 @@ impl Seen<'_> {
     /// The next step towards a target; `None`: it is reached.
     fn towards(&self, target: &roster::Members) -> Option<Doing> {
         let members = self.members;
-        let missing = target.all().filter(|replica| !members.seats.contains_key(replica));
+        let missing = target.all().filter(|replica| !members.nodes.contains_key(replica));
         let missing: BTreeMap<u64, ReplicaNode> = missing
             .filter_map(|replica| Some((replica, ReplicaNode { node: self.roster.node_of(replica)? })))
             .collect();
@@ -113,7 +113,7 @@ impl Seen<'_> {
             return Some(self.heir(&target.voters).map_or(Doing::Wait, Doing::HandOver));
         }
         let superfluous: BTreeSet<u64> =
-            members.seats.keys().copied().filter(|replica| !target.contains(*replica)).collect();
+            members.nodes.keys().copied().filter(|replica| !target.contains(*replica)).collect();
         (!superfluous.is_empty()).then_some(Doing::Step(Step::Remove(superfluous)))
     }
 
@@ -149,7 +149,7 @@ impl Seen<'_> {
     fn report(&self, group: Group) -> Doing {
         let members = self.members;
         let Some(at) = members.at else { return Doing::Wait };
-        let learners = members.seats.keys().copied().filter(|replica| !members.voters.contains(replica)).collect();
+        let learners = members.nodes.keys().copied().filter(|replica| !members.voters.contains(replica)).collect();
         let members = roster::Members { voters: members.voters.clone(), learners };
         Doing::Report(Configured { group, members, at, targets: self.record.targets })
     }
@@ -204,7 +204,7 @@ mod tests {
             is_joint: false,
             next_voters: voters.clone(),
             voters,
-            seats: all.clone().map(|replica| (*replica, ReplicaNode { node: *replica })).collect(),
+            nodes: all.clone().map(|replica| (*replica, ReplicaNode { node: *replica })).collect(),
             behind: all.map(|replica| (*replica, 0)).collect(),
         }
     }
@@ -229,8 +229,8 @@ mod tests {
 
     fn does(own: u64, members: &Members, roster: &Roster) -> Doing {
         let mut caught_up = CaughtUp::default();
-        caught_up.look(members);
-        caught_up.look(members);
+        caught_up.observe(members);
+        caught_up.observe(members);
         next_step(own, GROUP, members, roster, &caught_up, |_| true)
     }
 
@@ -252,7 +252,7 @@ mod tests {
             (CAUGHT_UP_ENTRIES, Doing::Step(Step::SetVoters(of[..3].iter().copied().collect()))),
         ] {
             learning.behind.insert(of[2], behind);
-            caught_up.look(&learning);
+            caught_up.observe(&learning);
             assert_eq!(next_step(1, GROUP, &learning, &roster, &caught_up, |_| true), expected);
         }
         learning.behind.remove(&of[2]);

@@ -67,8 +67,8 @@ impl MetaLeader {
                 // Its exclusions are applied: the newest fence is theirs, or a later one.
                 let fence = duties.fence.then(|| self.state.fence());
                 let fenced = fence.map(|fence| self.lease_granter.fenced(fence));
-                let told = duties.told.iter().map(|(shard, _)| *shard);
-                let generations = told.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
+                let shards = duties.notices.iter().map(|(shard, _)| *shard);
+                let generations = shards.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
                 let generations = generations.collect();
                 Acknowledgement { answers, reply, duties, generations, fence, fenced }
             })
@@ -237,7 +237,7 @@ impl MetaLeader {
             (Part::Change { job, index }, MetaOutcome::Changed(change)) => {
                 let Some(job) = self.jobs.get_mut(&job) else { return };
                 job.duties.revision = job.duties.revision.max(revision);
-                job.duties.told.extend(change.told);
+                job.duties.notices.extend(change.notices);
                 job.duties.over.extend(change.over);
                 let (id, change) = (change.changed.id.clone(), change.changed);
                 job.answers[index] = Some(Ok(Changed { revision, id, change, over_by: 0 }));
@@ -247,17 +247,22 @@ impl MetaLeader {
                     job.answers[index] = Some(Err(Error::Refused(refusal)));
                 }
             }
-            (Part::Open { job: Some(job) }, MetaOutcome::Told(told)) => match self.jobs.get_mut(&job) {
-                Some(job) => job.duties.told.extend(told),
-                None => self.tell(told, None),
+            (Part::Open { job: Some(job) }, MetaOutcome::Notices(notices)) => match self.jobs.get_mut(&job) {
+                Some(job) => job.duties.notices.extend(notices),
+                None => self.tell(notices, None),
             },
             (Part::Roster(change), outcome) => self.coordinator.handle_outcome(change, outcome),
             (Part::OwnStart, MetaOutcome::Barred(words)) => self.coordinator.barred(&words),
-            (Part::Settle(shard, reports), MetaOutcome::Told(told)) => self.tell(told, Some((shard, reports))),
-            (Part::Open { job: None } | Part::Own | Part::OwnStart, MetaOutcome::Told(told)) => self.tell(told, None),
+            (Part::Settle(shard, reports), MetaOutcome::Notices(notices)) => self.tell(notices, Some((shard, reports))),
+            (Part::Open { job: None } | Part::Own | Part::OwnStart, MetaOutcome::Notices(notices)) => {
+                self.tell(notices, None)
+            }
             (
                 Part::Change { job, index },
-                MetaOutcome::Told(_) | MetaOutcome::WrongLeader | MetaOutcome::Enrolled { .. } | MetaOutcome::Barred(_),
+                MetaOutcome::Notices(_)
+                | MetaOutcome::WrongLeader
+                | MetaOutcome::Enrolled { .. }
+                | MetaOutcome::Barred(_),
             ) => {
                 if let Some(job) = self.jobs.get_mut(&job) {
                     job.answers[index] = Some(Err(Error::Unknown));

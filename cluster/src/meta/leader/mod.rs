@@ -5,7 +5,7 @@
 
 mod entry;
 mod jobs;
-mod telling;
+mod notices;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::inbox::background::Background;
 use crate::inbox::meta::{Admitted, MetaInbox};
 use crate::inbox::shard::ShardInbox;
 use crate::lease::{Clocks, LeaseHolder};
-use crate::meta::job::{Job, Part, told_of};
+use crate::meta::job::{Job, Part, notices_of};
 use crate::meta::lease_granter::{LeaseGranter, Sight};
 use crate::meta::membership_coordinator::{MembershipCoordinator, Whereabouts};
 use crate::ports::clock::Clock;
@@ -136,7 +136,7 @@ impl MetaLeader {
             let outcome = self.state.apply_checked(position, command, &mut violations);
             self.note(command, &outcome, begun);
             if self.leader.is_some() {
-                self.unheard.extend(told_of(&outcome).iter().map(|(_, message)| message.account));
+                self.unheard.extend(notices_of(&outcome).iter().map(|(_, message)| message.account));
             }
             outcomes.push(outcome);
         }

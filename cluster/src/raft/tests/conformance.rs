@@ -11,7 +11,7 @@ use super::super::AnyStateMachine;
 use super::super::machine::{RaftMachine, SnapshotStore};
 use super::super::store::{Applied, Store};
 use super::super::types::Types;
-use super::world::{Group, Marks};
+use super::fixture::{Group, Marks};
 use crate::storage::log::GroupId;
 
 struct Builder;
@@ -19,7 +19,7 @@ struct Builder;
 /// A store on an empty disk, and `marks` as the machine over it.
 pub(super) async fn build(marks: &Marks) -> (Store, RaftMachine, Arc<Applied>) {
     let mut group = Group::of(0, 1).await;
-    group.hosts.insert(1, super::world::Host::new());
+    group.hosts.insert(1, super::fixture::Host::new());
     let ports = group.ports(1).await;
     let applied = Arc::new(Applied::default());
     let store = Store::open(ports.log, GroupId(1), Arc::clone(&applied), false).await;

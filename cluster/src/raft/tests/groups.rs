@@ -11,7 +11,7 @@ use super::super::stored::{VoteBytes, encode_meta};
 use super::super::types::{LogId, SnapshotMeta, Vote, leader_id};
 use super::super::wire::Part;
 use super::super::{RaftAnswer, RaftMessage, ReplicaNode, Step};
-use super::world::{Group, Host};
+use super::fixture::{Group, Host};
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::propose::{Proposed, Reason};
 use crate::types::timing::Timing;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::world::{Group as World, Host};
+use super::fixture::{Group as Fixture, Host};
 use crate::catalogue::roster::{Configured, NodeInfo, Roster};
 use crate::membership::reconcile::{Context, OwnStart, run};
 use crate::ports::propose::Proposed;
@@ -17,7 +17,7 @@ const GROUP: Group = Group::Meta;
 
 /// A group whose replicas are driven by a roster, and marks that are proposed all the while.
 struct Driven {
-    world: World,
+    fixture: Fixture,
     roster: watch::Sender<Arc<Roster>>,
     reports: (mpsc::UnboundedSender<Configured>, mpsc::UnboundedReceiver<Configured>),
     entry: u64,
@@ -32,10 +32,10 @@ fn says(disk: u128) -> NodeInfo {
 
 impl Driven {
     async fn new(seed: u64) -> Self {
-        let world = World::of(1, seed).await;
+        let fixture = Fixture::of(1, seed).await;
         let roster = watch::Sender::new(Arc::default());
         let mut driven = Driven {
-            world,
+            fixture,
             roster,
             reports: mpsc::unbounded_channel(),
             entry: 0,
@@ -68,21 +68,21 @@ impl Driven {
     /// Replicas that are placed begin to be, those that have left end.
     async fn host(&mut self) {
         let roster = Arc::clone(&self.roster.borrow());
-        let gone: Vec<u64> = self.world.hosts.keys().copied().filter(|replica| roster.has_left(*replica)).collect();
+        let gone: Vec<u64> = self.fixture.hosts.keys().copied().filter(|replica| roster.has_left(*replica)).collect();
         for replica in gone {
-            self.world.stop(replica, false).await;
-            self.world.hosts.remove(&replica);
+            self.fixture.stop(replica, false).await;
+            self.fixture.hosts.remove(&replica);
         }
         let placed = roster.replicas().filter(|(_, record)| record.group == GROUP).map(|(replica, _)| replica);
-        let begun: BTreeSet<u64> = self.world.hosts.keys().copied().collect();
+        let begun: BTreeSet<u64> = self.fixture.hosts.keys().copied().collect();
         for replica in placed.filter(|replica| !begun.contains(replica)) {
-            self.world.hosts.insert(replica, Host::new());
+            self.fixture.hosts.insert(replica, Host::new());
             self.start(replica).await;
         }
     }
 
     async fn start(&mut self, replica: u64) {
-        self.world.join(replica).await;
+        self.fixture.join(replica).await;
         let roster = Arc::clone(&self.roster.borrow());
         let node = roster.node_of(replica).unwrap();
         let info = &roster.node(node).unwrap().info;
@@ -99,7 +99,7 @@ impl Driven {
             is_stuck: Arc::new(|group| panic!("{group} is stuck")),
             bulk: Arc::new(Semaphore::new(1)),
         };
-        tokio::spawn(run(Arc::clone(self.world.replica(replica)), GROUP, context));
+        tokio::spawn(run(Arc::clone(self.fixture.replica(replica)), GROUP, context));
     }
 
     fn aim(&mut self, voters: &[u64], leader: Option<u64>) {
@@ -121,7 +121,7 @@ impl Driven {
             let roster = Arc::clone(&self.roster.borrow());
             self.host().await;
             let record = roster.group(GROUP).unwrap();
-            let leader = self.world.leader();
+            let leader = self.fixture.leader();
             let is_led = leader
                 .is_some_and(|leader| record.leader.is_none_or(|node| roster.node_of(leader.replica) == Some(node)));
             if record.target.is_none() && record.heard == record.targets && is_led {
@@ -129,7 +129,7 @@ impl Driven {
             }
             if let Some(leader) = leader {
                 self.mark += 1;
-                if let Proposed::Applied(_) = self.world.propose(self.mark, leader).await {
+                if let Proposed::Applied(_) = self.fixture.propose(self.mark, leader).await {
                     self.acknowledged.push_back(self.mark);
                 }
             }
@@ -152,11 +152,11 @@ async fn one_becomes_three_moves_and_becomes_another_one_while_it_is_written_to(
     let four = driven.join(4).await;
     driven.aim(&[two, three, four], Some(four));
     driven.reconcile_group().await;
-    assert!(!driven.world.hosts.contains_key(&1), "the founder's replica has left");
+    assert!(!driven.fixture.hosts.contains_key(&1), "the founder's replica has left");
     driven.aim(&[two], Some(two));
     driven.reconcile_group().await;
-    assert_eq!(driven.world.hosts.len(), 1);
-    let agreed = driven.world.agreed(driven.acknowledged.len()).await;
+    assert_eq!(driven.fixture.hosts.len(), 1);
+    let agreed = driven.fixture.agreed(driven.acknowledged.len()).await;
     let kept: VecDeque<i64> = agreed.into_iter().filter(|mark| driven.acknowledged.contains(mark)).collect();
     assert_eq!(kept, driven.acknowledged);
     assert!(kept.len() > 20, "{kept:?}");
@@ -168,21 +168,21 @@ async fn a_replica_that_is_not_there_is_not_made_a_voter_and_keeps_nobody_waitin
     let two = driven.join(2).await;
     driven.reconcile_group().await;
     let absent = driven.roster.borrow().replica_on(GROUP, two).unwrap();
-    driven.world.stop(absent, true).await;
+    driven.fixture.stop(absent, true).await;
     // What it said last is not taken for a sign of life any more.
     tokio::time::sleep(Duration::from_secs(1)).await;
     driven.aim(&[1, two], None);
     for _ in 0..200 {
-        let leader = driven.world.led_by(|_| true).await;
+        let leader = driven.fixture.led_by(|_| true).await;
         driven.mark += 1;
-        assert!(matches!(driven.world.propose(driven.mark, leader).await, Proposed::Applied(_)));
+        assert!(matches!(driven.fixture.propose(driven.mark, leader).await, Proposed::Applied(_)));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let members = driven.world.replica(1).members().unwrap();
-    assert_eq!((members.voters, members.seats.len()), ([1].into(), 2));
+    let members = driven.fixture.replica(1).members().unwrap();
+    assert_eq!((members.voters, members.nodes.len()), ([1].into(), 2));
     driven.start(absent).await;
     driven.reconcile_group().await;
-    assert_eq!(driven.world.replica(1).members().unwrap().voters.len(), 2);
+    assert_eq!(driven.fixture.replica(1).members().unwrap().voters.len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,8 +197,8 @@ async fn leaders_that_die_on_the_way_leave_it_to_the_next() {
         driven.aim(&others, None);
         // In the middle of whatever it is.
         tokio::time::sleep(Duration::from_millis(20 + 40 * round as u64)).await;
-        if let Some(leader) = driven.world.leader() {
-            driven.world.stop(leader.replica, false).await;
+        if let Some(leader) = driven.fixture.leader() {
+            driven.fixture.stop(leader.replica, false).await;
             tokio::time::sleep(Duration::from_millis(400)).await;
             driven.start(leader.replica).await;
         }
@@ -212,13 +212,13 @@ async fn leaders_that_die_on_the_way_leave_it_to_the_next() {
 async fn a_roster_that_does_not_know_of_this_start_moves_nothing() {
     let mut driven = Driven::new(24).await;
     driven.reconcile_group().await;
-    driven.world.stop(1, false).await;
-    driven.world.join(1).await;
+    driven.fixture.stop(1, false).await;
+    driven.fixture.join(1).await;
     driven.drive(1, OwnStart { disk: 1, boots: 2 });
     driven.join(2).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(driven.world.replica(1).members().unwrap().seats.len(), 1, "the roster may be of an earlier time");
+    assert_eq!(driven.fixture.replica(1).members().unwrap().nodes.len(), 1, "the roster may be of an earlier time");
     driven.change(|roster, entry| roster.enroll(&NodeInfo { boots: 2, ..says(1) }, 1, entry).map(drop));
     driven.reconcile_group().await;
-    assert_eq!(driven.world.replica(1).members().unwrap().seats.len(), 2);
+    assert_eq!(driven.fixture.replica(1).members().unwrap().nodes.len(), 2);
 }

@@ -4,7 +4,7 @@ use openraft::storage::{RaftLogStorage, RaftStateMachine};
 
 use super::super::types::{Entry, LogId, Payload, Proposal, leader_id};
 use super::conformance::build;
-use super::world::Marks;
+use super::fixture::Marks;
 use proffer_engine::profile::command::Leader;
 
 fn at(index: u64) -> LogId {

@@ -250,7 +250,7 @@ impl ShardLeader {
             if !news.is_empty() {
                 self.propose_own(ShardOp::escrow(self.state.generation(), news), leader);
             }
-            self.resume_if_settled();
+            self.resume_if_idle();
         }
         ShardAnswer::Noted.into()
     }

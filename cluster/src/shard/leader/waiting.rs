@@ -18,7 +18,7 @@ impl ShardLeader {
         }
         self.tick_pending = false;
         match result {
-            Ok(_) => self.resume_if_settled(),
+            Ok(_) => self.resume_if_idle(),
             Err(_) => self.back_off(),
         }
     }
@@ -45,8 +45,8 @@ impl ShardLeader {
     }
 
     /// Resumes the decisions that wait for units, once the ledger has answered all requests.
-    pub(super) fn resume_if_settled(&mut self) {
-        if self.escrow_client.is_settled() {
+    pub(super) fn resume_if_idle(&mut self) {
+        if self.escrow_client.is_idle() {
             self.resume(|stage| matches!(stage, CallStage::AwaitsUnits(_)));
         }
     }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::world::*;
+use super::fixture::*;
 use crate::ports::entropy::SeededEntropy;
 use crate::ports::memory_network::{MemoryHost, MemoryNetwork};
 use crate::ports::network::{Network, Stream};

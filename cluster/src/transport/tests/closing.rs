@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use super::world::Deeds;
+use super::fixture::Activity;
 use crate::transport::serving::Serving;
 use crate::transport::wire::Message;
 use crate::transport::{Class, Hello, Lane};
@@ -23,7 +23,7 @@ fn a_request_that_comes_when_the_runtime_is_closing_stops_nobody() {
         address: "n2".to_owned(),
         about: Vec::new(),
     };
-    let serving = Serving::new(hello, Arc::new(Deeds::default()));
+    let serving = Serving::new(hello, Arc::new(Activity::default()));
     let (done, ended) = mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();

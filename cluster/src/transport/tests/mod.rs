@@ -2,7 +2,7 @@
 
 mod bytes;
 mod closing;
+mod fixture;
 mod lanes;
 mod strangers;
 mod talking;
-mod world;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 
-use super::world::*;
+use super::fixture::*;
 use crate::ports::entropy::SeededEntropy;
 use crate::ports::memory_network::MemoryNetwork;
 use crate::ports::network::Network;
@@ -14,7 +14,7 @@ use crate::transport::{Class, Common, Hello, Lane, PeerAdmission, Peers, PeersCo
 use crate::types::format::{FORMAT, MIGRATION};
 
 /// Returns the errors that node 1 and a differently configured node 2 receive when they dial each other.
-async fn told(change: impl Fn(&mut PeersConfig)) -> [String; 2] {
+async fn dial_errors(change: impl Fn(&mut PeersConfig)) -> [String; 2] {
     let network = MemoryNetwork::new();
     let mut other = config(2);
     change(&mut other);
@@ -32,12 +32,12 @@ async fn told(change: impl Fn(&mut PeersConfig)) -> [String; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn other_clusters_and_other_nodes_are_refused_on_both_sides() {
-    for reason in told(|other| other.cluster = Some(CLUSTER + 1)).await {
+    for reason in dial_errors(|other| other.cluster = Some(CLUSTER + 1)).await {
         assert!(reason.contains("two different clusters"), "{reason}");
     }
-    let [clusterless, _] = told(|other| other.cluster = None).await;
+    let [clusterless, _] = dial_errors(|other| other.cluster = None).await;
     assert!(clusterless.contains("node 2 says no cluster"), "{clusterless}");
-    let [is_other, _] = told(|other| other.node = 1).await;
+    let [is_other, _] = dial_errors(|other| other.node = 1).await;
     assert!(is_other.contains("both are node 1"), "{is_other}");
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, 3);
@@ -57,8 +57,8 @@ async fn the_gatekeeper_has_the_last_word_and_both_sides_hear_it() {
     let first = start(&network, config(1), 1);
     let wiped = Arc::new(TestAdmission { says: b"wiped".to_vec(), unwanted: Vec::new() });
     let host = Arc::new(network.host("n2"));
-    let deeds = Arc::new(Deeds::default());
-    let second = Peers::start(config(2), host, Arc::new(SeededEntropy::new(2)), wiped, deeds);
+    let activity = Arc::new(Activity::default());
+    let second = Peers::start(config(2), host, Arc::new(SeededEntropy::new(2)), wiped, activity);
     second.set_route(1, "n1");
     let refused = second.ask(1, Class::Raft, Vec::new(), ms(100)).await.unwrap_err();
     assert!(refused.to_string().contains("the other side says: its replicas were wiped"), "{refused}");

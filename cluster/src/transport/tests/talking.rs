@@ -2,7 +2,7 @@
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::world::*;
+use super::fixture::*;
 use crate::ports::memory_network::MemoryNetwork;
 use crate::transport::{Class, Unreached};
 
@@ -138,7 +138,7 @@ async fn deadlines_end_work_on_both_sides() {
     let start = Instant::now();
     assert_eq!(nodes[0].ask(2, Class::Call, "hang", 200).await, Err(Unreached::TimedOut));
     assert_eq!(start.elapsed(), ms(200));
-    assert_eq!(*nodes[1].deeds.within.lock().unwrap(), ms(200));
+    assert_eq!(*nodes[1].activity.within.lock().unwrap(), ms(200));
     sleep(ms(50)).await;
     assert_eq!(nodes[1].under_way(), 0);
     // An answer that comes late is nobody's, and does no harm.

@@ -56,14 +56,14 @@ pub(super) struct Shard {
     log: Vec<ShardOp>,
     state: ShardState,
     /// The total of returned units in the last report.
-    told: u64,
+    reported: u64,
     /// The bytes that identify it; `None` until it is sealed.
     bytes: Option<Arc<[u8]>>,
 }
 
 impl Shard {
     pub(super) fn beginning(base: ShardState) -> Self {
-        Shard { state: base.clone(), base: Arc::new(base), log: Vec::new(), told: 0, bytes: None }
+        Shard { state: base.clone(), base: Arc::new(base), log: Vec::new(), reported: 0, bytes: None }
     }
 
     pub(super) fn state(&self) -> &ShardState {
@@ -106,7 +106,7 @@ impl Shard {
     /// Returns the units returned since the last report.
     pub(super) fn tell_more(&mut self, returned: u64) -> u64 {
         self.bytes = None;
-        returned - std::mem::replace(&mut self.told, returned)
+        returned - std::mem::replace(&mut self.reported, returned)
     }
 
     pub(super) fn account(&self) -> Option<&EscrowAccount> {
@@ -116,7 +116,7 @@ impl Shard {
     fn seal(&mut self) {
         let accounts: Vec<_> = self.state.accounts().map(|(id, account)| (id, account.clone())).collect();
         let logged: Vec<Vec<u8>> = self.log.iter().map(encode).collect();
-        self.bytes = Some(encode(&(accounts, self.state.generation(), self.told, logged)).into());
+        self.bytes = Some(encode(&(accounts, self.state.generation(), self.reported, logged)).into());
     }
 
     fn bytes(&self) -> &[u8] {
@@ -220,15 +220,15 @@ impl State {
         let index = 10 + self.limits as u64 + self.meta.roster().last_id();
         let command = MetaCommand::V1(MetaCommandV1 { now: self.now, leader: LEADER, op });
         self.meta_bytes = None;
-        let told = match Arc::make_mut(&mut self.meta).apply(Position { leader: LEADER, index }, &command) {
-            MetaOutcome::Told(told) => told,
-            MetaOutcome::Changed(change) => change.told,
+        let notices = match Arc::make_mut(&mut self.meta).apply(Position { leader: LEADER, index }, &command) {
+            MetaOutcome::Notices(notices) => notices,
+            MetaOutcome::Changed(change) => change.notices,
             MetaOutcome::Enrolled { .. } => Vec::new(),
             refused @ (MetaOutcome::Refused(_) | MetaOutcome::WrongLeader | MetaOutcome::Barred(_)) => {
                 panic!("the model commits what may be committed: {refused:?}")
             }
         };
-        told.into_iter().map(|(shard, message)| Mail::ToShard(shard, self.generation(shard), message)).collect()
+        notices.into_iter().map(|(shard, message)| Mail::ToShard(shard, self.generation(shard), message)).collect()
     }
 
     pub(super) fn change_limit(&mut self, limit: u64) -> Vec<Mail> {

@@ -192,10 +192,11 @@ impl Escrow {
                 };
                 let report = EscrowReport { returned, ..report };
                 let before: Vec<u64> = self.all_shards().map(|shard| state.given(shard).granted).collect();
-                let told = state.commit(MetaOp::book_reports(generation, shard, vec![report]));
+                let notices = state.commit(MetaOp::book_reports(generation, shard, vec![report]));
                 // Totals can be told again at any time: by `Tell`. Amounts, and what is not kept, are told now or never.
                 if !self.keeps(Rule::GrantsAreTotals) || !self.keeps(Rule::LedgerCommitsFirst) {
-                    state.send_all(told.into_iter().map(|mail| self.as_increment(mail, &before)).collect::<Vec<_>>());
+                    state
+                        .send_all(notices.into_iter().map(|mail| self.as_increment(mail, &before)).collect::<Vec<_>>());
                 }
             }
             Mail::ToShard(shard, generation, message) => {
@@ -263,8 +264,9 @@ impl Escrow {
         let survivor = state.meta.roster().group(group).expect("it was founded").now.voters.first().copied();
         let survivor = survivor.expect("it has a voter");
         let last = Position { leader: Leader { term: 1, replica: 1 }, index: of.entries() as u64 };
-        let told = state.commit(MetaOp::Recover(Recover { group, generation, survivor, last, by: "model".to_owned() }));
-        assert!(told.is_empty() && state.meta.roster().replica_on(group, FOUNDER).is_some());
+        let notices =
+            state.commit(MetaOp::Recover(Recover { group, generation, survivor, last, by: "model".to_owned() }));
+        assert!(notices.is_empty() && state.meta.roster().replica_on(group, FOUNDER).is_some());
         state.is_booked[loss] = true;
     }
 

@@ -173,8 +173,8 @@ impl Moves {
         let roster = Arc::clone(&state.known[state.place_of(node)].roster);
         let Some(members) = self.members(state, leader) else { return };
         let mut caught_up = CaughtUp::default();
-        caught_up.look(&members);
-        caught_up.look(&members);
+        caught_up.observe(&members);
+        caught_up.observe(&members);
         match next_step(leader, GROUP, &members, &roster, &caught_up, |_| true) {
             Doing::Nothing | Doing::Wait | Doing::HandOver(_) => {}
             Doing::Step(step) => self.change(state, leader, step),
@@ -210,7 +210,7 @@ impl Moves {
             is_joint: configuration.voters.len() > 1,
             voters: configuration.voters.iter().flatten().copied().collect(),
             next_voters: configuration.voters.last().cloned().unwrap_or_default(),
-            seats: configuration.members.iter().map(|member| (*member, replica_node(member))).collect(),
+            nodes: configuration.members.iter().map(|member| (*member, replica_node(member))).collect(),
             behind: heard.collect::<BTreeMap<u64, u64>>(),
         })
     }

@@ -2,7 +2,7 @@
 
 mod report;
 mod sample;
-mod trial;
+mod variant;
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use proffer_engine::value::Value;
 
 pub(super) use self::report::Report;
 use self::sample::Sample;
-pub(super) use self::sample::look;
-use self::trial::Trial;
+pub(super) use self::sample::line_schema;
+use self::variant::Variant;
 use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::WHAT_IF_CHANGES_MAX;
@@ -69,16 +69,16 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         }
         let spec = profiles.spec(&ctx)?;
         let trying = Arc::clone(&ctx);
-        let trial = offloaded(&ctx.app, move || Trial::new(&trying, ops, flow.as_deref())).await??;
-        return sample::answer(&ctx, spec, trial);
+        let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, flow.as_deref())).await??;
+        return sample::answer(&ctx, spec, variant);
     }
     let traces = read_traces(&ctx, &body.traces)?;
     let trying = Arc::clone(&ctx);
     let report = offloaded(&ctx.app, move || {
-        let trial = Trial::new(&trying, ops, flow.as_deref())?;
+        let variant = Variant::new(&trying, ops, flow.as_deref())?;
         let mut found = Comparison::default();
-        trial.compare(&traces, &mut found);
-        Ok::<_, Problem>(trial.report(&found))
+        variant.compare(&traces, &mut found);
+        Ok::<_, Problem>(variant.report(&found))
     });
     Ok(json(StatusCode::OK, &report.await??))
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::offloaded;
 use super::report::Report;
-use super::trial::Trial;
+use super::variant::Variant;
 use crate::context::app::App;
 use crate::context::request::RequestContext;
 use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Step, Wanted};
@@ -54,11 +54,11 @@ impl Sample {
 ///
 /// # Errors
 /// Too many such calls are under way.
-pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, trial: Trial) -> Result<Response, Problem> {
+pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, variant: Variant) -> Result<Response, Problem> {
     let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let sampling = Sampling {
         app: Arc::clone(&ctx.app),
-        trial: Arc::new(trial),
+        variant: Arc::new(variant),
         batch_run: BatchRun::new(spec, WHAT_IF_PROFILES_PROGRESS),
         waiting: Vec::new(),
         found: Comparison::default(),
@@ -69,7 +69,7 @@ pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, trial: Trial) -
 
 struct Sampling {
     app: Arc<App>,
-    trial: Arc<Trial>,
+    variant: Arc<Variant>,
     batch_run: BatchRun,
     /// Decisions that are not compared yet.
     waiting: Vec<Trace>,
@@ -78,9 +78,9 @@ struct Sampling {
 }
 
 /// Returns the schema of the response lines.
-pub(in crate::handlers::decisions) fn look(generator: &mut SchemaGenerator) -> Schema {
+pub(in crate::handlers::decisions) fn line_schema(generator: &mut SchemaGenerator) -> Schema {
     let own = [generator.subschema_for::<Word<'_>>(), generator.subschema_for::<Last<'_>>()];
-    lines::look(&own, generator)
+    lines::line_schema(&own, generator)
 }
 
 /// The last line.
@@ -126,7 +126,7 @@ impl Sampling {
                 Step::Done(progress) => {
                     self.compare().await?;
                     let failed = progress.decided + progress.failed - self.found.decisions;
-                    let report = self.trial.report(&self.found);
+                    let report = self.variant.report(&self.found);
                     return Ok(Some(line(&Last { r#type: "report", failed, report: &report })));
                 }
             }
@@ -136,10 +136,10 @@ impl Sampling {
 
     /// Makes the decisions that wait again.
     async fn compare(&mut self) -> Result<(), Problem> {
-        let (traces, trial) = (std::mem::take(&mut self.waiting), Arc::clone(&self.trial));
+        let (traces, variant) = (std::mem::take(&mut self.waiting), Arc::clone(&self.variant));
         let mut found = std::mem::take(&mut self.found);
         let compared = offloaded(&self.app, move || {
-            trial.compare(&traces, &mut found);
+            variant.compare(&traces, &mut found);
             found
         });
         self.found = compared.await?;

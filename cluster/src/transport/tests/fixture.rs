@@ -13,7 +13,7 @@ pub(super) const CLUSTER: u128 = 77;
 
 /// Answers by the text of the body: `sleep N`, `hang`, `panic`, `large N`; anything else is echoed behind the node's name.
 #[derive(Default)]
-pub(super) struct Deeds {
+pub(super) struct Activity {
     pub(super) name: String,
     /// Requests begun.
     pub(super) begun: AtomicUsize,
@@ -31,7 +31,7 @@ impl Drop for UnderWay {
     }
 }
 
-impl Service for Deeds {
+impl Service for Activity {
     fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>> {
         assert_eq!(from.cluster.unwrap_or(CLUSTER), CLUSTER);
         self.begun.fetch_add(1, Ordering::Relaxed);
@@ -42,8 +42,8 @@ impl Service for Deeds {
         Box::pin(async move {
             let _under_way = under_way;
             let start = String::from_utf8_lossy(&request.body[..request.body.len().min(40)]).into_owned();
-            let (deed, number) = start.split_once(' ').unwrap_or((&start, "0"));
-            match deed {
+            let (action, number) = start.split_once(' ').unwrap_or((&start, "0"));
+            match action {
                 "sleep" => tokio::time::sleep(Duration::from_millis(number.parse().unwrap())).await,
                 "hang" => std::future::pending().await,
                 "panic" => panic!("as asked"),
@@ -77,7 +77,7 @@ pub(super) fn admission() -> Arc<TestAdmission> {
 
 pub(super) struct Actor {
     pub(super) peers: Peers,
-    pub(super) deeds: Arc<Deeds>,
+    pub(super) activity: Arc<Activity>,
 }
 
 pub(super) fn config(node: u64) -> PeersConfig {
@@ -85,11 +85,11 @@ pub(super) fn config(node: u64) -> PeersConfig {
 }
 
 pub(super) fn start(network: &MemoryNetwork, config: PeersConfig, seed: u64) -> Actor {
-    let deeds = Arc::new(Deeds { name: config.address.clone(), ..Deeds::default() });
+    let activity = Arc::new(Activity { name: config.address.clone(), ..Activity::default() });
     let host = Arc::new(network.host(&config.address));
     let entropy = Arc::new(SeededEntropy::new(seed));
-    let peers = Peers::start(config, host, entropy, admission(), Arc::<Deeds>::clone(&deeds));
-    Actor { peers, deeds }
+    let peers = Peers::start(config, host, entropy, admission(), Arc::<Activity>::clone(&activity));
+    Actor { peers, activity }
 }
 
 /// Nodes 1 to `count`, each knowing the addresses of all.
@@ -114,10 +114,10 @@ impl Actor {
     }
 
     pub(super) fn under_way(&self) -> usize {
-        self.deeds.under_way.load(Ordering::Relaxed)
+        self.activity.under_way.load(Ordering::Relaxed)
     }
 
     pub(super) fn begun(&self) -> usize {
-        self.deeds.begun.load(Ordering::Relaxed)
+        self.activity.begun.load(Ordering::Relaxed)
     }
 }

@@ -13,7 +13,7 @@ use super::report::Report;
 use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
-pub(super) struct Trial {
+pub(super) struct Variant {
     /// The catalogue in force.
     view: Arc<TenantView>,
     /// The catalogue with the changes applied.
@@ -23,24 +23,24 @@ pub(super) struct Trial {
     flow: Option<FlowKey>,
 }
 
-impl Trial {
+impl Variant {
     /// Makes the changes to a copy. O(catalogue).
     ///
     /// # Errors
     /// As the writes would be refused; or there is no such flow then, or it decides nothing.
     pub(super) fn new(ctx: &RequestContext, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
         let view = Arc::clone(&ctx.view);
-        let mut trial = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
+        let mut variant = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
         let actor = Actor { key: None, ..ctx.actor() };
         let revision = Revision(view.revision.0 + 1);
         for op in ops {
             let command = CommandV1 { tenant: ctx.tenant().clone(), actor: actor.clone(), at: ctx.now(), op };
-            trial.apply(revision, &Command::V1(command))?;
+            variant.apply(revision, &Command::V1(command))?;
         }
-        let changed = trial.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
+        let changed = variant.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
         let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;
         let snapshot = Snapshot::compile(ctx.tenant(), &changed, revision);
-        Ok(Trial { view, changed, snapshot, flow })
+        Ok(Variant { view, changed, snapshot, flow })
     }
 
     /// Adds what these decisions would be to `found`. O(decisions).

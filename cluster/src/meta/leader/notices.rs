@@ -18,16 +18,17 @@ use crate::types::limits::ESCROW_MESSAGES_MAX;
 impl MetaLeader {
     /// Sends totals to shards, and to one that they answer which of its reports are booked. What is lost on the way is asked for again by
     /// their rounds.
-    pub(super) fn tell(&self, told: Vec<(ShardId, EscrowMessage)>, booked: Option<(ShardId, Vec<EscrowReport>)>) {
+    pub(super) fn tell(&self, notices: Vec<(ShardId, EscrowMessage)>, booked: Option<(ShardId, Vec<EscrowReport>)>) {
         let mut by_shard: BTreeMap<ShardId, Vec<EscrowMessage>> = BTreeMap::new();
-        for (shard, message) in told {
+        for (shard, message) in notices {
             by_shard.entry(shard).or_default().push(message);
         }
         for (shard, messages) in by_shard {
             let Some(inbox) = self.context.shards.get(usize::from(shard.0)) else { continue };
             for messages in messages.chunks(ESCROW_MESSAGES_MAX) {
                 let generation = self.state.roster().generation(Group::Shard(shard));
-                let is_answered = |report: &&EscrowReport| messages.iter().any(|told| told.account == report.account);
+                let is_answered =
+                    |report: &&EscrowReport| messages.iter().any(|message| message.account == report.account);
                 let booked = match &booked {
                     Some((of, reports)) if *of == shard => reports.iter().filter(is_answered).copied().collect(),
                     Some(_) | None => Vec::new(),
@@ -42,8 +43,8 @@ impl MetaLeader {
     pub(super) fn tell_in_flight(&self, leader: Leader) {
         let (mut state, index) = (self.state.clone(), self.applied.index + 1);
         for (command, _) in &self.in_flight {
-            if let MetaOutcome::Told(told) = state.apply(Position { leader, index }, command) {
-                self.tell(told, None);
+            if let MetaOutcome::Notices(notices) = state.apply(Position { leader, index }, command) {
+                self.tell(notices, None);
             }
         }
     }
