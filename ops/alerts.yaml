@@ -21,7 +21,7 @@ groups:
 
       # A node that was cut off knows no leader of anything: it counts when all say so.
       - alert: ProfferShardUnled
-        expr: min(proffer_groups_unled) > 0
+        expr: min(proffer_groups_leaderless) > 0
         for: 15s
         labels: {severity: critical}
         annotations:

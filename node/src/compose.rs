@@ -438,7 +438,7 @@ async fn recover(
     let waiting = handle.clone();
     let settled = tokio::spawn(async move { waiting.wait_until_started().await });
     if timeout(SETTLE_MAX, settled).await.is_err() {
-        tracing::warn!(reasons = ?handle.status().reasons, "the node serves what can be served");
+        tracing::warn!(reasons = ?handle.status().reasons, "the node is not ready; it serves the calls that it can");
     }
     let pending_key = PendingFirstKey::begin(handle.clone(), first_key).await?;
     Ok((handle, interface, pending_key))

@@ -65,7 +65,7 @@ impl PendingFirstKey {
             Ok(Ok(error)) => Err(error),
             Ok(Err(_)) => Ok(PendingFirstKey(None)),
             Err(_) => {
-                tracing::warn!("the catalogue cannot be written now: who is let in stays as it is until it can");
+                tracing::warn!("the catalogue cannot be written now: the API keys stay unchanged until it can");
                 Ok(PendingFirstKey(Some(refused)))
             }
         }
@@ -136,7 +136,7 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
                 match change(Op::CreateApiKey(new)).await {
                     // Another node may have been started with the same file.
                     Err(Error::Refused(refusal)) if !is_known(key.id()) => {
-                        tracing::warn!(%refusal, "the administrator's key of this start is not taken");
+                        tracing::warn!(%refusal, "the administrator key of this start was refused");
                     }
                     made => accept_known(made)?,
                 }

@@ -188,11 +188,11 @@ fn follow_every<T: Send + Sync + 'static>(
                 Ok(fresh) => {
                     (seen, refused) = (now, None);
                     current.store(Arc::new(fresh));
-                    tracing::warn!(?files, "changed files are in use");
+                    tracing::warn!(?files, "reloaded the changed files");
                 }
                 Err(error) if refused.as_ref() != Some(&now) => {
                     let error = format!("{error:#}");
-                    tracing::warn!(error, "files changed and cannot be used: what they were before stays in use");
+                    tracing::warn!(error, "the changed files are invalid; their previous contents stay in use");
                     refused = Some(now);
                 }
                 Err(_) => {}

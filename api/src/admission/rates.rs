@@ -175,7 +175,7 @@ impl Limit {
             let wait = until.wait_time_from(clock::Clock::now(&self.clock));
             let (most, word) = (self.most, self.by.word());
             Problem::Busy {
-                message: format!("more than {most} calls a second with one {word}"),
+                message: format!("too many calls with one {word}: the limit is {most} a second"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
             }
         })

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use proffer_cluster::ports::clock::Clock;
-use proffer_cluster::types::limits::PLACE_WAIT;
+use proffer_cluster::types::limits::TURN_WAIT;
 use proffer_cluster::types::metrics::Counter;
 use proffer_cluster::types::throttle::{Caller, Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
@@ -304,7 +304,7 @@ impl Fairness {
 
     fn over_rate(&self, rate: u32, wait: Duration) -> Problem {
         self.tenant_shed.add(1);
-        let message = format!("the tenant's quota callsPerSecond allows {rate} calls a second at this node");
+        let message = format!("the tenant's quota callsPerSecond allows {rate} a second at this node");
         Problem::Busy { message, retry_after_ms: u64::from(wait.subsec_millis()) + 1_000 * wait.as_secs() + 1 }
     }
 
@@ -315,7 +315,7 @@ impl Fairness {
     }
 
     async fn wait<T>(&self, turn: impl Future<Output = T>) -> Result<T, Problem> {
-        timeout(PLACE_WAIT, turn).await.map_err(|_late| {
+        timeout(TURN_WAIT, turn).await.map_err(|_late| {
             self.tenant_shed.add(1);
             let message =
                 "other tenants are busy, and the calls of this tenant exceed its share of the node".to_owned();

@@ -40,13 +40,13 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     encoder.gauge("proffer_catalog_lease", "1 while the node holds a catalogue lease.", is_leased)?;
     let revision = gauges.status.revision.0;
     encoder.gauge("proffer_catalog_revision", "Newest catalogue revision in force on the node.", revision)?;
-    let help = "Tenants whose newest catalogue cannot be compiled: an older one decides.";
+    let help = "Tenants whose newest catalogue does not compile; an older revision stays in force.";
     encoder.gauge("proffer_catalog_broken_tenants", help, gauges.broken as u64)?;
     let rows = Invariant::ALL.map(|of| ([("invariant", of.name())], app.handle.violations().count(of)));
     encoder.counters("proffer_invariant_violations", "Violations of invariants that the node has found.", rows)?;
-    let help = "Groups (the catalogue, shards) that nobody leads, as far as the node knows.";
-    encoder.gauge("proffer_groups_unled", help, gauges.unled as u64)?;
-    let help = "How many nodes, whichever they are, the cluster can lose now and go on.";
+    let help = "Raft groups without a leader, as far as the node knows.";
+    encoder.gauge("proffer_groups_leaderless", help, gauges.unled as u64)?;
+    let help = "Number of arbitrary nodes that the cluster can lose now and stay available.";
     encoder.gauge("proffer_spare_nodes", help, spare_nodes(&report) as u64)?;
     let others = report.nodes.iter().filter(|node| node.node != report.node);
     let rows = others.map(|node| ([("node", NodeName(node.node).to_string())], u64::from(node.is_up)));
@@ -58,7 +58,7 @@ fn requests(encoder: &mut MetricsEncoder<'_>, meters: &Meters) -> Result<(), Err
     let rows = took.map(|(route, took)| ([("method", route.method), ("route", route.path)], took));
     encoder.durations(
         "proffer_http_request_seconds",
-        "Time from the head of a client's request to that of its answer.",
+        "Time from a client's request headers to the response headers.",
         rows,
     )?;
     let answered = meters.requests.answered();
@@ -66,8 +66,8 @@ fn requests(encoder: &mut MetricsEncoder<'_>, meters: &Meters) -> Result<(), Err
         let labels = [("method", route.method), ("route", route.path), ("code", code)];
         (labels, count)
     });
-    encoder.counters("proffer_http_responses", "Answers to clients by status.", rows)?;
-    encoder.counter("proffer_http_panics", "Requests that made the program panic.", meters.panics.get())
+    encoder.counters("proffer_http_responses", "Responses to clients by status.", rows)?;
+    encoder.counter("proffer_http_panics", "Requests that caused a panic.", meters.panics.get())
 }
 
 fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result<(), Error> {
@@ -76,7 +76,7 @@ fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result
         let spreads = shards.iter().map(|shard| shard.stages[place].spread());
         ([("stage", stage.name())], spreads.fold(Spread::default(), Spread::and))
     });
-    encoder.durations("proffer_decision_stage_seconds", "Where the time of answered decisions went.", stages)?;
+    encoder.durations("proffer_decision_stage_seconds", "Duration of each stage of answered decisions.", stages)?;
 
     let rows = [
         ([("kind", "decided")], sum(|shard| &shard.decided)),
@@ -90,7 +90,7 @@ fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result
         ([("step", "unsuppressed")], sum(|shard| &shard.unsuppressed)),
         ([("step", "contactable")], sum(|shard| &shard.contactable)),
     ];
-    encoder.counters("proffer_funnel_offers", "Offers that each step of decisions left.", rows)?;
+    encoder.counters("proffer_funnel_offers", "Offers that remained after each stage of decisions.", rows)?;
     let rows = [
         ([("kind", "regular")], sum(|shard| &shard.regular)),
         ([("kind", "mandatory")], sum(|shard| &shard.mandatory)),
@@ -102,13 +102,13 @@ fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result
         let count = shards.iter().map(|shard| shard.empty[place].get()).sum();
         ([("reason", empty_reason(*reason))], count)
     });
-    encoder.counters("proffer_slots_empty", "Places in answers for which there was no offer.", rows)?;
+    encoder.counters("proffer_slots_empty", "Slots for which there was no offer.", rows)?;
     let rows = [
         ([("reason", "no_unit")], sum(|shard| &shard.without_unit)),
         ([("reason", "cap_outrun")], sum(|shard| &shard.outrun_for_cap)),
         ([("reason", "policy_outrun")], sum(|shard| &shard.outrun_for_policy)),
     ];
-    encoder.counters("proffer_caps_refused", "Decisions that could not take what they would have.", rows)?;
+    encoder.counters("proffer_caps_refused", "Decisions that were refused the units of a cap.", rows)?;
     let rows = [
         ([("result", "counted")], sum(|shard| &shard.outcomes)),
         ([("result", "duplicate")], sum(|shard| &shard.outcomes_duplicate)),
@@ -123,7 +123,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     let by_shard =
         |of: fn(&ShardGauges) -> u64| gauges.shards.iter().map(move |shard| ([("shard", shard.shard.0)], of(shard)));
     let rows = by_shard(|shard| shard.waiting as u64);
-    encoder.gauges("proffer_shard_waiting_calls", "Calls that wait for the turn of a shard led here.", rows)?;
+    encoder.gauges("proffer_shard_waiting_calls", "Calls in the inbox of a shard led here.", rows)?;
     let rows = by_shard(|shard| shard.open as u64);
     encoder.gauges("proffer_shard_open_calls", "Calls to a shard led here that are not answered yet.", rows)?;
     let rows = by_shard(|shard| shard.profiles);
@@ -135,7 +135,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
         ([("queue", "bulk")], bulk as u64),
         ([("queue", "batches")], batches as u64),
     ];
-    encoder.gauges("proffer_open_calls", "Calls under way of which only so many may be.", rows)?;
+    encoder.gauges("proffer_open_calls", "Calls in progress that count against a concurrency limit.", rows)?;
     let shards = app.handle.meters().map(|shard| shard.shed.get()).sum();
     let rows = [
         ([("queue", "shards")], shards),
@@ -145,14 +145,18 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
         ([("queue", "calls")], app.load.shed.get()),
         ([("queue", "tenants")], app.fairness.tenant_shed.get()),
     ];
-    encoder.counters("proffer_shed", "Calls refused because too much was waiting.", rows)?;
+    encoder.counters("proffer_shed", "Calls refused because a queue was full.", rows)?;
     let connections = &app.config.connections;
-    encoder.gauge("proffer_http_connections", "Connections of clients.", connections.count() as u64)?;
-    encoder.gauge("proffer_http_connections_limit", "The most that there may be.", connections.limit() as u64)?;
+    encoder.gauge("proffer_http_connections", "Open client connections.", connections.count() as u64)?;
+    encoder.gauge(
+        "proffer_http_connections_limit",
+        "Maximum number of client connections.",
+        connections.limit() as u64,
+    )?;
     let refused = connections.refused.get();
-    encoder.counter("proffer_http_connections_refused", "Connections for which there was no place.", refused)?;
+    encoder.counter("proffer_http_connections_refused", "Connections refused at the connection limit.", refused)?;
     let rows = app.throttle.refused().map(|(by, count)| ([("by", by)], count));
-    encoder.counters("proffer_http_throttled", "Calls refused because one client made too many.", rows)
+    encoder.counters("proffer_http_throttled", "Calls refused by a client's rate limit.", rows)
 }
 
 fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {
@@ -162,17 +166,21 @@ fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
         })
     };
     encoder.gauges("proffer_table_used", "Entries or bytes that a tenant has in a table.", rows(|table| table.used))?;
-    encoder.gauges("proffer_table_limit", "The most that a tenant may have there.", rows(|table| table.limit))?;
+    encoder.gauges("proffer_table_limit", "A tenant's limit in a table.", rows(|table| table.limit))?;
     let rows =
         gauges.over_budget.iter().map(|(tenant, rule, count)| ([("tenant", &*tenant.0), ("rule", &**rule)], *count));
     encoder.counters(
         "proffer_work_budget_exceeded",
-        "Calls refused for their work, by the rule that spent most.",
+        "Calls that exceeded the work budget, by the rule that spent most.",
         rows,
     )?;
     let (used, limit) = app.handle.memory().get();
     encoder.gauge("proffer_memory_bytes", "Resident memory of the process.", used)?;
-    encoder.gauge("proffer_memory_limit_bytes", "Its limit. From 90 % on the node takes no more data.", limit)
+    encoder.gauge(
+        "proffer_memory_limit_bytes",
+        "Memory limit of the process. Above 90 % of it, the node accepts no new data.",
+        limit,
+    )
 }
 
 fn replicas(encoder: &mut MetricsEncoder<'_>, replicas: &[ReplicaGauges]) -> Result<(), Error> {
@@ -184,7 +192,7 @@ fn replicas(encoder: &mut MetricsEncoder<'_>, replicas: &[ReplicaGauges]) -> Res
         "1 if the replica here leads.",
         by_group(|replica| u64::from(replica.leads)),
     )?;
-    encoder.gauges("proffer_raft_term", "The term in which the replica is.", by_group(|replica| replica.term))?;
+    encoder.gauges("proffer_raft_term", "Current Raft term of the replica.", by_group(|replica| replica.term))?;
     let rows = by_group(|replica| replica.last);
     encoder.gauges("proffer_raft_last_index", "Index of the last entry in the replica's log.", rows)?;
     let rows = by_group(|replica| replica.applied);
@@ -216,7 +224,7 @@ fn escrow(encoder: &mut MetricsEncoder<'_>, holdings: Option<&Holdings>) -> Resu
         .flat_map(|of| [([("state", "open")], of.accounts - of.exhausted), ([("state", "exhausted")], of.exhausted)]);
     encoder.gauges(
         "proffer_escrow_accounts",
-        "Accounts of global caps and budgets, told by who leads the catalogue.",
+        "Accounts of global caps and budgets, reported by the meta leader.",
         rows,
     )?;
     let rows = holdings.into_iter().flat_map(|of| {
@@ -228,5 +236,5 @@ fn escrow(encoder: &mut MetricsEncoder<'_>, holdings: Option<&Holdings>) -> Resu
             ([("place", "spent")], of.spent),
         ]
     });
-    encoder.gauges("proffer_escrow_actions", "Where the actions are that these accounts are for.", rows)
+    encoder.gauges("proffer_escrow_actions", "Actions in escrow accounts, by location.", rows)
 }

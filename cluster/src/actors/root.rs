@@ -376,7 +376,7 @@ impl RootBody {
         async move {
             for group in due {
                 if let Err(error) = groups.keep(group).await {
-                    tracing::error!(%group, %error, "no snapshot was kept; the log keeps growing");
+                    tracing::error!(%group, %error, "could not save a snapshot; the log keeps growing");
                 }
             }
         }

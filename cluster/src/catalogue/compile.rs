@@ -151,7 +151,7 @@ impl Compile {
         let snapshot = catch_unwind(AssertUnwindSafe(|| Arc::new(compile(&self)))).ok();
         if snapshot.is_none() {
             let revision = self.catalog.revision();
-            tracing::error!(tenant = %self.tenant, %revision, "compiling the catalogue panics; an older one decides");
+            tracing::error!(tenant = %self.tenant, %revision, "compiling the catalogue panicked; the previous revision stays in force");
         }
         Compiled { compile: self, snapshot }
     }

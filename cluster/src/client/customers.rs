@@ -255,7 +255,7 @@ impl Handle {
             let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.clone() };
             async move {
                 if let Err(error) = self.inner.leader_client.call_node(node, forget, patience).await {
-                    tracing::info!(node, %error, "another node was not told to forget traces");
+                    tracing::info!(node, %error, "could not notify another node to forget traces");
                 }
             }
         }))

@@ -170,7 +170,7 @@ impl Merging {
             }
         };
         if let Err(error) = went_on {
-            tracing::debug!(%error, "a merge of two profiles is not over");
+            tracing::debug!(%error, "a merge of two profiles is incomplete");
         }
     }
 }
@@ -223,7 +223,7 @@ impl Handle {
             merging.bring(of, deadline).await?;
         }
         if let Err(error) = merging.part(of, deadline).await {
-            tracing::debug!(%error, "a source waits to leave");
+            tracing::debug!(%error, "the source profile of a merge is still sealed");
         }
         Ok(())
     }

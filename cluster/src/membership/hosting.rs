@@ -45,7 +45,7 @@ impl Hosting {
             let patience = match self.follow(&newest).await {
                 Ok(patience) => patience,
                 Err(reason) => {
-                    tracing::error!(%reason, "what this node holds is not what it should; it is tried again");
+                    tracing::error!(%reason, "this node's replicas differ from the roster; retrying");
                     HOSTING_RETRY_MS
                 }
             };
@@ -74,7 +74,7 @@ impl Hosting {
             if let Err(error) =
                 self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
             {
-                tracing::debug!(%error, "nobody has heard yet what this node can");
+                tracing::debug!(%error, "could not report this node's feature level");
             }
             patience = HOSTING_RETRY_MS;
         }
@@ -128,7 +128,7 @@ impl Hosting {
             Ok(MetaAnswer::Barred(reason)) => Err(format!("the cluster has no other replicas for this node: {reason}")),
             Ok(_) => Err("the cluster did not say which replicas this node is to hold".to_owned()),
             Err(error) => {
-                tracing::debug!(%error, "nobody has heard yet what this node holds no more");
+                tracing::debug!(%error, "could not report this node's removed replicas");
                 Ok(false)
             }
         }
@@ -161,7 +161,7 @@ impl Hosting {
             if roster.node_of(heir) != Some(self.node) || held != Some(survivor) {
                 continue;
             }
-            tracing::warn!(%group, survivor, heir, by = recovery.of.by, "the group begins anew with what is left of it here");
+            tracing::warn!(%group, survivor, heir, by = recovery.of.by, "force-recovering the group from this node's replica");
             self.groups.unseat(group).await;
             self.supervisor.unhost(group).await;
             self.unbegun.remove(&group);
@@ -213,7 +213,7 @@ impl Hosting {
     /// A replica that is of no group any more ends here. That it leaves is durable before anything is destroyed: what is left of it
     /// must never run again.
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
-        tracing::info!(%group, replica, "a replica leaves this node");
+        tracing::info!(%group, replica, "removing a replica from this node");
         self.change_belonging(|belonging| {
             belonging.assigned.remove(&group);
             belonging.leaving.insert(replica);
@@ -227,7 +227,7 @@ impl Hosting {
     }
 
     async fn take_in(&mut self, group: Group, replica: u64) -> Result<(), String> {
-        tracing::info!(%group, replica, "a replica begins on this node");
+        tracing::info!(%group, replica, "starting a replica on this node");
         self.change_belonging(|belonging| {
             belonging.assigned.insert(group, replica);
         })

@@ -191,7 +191,7 @@ pub(crate) async fn join(
                 }
                 Reply::Barred(reason) => return Err(failed(format!("the node at {address} says: {reason}"))),
                 Reply::Later(reason) => {
-                    tracing::info!(%address, %reason, "not let in yet");
+                    tracing::info!(%address, %reason, "not admitted to the cluster yet");
                     last = format!("{address}: {reason}");
                 }
             }
@@ -211,7 +211,7 @@ pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
         match leader_client.call(Group::Meta, &MetaRequest::Enroll(info.clone()), deadline).await {
             Ok(MetaAnswer::Barred(reason)) => tracing::error!(%reason, "the cluster does not take this node back"),
             Ok(_) => return,
-            Err(error) => tracing::debug!(%error, "the cluster has not taken note of this start yet"),
+            Err(error) => tracing::debug!(%error, "the cluster has not recorded this start yet"),
         }
         tokio::time::sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
     }

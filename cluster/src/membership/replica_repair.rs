@@ -115,7 +115,7 @@ pub(crate) async fn give_up_unsynced(
     let shards = assigned.into_iter().filter(|(group, _)| identity.notes.unsynced && *group != Group::Meta);
     for (group, replica) in shards {
         match is_indispensable(replica, ports).await {
-            Ok(true) => tracing::warn!(%group, "its only voter goes on with what the disk holds"),
+            Ok(true) => tracing::warn!(%group, "the group's only voter continues with the data on its disk"),
             Ok(false) => drop(given_up.insert(group, "its log was not synced".to_owned())),
             Err(error) if identity.notes.alone.contains(&group) => return Err(failed(&group.to_string(), error)),
             Err(error) => drop(given_up.insert(group, format!("its log was not synced, and cannot be read: {error}"))),

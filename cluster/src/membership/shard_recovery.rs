@@ -86,7 +86,7 @@ impl LeaderClient {
         let Survivor { replica, last, .. } = survivor;
         let generation = roster.generation(group) + 1;
         let recover = Recover { group, generation, survivor: replica, last, by: ask.by };
-        tracing::warn!(%group, by = recover.by, generation, %loss, "a shard is to begin anew");
+        tracing::warn!(%group, by = recover.by, generation, %loss, "forced recovery of a shard was requested");
         let words = match self.local.meta.call(MetaRequest::Recover(recover), deadline).await?.into_verdict()? {
             Ok(words) => words,
             Err(reason) => return Ok(MetaAnswer::Barred(reason)),

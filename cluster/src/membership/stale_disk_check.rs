@@ -113,7 +113,7 @@ pub(crate) async fn testify(
             stale_disk_check.forget(&roster.borrow());
             let seen = stale_disk_check.seen();
             if let Err(error) = identity_store.change(|identity| identity.notes.seen = seen).await {
-                tracing::warn!(%error, "what was heard of other nodes' replicas is not written down");
+                tracing::warn!(%error, "could not persist the progress of other nodes' replicas");
             }
         }
     }

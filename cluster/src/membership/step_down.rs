@@ -91,7 +91,7 @@ impl StepDown {
     async fn hand_over(&self, group: Group) -> bool {
         let Some(replica) = self.groups.replica(group) else { return false };
         let Some(heir) = self.heir(&replica) else { return false };
-        tracing::info!(%group, heir, "this node hands over what it leads");
+        tracing::info!(%group, heir, "this node transfers its leadership");
         match replica.hand_over(heir).await {
             Ok(()) | Err(HandOver::NotLeading | HandOver::Behind) => {}
             Err(HandOver::Stuck) => self.supervisor.restart(group),

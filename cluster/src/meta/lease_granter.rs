@@ -140,7 +140,7 @@ impl LeaseGranter {
         let is_news = self.warned_at.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLOCK_WARNING_MS));
         if is_news {
             self.warned_at = Some(Instant::now());
-            tracing::error!(off_ms, "this node's clock is not what most others show, and it leads the catalogue");
+            tracing::error!(off_ms, "this node leads the catalogue, and its clock differs from the majority's");
         }
     }
 

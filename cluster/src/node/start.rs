@@ -501,7 +501,7 @@ impl Handle {
         tokio::select! {
             biased;
             () = all_led => {}
-            () = in_trouble => tracing::error!("the node starts, and cannot write: not everything is led"),
+            () = in_trouble => tracing::error!("the node started, but cannot write: some groups have no leader"),
         }
         inner.leader_client.directory.take_leads(true);
     }

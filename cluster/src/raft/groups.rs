@@ -537,7 +537,7 @@ impl Groups for RaftGroups {
                 }
             }
             if let Err(error) = self.ports.log.close().await {
-                tracing::error!(%error, "the log was not closed in order");
+                tracing::error!(%error, "the log was not closed cleanly");
             }
         })
     }

@@ -132,7 +132,7 @@ impl Replica {
                     replica = id,
                     snapshot = last.index,
                     next,
-                    "the log lost its end with the power; the snapshot is newer"
+                    "a power loss truncated the log; the snapshot is newer"
                 ),
             }
         }
@@ -186,7 +186,7 @@ impl Replica {
             && let Err(error) = raft.initialize(first).await
         {
             // It has begun before: what it is a member of stands in its log.
-            tracing::debug!(replica = self.id, %error, "the group has begun already");
+            tracing::debug!(replica = self.id, %error, "the group is already initialised");
         }
         let _ = self.raft.set(raft.clone());
         // The metrics lag behind a start, so the core itself is asked.
@@ -197,7 +197,7 @@ impl Replica {
         if is_alone.await.unwrap_or(false) {
             // Nobody was promised anything.
             if raft.trigger().elect(false).await.is_err() {
-                tracing::debug!(replica = self.id, "it has ended already");
+                tracing::debug!(replica = self.id, "the replica has already stopped");
             }
         } else {
             tokio::time::sleep_until(self.silent_until).await;
@@ -335,7 +335,7 @@ impl Replica {
         if let Some(raft) = self.raft.get()
             && let Err(error) = raft.shutdown().await
         {
-            tracing::error!(replica = self.id, %error, "a replica did not end in order");
+            tracing::error!(replica = self.id, %error, "a replica did not stop cleanly");
         }
         for task in tasks {
             // It is over, whichever way.

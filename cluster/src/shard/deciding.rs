@@ -126,7 +126,7 @@ impl ShardLeader {
 
     /// Logs a panic and resets the caches, which may be half written.
     pub(super) fn panicked(&mut self, what: &str) {
-        tracing::error!(shard = self.context.shard.0, what, "a request makes this panic; it is refused");
+        tracing::error!(shard = self.context.shard.0, what, "a request caused a panic; it is refused");
         self.caches = Caches::default();
     }
 }

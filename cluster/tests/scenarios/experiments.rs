@@ -64,8 +64,8 @@ async fn open(cluster: &Cluster) {
 struct Calls(BTreeMap<usize, (bool, OfferKey, Option<i64>)>);
 
 impl Calls {
-    /// Customers are proposed one offer; the key of that is kept only where something is withheld, for nothing else is taken. Half of those with odd numbers buy it and half of them another one, each call made twice at
-    /// different nodes, with the same key.
+    /// Customers are proposed one offer; the key of that is kept only where something is withheld, for nothing else is taken.
+    /// Half of those with odd numbers buy it and half of them another one, each call made twice at different nodes, with the same key.
     async fn go_on(&mut self, cluster: &Cluster, entries: [usize; 2], customers: std::ops::Range<usize>) {
         for number in customers {
             let mut decided = None;

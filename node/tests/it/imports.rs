@@ -131,7 +131,7 @@ async fn rejected_rows_keep_their_dialect_and_import_once_corrected() {
     let text = format!("{header}2024;1;\r\n{bad}D;2;\r\n");
     assert!(shop.import("offers.csv --rejected ./offers.csv", &text).unwrap_err().contains("overwrite"));
     let said = shop.import("offers.csv --rejected offers.bad.csv", &text).unwrap();
-    assert!(said.contains("offers.csv:6: /priority") && said.contains("2 offers written"), "{said}");
+    assert!(said.contains("offers.csv:6: /priority") && said.contains("offers written: 2"), "{said}");
     let kept = shop.read("offers.bad.csv");
     assert_eq!(kept, format!("{header}{bad}"));
     shop.import("offers.bad.csv", &kept.replace("high", "9").replace("101", "10")).unwrap();
@@ -158,7 +158,7 @@ fn a_line_that_refers_to_a_rejected_one_is_rejected_too() {
     let bad = json!({"channels": [{"name": "app", "status": 1}], "placements": [{"name": "top", "channelId": "app"}]});
     let mut all = bad.clone();
     all["channels"].as_array_mut().unwrap().push(json!({"name": "web"}));
-    assert!(shop.import("all.json --rejected bad.json", &all.to_string()).unwrap().contains("1 channels written"));
+    assert!(shop.import("all.json --rejected bad.json", &all.to_string()).unwrap().contains("channels written: 1"));
     assert_eq!(serde_json::from_str::<Value>(&shop.read("bad.json")).unwrap(), bad);
 }
 

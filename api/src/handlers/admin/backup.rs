@@ -27,7 +27,7 @@ impl Lines for File {
         match self.0.next().await {
             Ok(bytes) => bytes.map(Bytes::from),
             Err(error) => {
-                tracing::error!(%error, "a backup broke off: its file ends before it should");
+                tracing::error!(%error, "a backup failed: its file is truncated");
                 None
             }
         }

@@ -150,7 +150,7 @@ async fn hand_over(replica: &Replica, group: Group, to: u64) -> Result<u64, Stuc
             Err(HandOver::NotLeading) => return Ok(RECONCILE_MS),
             Err(HandOver::Behind) => tokio::time::sleep(Duration::from_millis(HAND_OVER_RETRY_MS)).await,
             Err(HandOver::Stuck) => {
-                tracing::warn!(%group, to, "a handing over came to nothing");
+                tracing::warn!(%group, to, "a leadership transfer failed");
                 return Err(Stuck);
             }
         }

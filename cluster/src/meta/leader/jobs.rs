@@ -97,7 +97,7 @@ impl MetaLeader {
             let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
                 Err(_) => {
-                    tracing::error!(?command, "changing the catalogue panics; the change is refused");
+                    tracing::error!(?command, "changing the catalogue panicked; the change is refused");
                     job.answers[index] = Some(Err(Error::Poisonous));
                     self.try_again_from_committed(revision);
                     space.take(0);

@@ -99,7 +99,7 @@ impl ShardLeader {
         let ran =
             catch_unwind(AssertUnwindSafe(|| self.overlay.apply_within(&self.state, position, command, allowance)));
         ran.map_err(|_| {
-            tracing::error!(shard = self.context.shard.0, command = ?command, "applying a command panics; it is refused");
+            tracing::error!(shard = self.context.shard.0, command = ?command, "applying a command panicked; it is refused");
             // The overlay may be half written.
             self.start_over();
             Error::Poisonous

@@ -110,7 +110,7 @@ impl<'a> Upload<'a> {
         self.warnings.clear();
         for (index, part) in self.input.parts.iter().enumerate() {
             let written = self.stream(index, Pass::Write).await?;
-            eprintln!("{}: {written} {} written", self.input.source, part.kind);
+            eprintln!("{}: {} written: {written}", self.input.source, part.kind);
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ impl<'a> Upload<'a> {
 
     pub fn print_valid(&self) {
         for (part, count) in self.input.parts.iter().zip(&self.valid) {
-            eprintln!("{}: {count} {} valid", self.input.source, part.kind);
+            eprintln!("{}: {} valid: {count}", self.input.source, part.kind);
         }
     }
 
