@@ -5,3 +5,4 @@ mod imports;
 mod layers;
 mod packages;
 mod simulation;
+mod style;

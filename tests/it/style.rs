@@ -1,0 +1,99 @@
+//! The form of the sources: retired names stay retired, files stay short, and prose fits a screen.
+
+use std::path::Path;
+
+const FILE_LINES_MAX: usize = 600;
+const PROSE_CHARS_MAX: usize = 160;
+
+/// Private words that once named items. The glossary in ARCHITECTURE.md has the terms to use.
+const RETIRED_WORDS: &str = "assortment bell bequeath courier dealings deed deeds door doors errand facade foresee
+    gatekeeper hush keeper knot leaning leasing luggage porter remnant salvage seat seats shelf silences spot
+    surrender surroundings taker telling tenure told witness world";
+
+/// Returns the path and the text of each file with this extension, outside hidden folders and build output.
+fn files(extension: &str) -> Vec<(String, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace holds this crate");
+    let (mut found, mut folders) = (Vec::new(), vec![root.to_owned()]);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder).expect("the folder is readable") {
+            let path = entry.expect("the entry is readable").path();
+            let name = path.file_name().expect("an entry has a name").to_string_lossy();
+            if name.starts_with('.') || name == "target" || name == "node_modules" {
+                continue;
+            }
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|own| own == extension) {
+                let text = std::fs::read_to_string(&path).expect("sources are text");
+                found.push((path.strip_prefix(root).expect("below the root").display().to_string(), text));
+            }
+        }
+    }
+    assert!(!found.is_empty(), "no .{extension} file was found");
+    found
+}
+
+/// Returns the name of the type, function or module that a line declares.
+fn declared_name(line: &str) -> Option<&str> {
+    let is_modifier = |word: &&str| word.starts_with("pub") || word.ends_with(')') || ["async", "const"].contains(word);
+    let mut words = line.split_whitespace().skip_while(is_modifier);
+    words.next().filter(|keyword| ["struct", "enum", "trait", "type", "fn", "mod"].contains(keyword))?;
+    words.next()?.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next()
+}
+
+/// Splits a name in snake case or camel case into its words, in lower case.
+fn words_of(name: &str) -> Vec<String> {
+    let snake: String =
+        name.chars().flat_map(|letter| letter.is_uppercase().then_some('_').into_iter().chain([letter])).collect();
+    snake.split('_').filter(|word| !word.is_empty()).map(str::to_lowercase).collect()
+}
+
+#[test]
+fn no_item_is_named_with_a_retired_word() {
+    let retired: Vec<&str> = RETIRED_WORDS.split_whitespace().collect();
+    let mut faults = Vec::new();
+    for (path, text) in files("rs") {
+        let mut is_test = false;
+        for line in text.lines() {
+            is_test |= line.contains("#[test]") || line.contains("#[tokio::test");
+            let Some(name) = declared_name(line) else { continue };
+            // A test's name is a sentence, in which these words have their plain meaning.
+            if !std::mem::take(&mut is_test) && words_of(name).iter().any(|word| retired.contains(&word.as_str())) {
+                faults.push(format!("{path}: {name}"));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
+}
+
+#[test]
+fn no_source_file_has_more_than_600_lines() {
+    let lengths = files("rs").into_iter().map(|(path, text)| (path, text.lines().count()));
+    let long: Vec<_> = lengths.filter(|(_, lines)| *lines > FILE_LINES_MAX).collect();
+    assert!(long.is_empty(), "{long:?}");
+}
+
+#[test]
+fn no_line_of_prose_has_more_than_160_characters() {
+    let mut long = Vec::new();
+    let mut check = |path: &str, number: usize, line: &str| {
+        if line.chars().count() > PROSE_CHARS_MAX {
+            long.push(format!("{path}:{number}"));
+        }
+    };
+    for (path, text) in files("rs") {
+        let comments = text.lines().zip(1..).filter(|(line, _)| line.trim_start().starts_with("//"));
+        comments.for_each(|(line, number)| check(&path, number, line));
+    }
+    // A chaos run writes its own report. Table rows and commands cannot be wrapped.
+    for (path, text) in files("md").into_iter().filter(|(path, _)| !path.starts_with("docs/chaos-run")) {
+        let mut is_code = false;
+        for (line, number) in text.lines().zip(1..) {
+            is_code ^= line.trim_start().starts_with("```");
+            if !is_code && !line.trim_start().starts_with('|') {
+                check(&path, number, line);
+            }
+        }
+    }
+    assert!(long.is_empty(), "{long:#?}");
+}
