@@ -460,7 +460,9 @@ pub(crate) mod tests {
             network: Arc::new(MemoryNetwork::new().host("here")),
             fatal: Arc::new(RecordedFatal::default()),
         };
-        let node = format!("routes-{}", request_timeout.as_millis());
+        // Actors of all tests in a process share one registry of names.
+        static NODES: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
+        let node = format!("routes-{}", NODES.fetch_add(1, std::sync::atomic::Ordering::Relaxed));
         let config =
             proffer_cluster::Config { durability: Durability::Memory, ..proffer_cluster::Config::founding(&node, 1) };
         let handle = start(config, ports).await.unwrap();
