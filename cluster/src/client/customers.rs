@@ -1,6 +1,7 @@
 //! Calls about one customer. Any node takes them, and the leader of the customer's shard serves them (docs/adr/0046).
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
 use proffer_engine::decide::request::Request;
@@ -243,11 +244,18 @@ impl Handle {
         customer: &CustomerId,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let mut ids = repeat(deadline, || self.forget_merged(tenant, customer, deadline)).await?;
-        self.list_erasures(tenant, customer, [customer], deadline).await?;
         let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone() };
-        self.write_one(tenant, customer, op, deadline).await?;
-        ids.push(customer.clone());
+        let ids = Mutex::new(BTreeSet::from([customer.clone()]));
+        // A merge may begin between these steps. The shard then refuses the last one, and the first has to find the new id.
+        let erase = || async {
+            let merged = self.forget_merged(tenant, customer, deadline).await?;
+            ids.lock().expect("no holder panics").extend(merged);
+            self.list_erasures(tenant, customer, [customer], deadline).await?;
+            let request = |_: &CustomerId| write_request(tenant, op.clone());
+            self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)
+        };
+        repeat(deadline, erase).await?;
+        let ids = Vec::from_iter(ids.into_inner().expect("no holder panics"));
         // Every node that once led the shard may keep traces.
         self.traces().forget(tenant, &ids);
         let patience = deadline.min(Instant::now() + FORGET_TIMEOUT);
@@ -316,10 +324,15 @@ impl Handle {
         request: MakeRequest<'_>,
         deadline: Instant,
     ) -> Result<(CustomerId, CallResult), Error> {
-        let (mut customer, mut moves) = (named.clone(), 0);
+        let (mut customer, mut moves, mut in_doubt) = (named.clone(), 0, false);
         loop {
             match self.call(view, &customer, retry, request, deadline).await {
                 Err(Error::Moved { into }) if moves < MOVES_MAX => (customer, moves) = (into, moves + 1),
+                // After a lost attempt, a move is reported as an unknown outcome. A second call finds it, and keeps the doubt.
+                Err(Error::Unknown) if retry == Retry::Idempotent && !in_doubt && Instant::now() < deadline => {
+                    in_doubt = true
+                }
+                Err(error) if in_doubt && error.retryable() => return Err(error.in_doubt()),
                 result => return result.map(|result| (customer, result)),
             }
         }

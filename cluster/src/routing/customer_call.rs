@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{CreativeKey, PlacementKey, Revision, ShardId};
+use proffer_engine::limits::PROPOSITIONS_PER_TAKE;
 use proffer_engine::profile::decision::{Decision, Proposition};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span};
@@ -60,7 +61,8 @@ impl TryFrom<Answer> for CallResult {
         }
         let Answer::Decided(decided) = answer else { return Err(Error::Unknown) };
         let ranks = 1..=decided.decision.propositions.len();
-        let is_sound = decided.excluded.keys().all(|rank| ranks.contains(&usize::from(*rank)));
+        let is_sound = *ranks.end() <= PROPOSITIONS_PER_TAKE
+            && decided.excluded.keys().all(|rank| ranks.contains(&usize::from(*rank)));
         if is_sound { Ok(CallResult::DecidedElsewhere(decided)) } else { Err(Error::Unknown) }
     }
 }

@@ -15,7 +15,7 @@ use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard::ShardInbox;
-use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
+use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::lease::LeaseHolder;
 use crate::ports::disk::Disk;
 use crate::ports::entropy::Entropy;
@@ -135,6 +135,8 @@ impl Request for ShardRequest {
         match self {
             ShardRequest::Notice(_) | ShardRequest::State => Retry::Never,
             ShardRequest::Decide(_) | ShardRequest::Record(_) | ShardRequest::Write { .. } => Retry::IfNotApplied,
+            // Its outcome stays unknown once the source has left. The merge then has to begin again.
+            ShardRequest::Lookup(_, Lookup::Transfer { .. }) => Retry::IfNotApplied,
             ShardRequest::Profile { .. } | ShardRequest::Lookup(..) | ShardRequest::Scan(_) => Retry::Read,
         }
     }

@@ -49,9 +49,10 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     };
     // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
     let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
-    let view = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
-    let view = view.as_ref().unwrap_or(&ctx.view);
-    let request = outcome(&ctx, &view.catalog, &body, token.as_ref(), customer)?;
+    let newer = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
+    let request = outcome(&ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, &body, token.as_ref(), customer);
+    // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
+    let request = request.map_err(|problem| newer.err().map_or(problem, Problem::from))?;
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let responded = ctx.handle().respond(request, call).await?;
