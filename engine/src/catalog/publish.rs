@@ -97,8 +97,9 @@ fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
         Ok(cost) => tenant.check_growth(tenant.cells_with(cost, 0), faults),
         Err(CostError::Unroll(caller, error)) => faults.add(blame(tenant, flow, *caller, error)),
         Err(CostError::TooLarge) => faults.add(format!(
-            "the flows in force would exceed the quota flowBytes of {quota}: \
-             use fewer branches, calls or regex conditions, delete a flow, or ask an operator to raise it"
+            "the published flows, paused ones too, would exceed the quota flowBytes of {quota}: \
+             each way and each caller counts again, so use fewer branches, calls or regex conditions, \
+             delete a flow, or ask an operator to raise it"
         )),
     }
     cost.is_ok()

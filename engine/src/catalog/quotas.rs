@@ -14,7 +14,7 @@ use crate::model::quotas::{Quotas, TableUse};
 use crate::time::DAY_MS;
 use crate::value::Value;
 
-const FEWER_CELLS: &str = "delete offers or tests of offers, or ask an operator to raise it";
+const FEWER_CELLS: &str = "delete offers, or rules and filters that read offer fields, or ask an operator to raise it";
 
 impl TenantCatalog {
     /// Returns the tenant's quotas.

@@ -1,7 +1,7 @@
 //! Regular expressions of filters. Matching takes time linear in the text, whatever the pattern.
 
 use regex::{Regex, RegexBuilder};
-use regex_syntax::ast::{self, Ast, ClassSetItem, Flag, GroupKind};
+use regex_syntax::ast::{self, Ast, ClassSetItem, ClassUnicodeKind, Flag, GroupKind};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::compare::any_value;
@@ -14,6 +14,65 @@ const CACHE_BYTES_MAX: usize = 256 * 1_024;
 
 /// Characters that the classes of a pattern which ignores case may hold. Compiling looks up the cases of each. `[\w.]` has about 145,000.
 const FOLDED_CHARACTERS_MAX: u32 = 300_000;
+
+const SMALLER: &str = r"write [A-Za-z0-9_] in place of \w";
+
+/// Named classes, such as `\w` and `\p{Greek}`, in one pattern. Building each takes time, even if the compiled pattern is small.
+const NAMED_CLASSES_MAX: usize = 24;
+
+/// Counts the named classes of a pattern, before any is built.
+#[derive(Default)]
+struct NamedClasses(usize);
+
+impl NamedClasses {
+    fn add(&mut self, unicode: Option<&ast::ClassUnicode>) -> Result<(), String> {
+        // Some of these unite dozens of tables.
+        if unicode.is_some_and(|class| matches!(class.kind, ClassUnicodeKind::NamedValue { .. })) {
+            return Err(r"names a property with a value: write \p{Greek}, not \p{script=Greek}".to_owned());
+        }
+        self.0 += 1;
+        if self.0 > NAMED_CLASSES_MAX {
+            return Err(format!(
+                r"has more than {NAMED_CLASSES_MAX} classes such as \d or \p{{L}}: write \d{{4}} or [0-9]"
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl ast::Visitor for NamedClasses {
+    type Output = ();
+    type Err = String;
+
+    fn finish(self) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), String> {
+        if let Ast::ClassUnicode(class) = node {
+            self.add(Some(class))?;
+        } else if let Ast::ClassPerl(_) = node {
+            self.add(None)?;
+        }
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
+        if let ClassSetItem::Unicode(class) = item {
+            self.add(Some(class))?;
+        } else if let ClassSetItem::Perl(_) = item {
+            self.add(None)?;
+        } else if let ClassSetItem::Bracketed(_) = item {
+            // Each level of brackets copies all that it holds.
+            self.add(None)?;
+        }
+        Ok(())
+    }
+
+    fn visit_class_set_binary_op_pre(&mut self, _: &ast::ClassSetBinaryOp) -> Result<(), String> {
+        self.add(None)
+    }
+}
 
 /// Counts the characters whose cases a compile would look up.
 struct Folding<'a> {
@@ -111,14 +170,17 @@ impl Pattern {
     /// Why it is no pattern, or that it would be too large.
     pub fn new(text: &str) -> Result<Self, String> {
         let folding = Folding { pattern: text, ignores_case: false, characters: 0 };
-        if ast::parse::Parser::new().parse(text).is_ok_and(|tree| ast::visit(&tree, folding) == Ok(true)) {
-            return Err("has too large classes to ignore case: use smaller ones, or match case".to_owned());
+        if let Ok(tree) = ast::parse::Parser::new().parse(text) {
+            ast::visit(&tree, NamedClasses::default())?;
+            if ast::visit(&tree, folding) == Ok(true) {
+                return Err(format!("has too large classes to ignore case: {SMALLER}, or match case"));
+            }
         }
         let built = RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(CACHE_BYTES_MAX).build();
         let positions = || regex_syntax::parse(text).map_or(u64::MAX, |hir| count_positions(&hir));
         built.map(|regex| Pattern { regex, positions: positions() }).map_err(|error| {
             if matches!(error, regex::Error::CompiledTooBig(_)) {
-                return "is too large a regular expression".to_owned();
+                return format!("is too large a regular expression: {SMALLER}, or repeat less");
             }
             // The message shows the pattern over several lines; the last one says what is wrong.
             let message = error.to_string();
@@ -162,6 +224,17 @@ mod tests {
         assert_eq!(Pattern::new("(").unwrap_err(), "is no regular expression: unclosed group");
         assert!(Pattern::new(r"(a)\1").unwrap_err().contains("backreferences"));
         assert!(Pattern::new(r"(\w{1000}){1000}").unwrap_err().contains("too large"));
+    }
+
+    #[test]
+    fn classes_are_counted_before_they_are_built() {
+        assert!(Pattern::new(&r"\s".repeat(NAMED_CLASSES_MAX)).is_ok());
+        for part in [r"\s", r"\p{Greek}", r"[\s]", r"[a[b]]", r"[a&&a]"] {
+            assert!(Pattern::new(&part.repeat(NAMED_CLASSES_MAX + 1)).unwrap_err().contains("more than"), "{part}");
+        }
+        for valued in [r"\p{script=Greek}", r"[a\p{sc:Greek}]"] {
+            assert!(Pattern::new(valued).unwrap_err().contains("with a value"), "{valued}");
+        }
     }
 
     #[test]
