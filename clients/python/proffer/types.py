@@ -1024,11 +1024,13 @@ class PutProfile(TypedDict, closed=True):
 class Quotas(TypedDict):
     callsPerSecond: int
     catalogBytes: int
+    compiledCells: int
     decisionKeyBytes: int
     decisionKeySeconds: int
     decisionSteps: int
     erasures: int
     eventKeys: int
+    flowBytes: int
     historySeconds: int
     names: int
     outcomeKeySeconds: int
@@ -1042,11 +1044,13 @@ class Quotas(TypedDict):
 class QuotasUpdate(TypedDict, closed=True):
     callsPerSecond: NotRequired[int | None]
     catalogBytes: NotRequired[int | None]
+    compiledCells: NotRequired[int | None]
     decisionKeyBytes: NotRequired[int | None]
     decisionKeySeconds: NotRequired[int | None]
     decisionSteps: NotRequired[int | None]
     erasures: NotRequired[int | None]
     eventKeys: NotRequired[int | None]
+    flowBytes: NotRequired[int | None]
     historySeconds: NotRequired[int | None]
     names: NotRequired[int | None]
     outcomeKeySeconds: NotRequired[int | None]

@@ -3284,11 +3284,13 @@ export interface components {
         Quotas: {
             callsPerSecond: number;
             catalogBytes: number;
+            compiledCells: number;
             decisionKeyBytes: number;
             decisionKeySeconds: number;
             decisionSteps: number;
             erasures: number;
             eventKeys: number;
+            flowBytes: number;
             historySeconds: number;
             names: number;
             outcomeKeySeconds: number;
@@ -3301,11 +3303,13 @@ export interface components {
         QuotasUpdate: {
             callsPerSecond?: number | null;
             catalogBytes?: number | null;
+            compiledCells?: number | null;
             decisionKeyBytes?: number | null;
             decisionKeySeconds?: number | null;
             decisionSteps?: number | null;
             erasures?: number | null;
             eventKeys?: number | null;
+            flowBytes?: number | null;
             historySeconds?: number | null;
             names?: number | null;
             outcomeKeySeconds?: number | null;
