@@ -269,7 +269,7 @@ impl Host {
         self.inspect_with(self.handle()?, read)
     }
 
-    /// As [`Host::read`], from when other nodes can talk to it.
+    /// As [`Host::inspect`], from when other nodes can talk to it.
     pub fn inspect_early<T>(&self, read: impl FnOnce(&Handle) -> T) -> Option<T> {
         self.inspect_with(self.launched()?, read)
     }
