@@ -131,7 +131,7 @@ impl MetaState {
     }
 
     /// Applies a command like [`MetaState::apply`], and adds the violated invariants that it finds to `violations`.
-    pub(crate) fn apply_checked(
+    pub fn apply_checked(
         &mut self,
         position: Position,
         command: &MetaCommand,

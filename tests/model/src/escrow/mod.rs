@@ -75,6 +75,8 @@ impl Model for Escrow {
         vec![
             Property::always("no more is taken than the limit allows", |_, state: &State| state.is_within_limit()),
             Property::always("every unit is in exactly one place", |_, state: &State| state.is_identity_kept()),
+            // Each contradiction starts an audit under a new version. Without this property, a broken protocol has endless states.
+            Property::always("no report contradicts the ledger", |_, state: &State| !state.is_contradicted),
             Property::always("no unit is had before it was given", |_, state: &State| {
                 state.is_nothing_had_before_given()
             }),

@@ -158,6 +158,8 @@ pub struct State {
     pub(super) now: Timestamp,
     /// The number of limits that have been in force.
     pub(super) limits: usize,
+    /// The ledger has reported a violated invariant.
+    pub(super) is_contradicted: bool,
     highest_limit: u64,
     /// The bytes that identify the ledger; `None` until it is sealed.
     meta_bytes: Option<Arc<[u8]>>,
@@ -179,6 +181,7 @@ impl State {
             held: Vec::new(),
             now: NOW,
             limits: 1,
+            is_contradicted: false,
             highest_limit: limit,
             meta_bytes: None,
         };
@@ -220,7 +223,10 @@ impl State {
         let index = 10 + self.limits as u64 + self.meta.roster().last_id();
         let command = MetaCommand::V1(MetaCommandV1 { now: self.now, leader: LEADER, op });
         self.meta_bytes = None;
-        let notices = match Arc::make_mut(&mut self.meta).apply(Position { leader: LEADER, index }, &command) {
+        let (position, mut violations) = (Position { leader: LEADER, index }, Vec::new());
+        let outcome = Arc::make_mut(&mut self.meta).apply_checked(position, &command, &mut violations);
+        self.is_contradicted |= !violations.is_empty();
+        let notices = match outcome {
             MetaOutcome::Notices(notices) => notices,
             MetaOutcome::Changed(change) => change.notices,
             MetaOutcome::Enrolled { .. } => Vec::new(),
@@ -284,7 +290,7 @@ impl State {
         let shards: Vec<Option<&[u8]>> = self.shards.iter().map(|of| of.as_deref().map(Shard::bytes)).collect();
         let lost: Vec<(u16, &[u8])> = self.lost.iter().map(|(shard, of)| (shard.0, of.bytes())).collect();
         let held: Vec<(u16, u64)> = self.held.iter().map(|(shard, decision)| (shard.0, *decision)).collect();
-        let counts = (self.decisions, self.taken, self.limits, &self.is_booked);
+        let counts = (self.decisions, self.taken, self.limits, &self.is_booked, self.is_contradicted);
         let mail: Vec<&[u8]> = self.mail.keys().map(Vec::as_slice).collect();
         (&self.meta_bytes, shards, lost, held, counts, mail)
     }
