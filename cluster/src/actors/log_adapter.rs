@@ -8,7 +8,8 @@ use tokio::sync::{oneshot, watch};
 
 use crate::catalogue::command::{self, MetaOutcome};
 use crate::catalogue::state::MetaState;
-use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Replicated};
+use crate::ports::BoxFuture;
+use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Replicated};
 use crate::types::shard_command;
 
 /// The replicated state of a group.
@@ -95,20 +96,20 @@ impl<S: GroupState, M: Message> LogAdapter<S, M> {
 }
 
 impl<S: GroupState, M: Message> Machine<S::Command, S::Outcome> for LogAdapter<S, M> {
-    fn apply(&self, position: Position, commands: Vec<S::Command>) -> Pending<'_, Result<Vec<S::Outcome>, Gone>> {
+    fn apply(&self, position: Position, commands: Vec<S::Command>) -> BoxFuture<'_, Result<Vec<S::Outcome>, Gone>> {
         Box::pin(self.ask(move |reply| LogMsg::Apply { position, commands, reply }))
     }
 }
 
 impl<S: GroupState, M: Message> Replicated<S::Command, S::Outcome> for LogAdapter<S, M> {
-    fn share(&self) -> Pending<'_, Result<Pieces, Gone>> {
+    fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>> {
         Box::pin(async move {
             let state = self.ask(LogMsg::Share).await?;
             Ok(Box::new(move || state.encode()) as Pieces)
         })
     }
 
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>> {
+    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
         Box::pin(async move {
             let state = Box::new(S::decode(pieces).map_err(InstallError::Unreadable)?);
             Ok(self.ask(|reply| LogMsg::Install { state, position, reply }).await?)

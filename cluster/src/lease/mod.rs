@@ -16,7 +16,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
 
 use crate::catalogue::view::TenantSet;
-use crate::ports::propose::Pending;
+use crate::ports::BoxFuture;
 
 pub(crate) use cluster_clock::ClusterClock;
 pub(crate) use granter::{Clocks, Granter};
@@ -66,7 +66,7 @@ pub(crate) struct Grant {
 pub(crate) trait Grantor: Send + Sync + 'static {
     /// Asks for a lease; `None` if none was granted, or the answer was lost. May take as long as it likes: the lease counts from
     /// before it was asked for.
-    fn renew(&self, renew: Renew) -> Pending<'_, Option<Grant>>;
+    fn renew(&self, renew: Renew) -> BoxFuture<'_, Option<Grant>>;
 
     /// Says what came into force. What is lost is said again with the next renewal.
     fn report(&self, report: Report);

@@ -9,7 +9,7 @@ use crate::learning::Learning;
 use crate::membership::joining::Admission;
 use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::meta::failure_detector::Heartbeats;
-use crate::ports::propose::Pending;
+use crate::ports::BoxFuture;
 use crate::raft::groups::RaftGroups;
 use crate::requests::LeaderLocation;
 use crate::routing::learning::room_on;
@@ -110,7 +110,7 @@ impl PeerService {
 }
 
 impl Service for PeerService {
-    fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>> {
+    fn serve(&self, from: &Hello, request: Request) -> BoxFuture<'static, Vec<u8>> {
         let deadline = Instant::now() + request.within;
         let node = from.node;
         self.heartbeats.hear(node);

@@ -7,9 +7,10 @@ use std::time::Duration;
 use proffer_engine::profile::command::Leader;
 use tokio::sync::watch;
 
+use crate::ports::BoxFuture;
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::memory_propose::MemoryPropose;
-use crate::ports::propose::{Machine, Pending, Propose, Proposed, Reason};
+use crate::ports::propose::{Machine, Propose, Proposed, Reason};
 
 /// The probability of each fault, in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +85,7 @@ where
     C: Clone + Send + Sync + 'static,
     R: Send + 'static,
 {
-    fn propose(&self, commands: Vec<C>, expected: Leader) -> Pending<'_, Proposed<R>> {
+    fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<R>> {
         Box::pin(async move {
             let faults = *self.faults.lock().expect("no holder panics");
             if self.strikes(faults.leader_changes) {
@@ -133,7 +134,7 @@ where
         true
     }
 
-    fn confirm(&self) -> Pending<'_, bool> {
+    fn confirm(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
             let faults = *self.faults.lock().expect("no holder panics");
             let is_heard = !self.strikes(faults.refused);

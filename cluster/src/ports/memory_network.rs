@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 
+use super::BoxFuture;
 use super::network::{Caller, Network, Stream};
 use super::pipe::{Link, Pipe, PipeStream};
-use super::propose::Pending;
 
 /// Connections that wait to be accepted; beyond, dialling is refused.
 const BACKLOG_MAX: usize = 128;
@@ -178,11 +178,11 @@ pub struct MemoryHost {
 }
 
 impl Network for MemoryHost {
-    fn dial<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Stream>> {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(self.fabric.dial(&self.name, address))
     }
 
-    fn accept(&self) -> Pending<'_, io::Result<Caller>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Caller>> {
         Box::pin(async {
             match self.incoming.lock().await.recv().await {
                 Some(accepted) => Ok(accepted),

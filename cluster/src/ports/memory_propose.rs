@@ -6,7 +6,8 @@ use std::sync::Mutex as SyncMutex;
 use proffer_engine::profile::command::{Leader, Position};
 use tokio::sync::{Mutex, watch};
 
-use crate::ports::propose::{Committed, Machine, Pending, Propose, Proposed, Reason};
+use crate::ports::BoxFuture;
+use crate::ports::propose::{Committed, Machine, Propose, Proposed, Reason};
 
 /// Entries of a [`MemoryPropose`] with their positions.
 pub type Entries<C> = Vec<(Position, Vec<C>)>;
@@ -55,7 +56,7 @@ where
     C: Clone + Send + Sync + 'static,
     R: Send + 'static,
 {
-    fn propose(&self, commands: Vec<C>, expected: Leader) -> Pending<'_, Proposed<R>> {
+    fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<R>> {
         Box::pin(async move {
             let mut next_index = self.next_index.lock().await;
             let Some(index) = *next_index else { return Proposed::NotApplied("the state machine is gone".to_owned()) };
@@ -89,7 +90,7 @@ where
         true
     }
 
-    fn confirm(&self) -> Pending<'_, bool> {
+    fn confirm(&self) -> BoxFuture<'_, bool> {
         Box::pin(async { self.leader.borrow().is_some() })
     }
 }

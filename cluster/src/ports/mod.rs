@@ -22,6 +22,8 @@ pub mod spans;
 
 use std::sync::Arc;
 
+pub use futures_util::future::BoxFuture;
+
 use crate::ports::clock::Clock;
 use crate::ports::disk::Disk;
 use crate::ports::entropy::Entropy;

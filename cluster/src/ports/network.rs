@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::propose::Pending;
+use super::BoxFuture;
 
 /// Bytes both ways. See [`Network`].
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -45,11 +45,11 @@ pub trait Network: Send + Sync + 'static {
     ///
     /// # Errors
     /// Nobody listens there, or there is no way.
-    fn dial<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Stream>>;
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
     /// The next connection that another node made. At most one task waits at a time.
     ///
     /// # Errors
     /// One connection failed, or resources ran short: the caller waits a little and goes on.
-    fn accept(&self) -> Pending<'_, io::Result<Caller>>;
+    fn accept(&self) -> BoxFuture<'_, io::Result<Caller>>;
 }

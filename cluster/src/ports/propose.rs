@@ -1,13 +1,9 @@
 //! Proposing commands to a group's log. This is the only way to change replicated state.
 
-use std::future::Future;
-use std::pin::Pin;
-
 use proffer_engine::profile::command::{Leader, Position};
 use tokio::sync::watch;
 
-/// An answer under way.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+use super::BoxFuture;
 
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +52,7 @@ pub enum Reason {
 /// Adapters: `raft` (replicas on several nodes, or on one), `propose::memory`, `propose::hostile` (seeded faults).
 pub trait Propose<C, R>: Send + Sync + 'static {
     /// Proposes `commands` as one entry, provided `expected` leads.
-    fn propose(&self, commands: Vec<C>, expected: Leader) -> Pending<'_, Proposed<R>>;
+    fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<R>>;
 
     /// Under which leader this replica leads, if it does.
     fn leader(&self) -> watch::Receiver<Option<Leader>>;
@@ -69,7 +65,7 @@ pub trait Propose<C, R>: Send + Sync + 'static {
 
     /// Resolves to true if this replica leads, and was still the leader after this was called: a quorum is asked, and no clock. May say `false`
     /// of one that leads.
-    fn confirm(&self) -> Pending<'_, bool>;
+    fn confirm(&self) -> BoxFuture<'_, bool>;
 }
 
 /// The state machine under a group's log, as an adapter sees it.
@@ -79,7 +75,7 @@ pub trait Propose<C, R>: Send + Sync + 'static {
 /// owns the machine recovers it from snapshot and log, and makes a new adapter.
 pub trait Machine<C, R>: Send + Sync + 'static {
     /// Applies an entry.
-    fn apply(&self, position: Position, commands: Vec<C>) -> Pending<'_, Result<Vec<R>, Gone>>;
+    fn apply(&self, position: Position, commands: Vec<C>) -> BoxFuture<'_, Result<Vec<R>, Gone>>;
 }
 
 /// The state machine does not exist any more.
@@ -95,10 +91,10 @@ pub type Pieces = Box<dyn FnOnce() -> Vec<Vec<u8>> + Send>;
 /// Contract: as [`Machine`]; all calls come one at a time, and between two entries.
 pub trait Replicated<C, R>: Machine<C, R> {
     /// The state as it stands.
-    fn share(&self) -> Pending<'_, Result<Pieces, Gone>>;
+    fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>>;
 
     /// Takes the state of these pieces, which has applied everything up to `position`, in place of its own.
-    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>>;
+    fn install(&self, position: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>>;
 
     /// Signals that the log will never deliver another entry. The machine's owner recovers it.
     fn abandon(&self, reason: &str);

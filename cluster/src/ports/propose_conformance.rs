@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use proffer_engine::profile::command::{Leader, Position};
 
-use super::propose::{Gone, Machine, Pending, Propose, Proposed};
+use super::BoxFuture;
+use super::propose::{Gone, Machine, Propose, Proposed};
 
 /// A machine that keeps what it was given, and answers each command with the sum of all up to it.
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ impl Ledgerbook {
 }
 
 impl Machine<u64, u64> for Ledgerbook {
-    fn apply(&self, position: Position, commands: Vec<u64>) -> Pending<'_, Result<Vec<u64>, Gone>> {
+    fn apply(&self, position: Position, commands: Vec<u64>) -> BoxFuture<'_, Result<Vec<u64>, Gone>> {
         Box::pin(async move {
             if *self.gone.lock().expect("no holder panics") {
                 return Err(Gone);

@@ -13,12 +13,14 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::catalogue::command::{Command as MetaEntry, MetaOutcome};
 use crate::catalogue::state::MetaState;
+use crate::ports::BoxFuture;
 use crate::ports::offload::{self, Pool};
-use crate::ports::propose::{Pending, Pieces, Propose, Replicated};
+use crate::ports::propose::{Pieces, Propose, Replicated};
 use crate::raft::gauges::ReplicaGauges;
+use crate::raft::types::Commands;
 use crate::raft::{
-    AnyStateMachine, Commands, Found, Kind, Port, RaftAnswer, RaftMessage, RecoverySource, Replica, ReplicaNode,
-    ReplicaPorts, ReplicaSurvey, Results,
+    AnyStateMachine, Found, Kind, RaftAnswer, RaftMessage, RecoverySource, Replica, ReplicaNode, ReplicaPorts,
+    ReplicaSurvey,
 };
 use crate::requests::Examined;
 use crate::storage::identity::{FIRST_REPLICAS, Reach};
@@ -39,9 +41,9 @@ pub(crate) type ProposeMeta = Arc<dyn Propose<MetaEntry, MetaOutcome>>;
 /// in, and the port made after it feeds the machine everything that followed, before it leads.
 pub(crate) trait Groups: Send + Sync + 'static {
     /// The meta group's state.
-    fn recover_meta(&self) -> Pending<'_, Result<(MetaState, Position), StartError>>;
+    fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>>;
     /// A shard's state.
-    fn recover_shard(&self, shard: ShardId) -> Pending<'_, Result<(ShardState, Position), StartError>>;
+    fn recover_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>>;
     /// The port of the meta group over a machine with the state that was recovered.
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta;
     /// The port of a shard over a machine with the state that was recovered.
@@ -50,28 +52,28 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn is_snapshot_due(&self, group: Group) -> bool;
     /// Keeps a snapshot of the group, unless a start would have next to nothing to do after the one there is; what nobody needs any
     /// more goes.
-    fn keep(&self, group: Group) -> Pending<'_, Result<(), String>>;
+    fn keep(&self, group: Group) -> BoxFuture<'_, Result<(), String>>;
     /// A replica that cannot be recovered is given up, if others have what lies here: a new one takes its place. `false`: nobody else
     /// has it.
-    fn give_up(&self, group: Group, reason: String) -> Pending<'_, bool>;
+    fn give_up(&self, group: Group, reason: String) -> BoxFuture<'_, bool>;
     /// Returns true if a replica of the group belongs here.
     fn holds(&self, group: Group) -> bool;
     /// Returns a survey of the group's local replica; `None` if the replica does not run here, or not yet.
     fn survey_replica(&self, group: Group) -> Option<ReplicaSurvey>;
     /// The state of the replica that is here; `None` if none runs.
-    fn examine(&self, _group: Group) -> Pending<'_, Option<Examined>> {
+    fn examine(&self, _group: Group) -> BoxFuture<'_, Option<Examined>> {
         Box::pin(async { None })
     }
     /// The state of a group that is led here, with everything that was acknowledged before this was called; `None` if it is not led here.
-    fn take_consistent_snapshot(&self, _group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
+    fn take_consistent_snapshot(&self, _group: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>> {
         Box::pin(async { None })
     }
     /// Writes a mark into the log of a group that is led here, after which its replicas can be compared; `None` if it is not led here, or was not written.
-    fn mark(&self, _group: Group) -> Pending<'_, Option<Position>> {
+    fn mark(&self, _group: Group) -> BoxFuture<'_, Option<Position>> {
         Box::pin(async { None })
     }
     /// The hash of the state that the replica here had after a mark, once it is there; `None` if it does not get there in time, or came there another way.
-    fn hash_at(&self, _group: Group, _mark: Position, _deadline: Instant) -> Pending<'_, Option<u128>> {
+    fn hash_at(&self, _group: Group, _mark: Position, _deadline: Instant) -> BoxFuture<'_, Option<u128>> {
         Box::pin(async { None })
     }
     /// In which term a group is led here.
@@ -95,7 +97,7 @@ pub(crate) trait Groups: Send + Sync + 'static {
     /// Returns notices for the operator that do not block anything.
     fn remarks(&self) -> Vec<String>;
     /// Ends all groups and closes the log.
-    fn close(&self) -> Pending<'_, ()>;
+    fn close(&self) -> BoxFuture<'_, ()>;
 }
 
 /// A group's state as it stood between two entries.
@@ -355,7 +357,7 @@ fn unrecovered(group: Group) -> impl Fn(String) -> StartError {
 }
 
 impl Groups for RaftGroups {
-    fn recover_meta(&self) -> Pending<'_, Result<(MetaState, Position), StartError>> {
+    fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>> {
         Box::pin(async move {
             let failed = unrecovered(Group::Meta);
             let (pieces, position) = self.find(Group::Meta).await.map_err(&failed)?;
@@ -369,7 +371,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn recover_shard(&self, shard: ShardId) -> Pending<'_, Result<(ShardState, Position), StartError>> {
+    fn recover_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>> {
         Box::pin(async move {
             let group = Group::Shard(shard);
             let failed = unrecovered(group);
@@ -383,19 +385,11 @@ impl Groups for RaftGroups {
     }
 
     fn meta(&self, machine: Arc<dyn Replicated<MetaEntry, MetaOutcome>>) -> ProposeMeta {
-        let replica = self.start(Group::Meta, AnyStateMachine::Meta(machine));
-        Arc::new(Port::new(replica, Commands::Meta, |results| match results {
-            Results::Meta(results) => results,
-            Results::None | Results::Shard(_) => Vec::new(),
-        }))
+        self.start(Group::Meta, AnyStateMachine::Meta(machine))
     }
 
     fn shard(&self, shard: ShardId, machine: Arc<dyn Replicated<ShardEntry, Outcome>>) -> ProposeShard {
-        let replica = self.start(Group::Shard(shard), AnyStateMachine::Shard(machine));
-        Arc::new(Port::new(replica, Commands::Shard, |results| match results {
-            Results::Shard(results) => results,
-            Results::None | Results::Meta(_) => Vec::new(),
-        }))
+        self.start(Group::Shard(shard), AnyStateMachine::Shard(machine))
     }
 
     fn is_snapshot_due(&self, group: Group) -> bool {
@@ -403,7 +397,7 @@ impl Groups for RaftGroups {
         self.ports.log.snapshot_due(GroupId(replica.id()), replica.snapshot_index())
     }
 
-    fn keep(&self, group: Group) -> Pending<'_, Result<(), String>> {
+    fn keep(&self, group: Group) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             match self.replica(group) {
                 Some(replica) => replica.keep_snapshot().await,
@@ -412,7 +406,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn give_up(&self, group: Group, reason: String) -> Pending<'_, bool> {
+    fn give_up(&self, group: Group, reason: String) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some(identity_store) = &self.identity_store else { return false };
             if identity_store.identity().await.notes.alone.contains(&group) {
@@ -429,7 +423,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn examine(&self, group: Group) -> Pending<'_, Option<Examined>> {
+    fn examine(&self, group: Group) -> BoxFuture<'_, Option<Examined>> {
         Box::pin(async move {
             let replica = self.replica(group)?;
             let (position, pieces, installs) = replica.examine().await?;
@@ -440,7 +434,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn take_consistent_snapshot(&self, group: Group) -> Pending<'_, Option<ConsistentSnapshot>> {
+    fn take_consistent_snapshot(&self, group: Group) -> BoxFuture<'_, Option<ConsistentSnapshot>> {
         Box::pin(async move {
             let replica = self.replica(group)?;
             if !replica.confirm().await {
@@ -451,7 +445,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn mark(&self, group: Group) -> Pending<'_, Option<Position>> {
+    fn mark(&self, group: Group) -> BoxFuture<'_, Option<Position>> {
         Box::pin(async move {
             let kind = match group {
                 Group::Meta => Kind::Meta,
@@ -461,7 +455,7 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn hash_at(&self, group: Group, mark: Position, deadline: Instant) -> Pending<'_, Option<u128>> {
+    fn hash_at(&self, group: Group, mark: Position, deadline: Instant) -> BoxFuture<'_, Option<u128>> {
         Box::pin(async move {
             let pieces = self.replica(group)?.at_mark(mark, deadline).await?;
             let hash = move || {
@@ -528,7 +522,7 @@ impl Groups for RaftGroups {
         std::iter::once(promise.to_owned()).chain(renewed).collect()
     }
 
-    fn close(&self) -> Pending<'_, ()> {
+    fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let hosted = std::mem::take(&mut *self.hosted());
             for hosted in hosted.into_values() {

@@ -1,11 +1,12 @@
-//! Raft under the propose port (docs/adr/0010): the only place that names openraft.
+//! Raft behind the propose port (docs/adr/0010). This is the only folder that names openraft.
 //!
-//! `types` is what openraft is configured with, `stored` the bytes of it; `store` (with `appender` and `recent`) keeps a replica's log
-//! and vote in the node's write-ahead log, `machine` stands between openraft and the actor that is the state machine, `replica`
-//! runs one member of a group, and `port` is its propose port. `network` turns openraft's messages into `wire` messages for the
-//! other members, `receiving` answers theirs; `members` changes who they are, `hand_over` who leads; `survey` tells what a replica left,
-//! `force_recover` hands it on to the one that begins its group anew; `marks` keeps states that are to be compared; `gauges` tells how one
-//! stands; `pace` is how fast snapshots leave a node.
+//! * `replica` runs one member of a group, and implements the propose port. `groups` holds a node's replicas.
+//! * `store`, `appender` and `recent` keep a replica's log and vote in the node's write-ahead log. `stored` defines their bytes.
+//! * `machine` passes committed entries to the actor that owns the state machine. `types` configures openraft.
+//! * `network` sends openraft's messages as `wire` messages, and `receiving` answers them. `pace` limits the rate of snapshot transfers.
+//! * `members` changes a group's members, and `hand_over` transfers its leadership.
+//! * `survey` reads what a stopped replica left on disk. `force_recover` starts a group again from that.
+//! * `marks` keeps states for comparison between replicas. `gauges` reports a replica's progress.
 
 mod appender;
 mod force_recover;
@@ -19,7 +20,6 @@ mod marks;
 mod members;
 mod network;
 mod pace;
-mod port;
 mod receiving;
 mod recent;
 mod replica;
@@ -37,11 +37,10 @@ pub(crate) use machine::AnyStateMachine;
 pub(crate) use members::StepError;
 pub use members::{Members, Step};
 pub(crate) use network::{Carrier, Unreached};
-pub(crate) use port::Port;
 pub(crate) use replica::{Found, Replica, ReplicaPorts};
 pub(crate) use survey::{is_indispensable, reach};
+pub(crate) use types::Kind;
 pub use types::ReplicaNode;
-pub(crate) use types::{Commands, Kind, Results};
 pub(crate) use wire::{RaftAnswer, RaftMessage};
 
 /// The default log filter of a node. A late heartbeat is of no interest to an operator; the cluster itself logs the consequences.

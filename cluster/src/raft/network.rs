@@ -22,7 +22,6 @@ use super::stored::{encode_meta, log_id_of};
 use super::types::{ReplicaNode, Types, Vote, position_of};
 use super::wire::{Append, Ballot, Part, RaftAnswer, RaftMessage};
 use crate::ports::offload::{self, Offload, Pool};
-use crate::ports::propose::Pending;
 use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 
 /// Carries messages to replicas on other nodes.
@@ -37,7 +36,7 @@ pub(crate) trait Carrier: Send + Sync + 'static {
         host: ReplicaNode,
         message: RaftMessage,
         within: Duration,
-    ) -> Pending<'_, Result<RaftAnswer, Unreached>>;
+    ) -> BoxFuture<'_, Result<RaftAnswer, Unreached>>;
 }
 
 /// The reason why a request got no answer.

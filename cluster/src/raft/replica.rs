@@ -26,12 +26,13 @@ use super::pace::Pace;
 use super::receiving::Receiving;
 use super::store::{Applied, Store};
 use super::types::{
-    Commands, Kind, Proposal, ReplicaNode, Results, SnapshotMeta, StoredMembership, Types, leader_id, leader_of,
-    position_of,
+    Commands, GroupCommand, Kind, Proposal, ReplicaNode, Results, SnapshotMeta, StoredMembership, Types, leader_id,
+    leader_of, position_of,
 };
+use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
 use crate::ports::offload::Offload;
-use crate::ports::propose::{Committed, Pieces, Proposed, Reason};
+use crate::ports::propose::{Committed, Pieces, Propose, Proposed, Reason};
 use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
 use crate::storage::snapshots::Snapshots;
@@ -39,9 +40,10 @@ use crate::types::config::Durability;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{COMMIT_NEWS_MS, SNAPSHOT_INSTALL_MS};
 
-mod compaction;
 use crate::types::task;
 use crate::types::timing::Timing;
+
+mod compaction;
 
 pub(super) type Running = Raft<Types, RaftMachine>;
 
@@ -369,7 +371,7 @@ impl Replica {
     /// Writes a mark into the group's log, if this replica leads; says where it stands.
     pub(crate) async fn mark(&self, kind: Kind) -> Option<Position> {
         let leader = (*self.leader.borrow())?;
-        match self.propose(Commands::none(kind), leader).await {
+        match self.write(Commands::none(kind), leader, |_| Vec::<()>::new()).await {
             Proposed::Applied(Committed { position, .. }) => Some(position),
             Proposed::Refused(_) | Proposed::NotApplied(_) | Proposed::Unknown => None,
         }
@@ -428,8 +430,8 @@ impl Replica {
         self.ports.log.is_full().then(|| "the disk is full: nothing can be written".to_owned())
     }
 
-    /// Proposes commands as one entry under an expected leader; see the port's contract.
-    pub(crate) async fn propose(&self, commands: Commands, expected: Leader) -> Proposed<Results> {
+    /// Writes commands as one entry if `expected` leads, and waits until it is applied. See the contract of [`Propose`].
+    async fn write<R>(&self, commands: Commands, expected: Leader, outcomes: fn(Results) -> Vec<R>) -> Proposed<R> {
         let Some(raft) = self.raft.get() else { return Proposed::Refused(Reason::NotLeader(None)) };
         if let Some(reason) = self.stuck() {
             return Proposed::NotApplied(reason);
@@ -444,7 +446,7 @@ impl Replica {
         match answer.await {
             Ok(Ok(written)) => {
                 let position = position_of(&written.log_id);
-                Proposed::Applied(Committed { position, results: vec![written.data] })
+                Proposed::Applied(Committed { position, results: outcomes(written.data) })
             }
             Ok(Err(ClientWriteError::ForwardToLeader(_))) => {
                 // Given only before anything is appended. The core may know before the watch does that this replica does not lead, or
@@ -468,6 +470,28 @@ impl Replica {
         let metrics = self.raft.get()?.metrics();
         let snapshot = metrics.borrow_watched().snapshot;
         snapshot.map(|snapshot| snapshot.index)
+    }
+}
+
+impl<C: GroupCommand> Propose<C, C::Outcome> for Replica {
+    fn propose(&self, commands: Vec<C>, expected: Leader) -> BoxFuture<'_, Proposed<C::Outcome>> {
+        Box::pin(self.write(C::into_entry(commands), expected, C::outcomes))
+    }
+
+    fn leader(&self) -> watch::Receiver<Option<Leader>> {
+        self.leads()
+    }
+
+    fn stuck(&self) -> Option<String> {
+        Replica::stuck(self)
+    }
+
+    fn may_read(&self) -> bool {
+        self.holds_lease()
+    }
+
+    fn confirm(&self) -> BoxFuture<'_, bool> {
+        Box::pin(Replica::confirm(self))
     }
 }
 

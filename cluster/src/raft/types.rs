@@ -106,6 +106,39 @@ pub(crate) enum Results {
     Shard(Vec<Outcome>),
 }
 
+/// A command of one kind of group. openraft has one entry type for all groups, so this trait converts to and from it.
+pub(crate) trait GroupCommand: Sized + Send + Sync + 'static {
+    /// The result of applying one command.
+    type Outcome: Send + 'static;
+
+    fn into_entry(commands: Vec<Self>) -> Commands;
+    fn outcomes(results: Results) -> Vec<Self::Outcome>;
+}
+
+impl GroupCommand for MetaEntry {
+    type Outcome = MetaOutcome;
+
+    fn into_entry(commands: Vec<Self>) -> Commands {
+        Commands::Meta(commands)
+    }
+
+    fn outcomes(results: Results) -> Vec<MetaOutcome> {
+        if let Results::Meta(outcomes) = results { outcomes } else { Vec::new() }
+    }
+}
+
+impl GroupCommand for ShardEntry {
+    type Outcome = Outcome;
+
+    fn into_entry(commands: Vec<Self>) -> Commands {
+        Commands::Shard(commands)
+    }
+
+    fn outcomes(results: Results) -> Vec<Outcome> {
+        if let Results::Shard(outcomes) = results { outcomes } else { Vec::new() }
+    }
+}
+
 /// An entry's commands: encoded once, wherever they go; on the replica that proposed them also the very objects.
 #[derive(Clone)]
 pub(crate) struct Proposal {

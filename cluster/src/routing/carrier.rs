@@ -5,7 +5,7 @@ use std::time::Duration;
 use proffer_engine::codec;
 
 use super::PeerLinks;
-use crate::ports::propose::Pending;
+use crate::ports::BoxFuture;
 use crate::raft::{Carrier, RaftAnswer, RaftMessage, ReplicaNode, Unreached};
 use crate::transport::{self, Class};
 
@@ -19,7 +19,7 @@ impl Carrier for PeerCarrier {
         host: ReplicaNode,
         message: RaftMessage,
         within: Duration,
-    ) -> Pending<'_, Result<RaftAnswer, Unreached>> {
+    ) -> BoxFuture<'_, Result<RaftAnswer, Unreached>> {
         Box::pin(async move {
             let no_way = || Unreached::Unreachable(format!("this node has no way to replica {to}"));
             let peers = self.0.load_full().ok_or_else(no_way)?;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{LeaderClient, Message, Recipient};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::lease::{Grant, Grantor, Renew, Report};
-use crate::ports::propose::Pending;
+use crate::ports::BoxFuture;
 use crate::requests::LeaderLocation;
 use crate::types::group::Group;
 use crate::types::limits::LEASE_ANSWER_MS;
@@ -47,7 +47,7 @@ impl NearestGrantor {
 }
 
 impl Grantor for NearestGrantor {
-    fn renew(&self, renew: Renew) -> Pending<'_, Option<Grant>> {
+    fn renew(&self, renew: Renew) -> BoxFuture<'_, Option<Grant>> {
         Box::pin(async move {
             let (client, request) = (&self.leader_client, MetaRequest::Renew(renew));
             let answer = match self.relay() {

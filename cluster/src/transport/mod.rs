@@ -36,9 +36,9 @@ use bincode::{Decode, Encode};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+use crate::ports::BoxFuture;
 use crate::ports::entropy::Entropy;
 use crate::ports::network::Network;
-use crate::ports::propose::Pending;
 use crate::types::limits::{
     PEER_ABOUT_BYTES_MAX, PEER_ADDRESS_BYTES_MAX, PEER_BULK_FRAME_BYTES_MAX, PEER_CONTROL_FRAME_BYTES_MAX,
     PEER_FRAME_OVERHEAD_BYTES,
@@ -201,7 +201,7 @@ pub struct Request {
 pub trait Service: Send + Sync + 'static {
     /// Works on a request of the process `from`. Dropped when its time is up, when the other side cancels, or when the connection
     /// ends; a panic is told as [`Unreached::Broken`].
-    fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>>;
+    fn serve(&self, from: &Hello, request: Request) -> BoxFuture<'static, Vec<u8>>;
 }
 
 /// The reason why a request got no answer.

@@ -14,10 +14,11 @@ use proffer_engine::value::Value;
 use super::fixture::*;
 use crate::client::handle::Handle;
 use crate::node::start::start;
+use crate::ports::BoxFuture;
 use crate::ports::disk::Disk;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::offload::{InlineOffload, Offload, Pool, Running, Step};
-use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
+use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Proposed, Replicated};
 use crate::raft::ReplicaPorts;
 use crate::raft::groups::{Groups, ProposeShard, RaftGroups};
 use crate::routing::{PeerCarrier, PeerLinks};
@@ -189,7 +190,7 @@ async fn a_start_ends_when_everything_acknowledged_decides() {
 pub(super) struct Bare(Mutex<(ShardState, Position)>);
 
 impl Machine<ShardEntry, Outcome> for Bare {
-    fn apply(&self, position: Position, commands: Vec<ShardEntry>) -> Pending<'_, Result<Vec<Outcome>, Gone>> {
+    fn apply(&self, position: Position, commands: Vec<ShardEntry>) -> BoxFuture<'_, Result<Vec<Outcome>, Gone>> {
         Box::pin(async move {
             let mut held = self.0.lock().unwrap();
             held.1 = position;
@@ -199,13 +200,13 @@ impl Machine<ShardEntry, Outcome> for Bare {
 }
 
 impl Replicated<ShardEntry, Outcome> for Bare {
-    fn share(&self) -> Pending<'_, Result<Pieces, Gone>> {
+    fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>> {
         let state = self.0.lock().unwrap().0.clone();
         let pieces: Pieces = Box::new(move || state.encode_chunks().collect());
         Box::pin(async move { Ok(pieces) })
     }
 
-    fn install(&self, _: Position, _: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>> {
+    fn install(&self, _: Position, _: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
         unreachable!("there is nobody to send a state")
     }
 

@@ -20,10 +20,11 @@ use crate::catalogue::state::MetaState;
 use crate::client::handle::Handle;
 use crate::meta::membership_coordinator::Whereabouts;
 use crate::node::start::assemble;
+use crate::ports::BoxFuture;
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::hostile_propose::{Faults, HostilePropose};
 use crate::ports::memory_disk::MemoryDisk;
-use crate::ports::propose::{Pending, Replicated};
+use crate::ports::propose::Replicated;
 use crate::raft::ReplicaSurvey;
 use crate::raft::groups::{Groups, ProposeMeta, ProposeShard};
 use crate::requests::{Call, CallKey};
@@ -56,11 +57,11 @@ impl HostileGroups {
 }
 
 impl Groups for HostileGroups {
-    fn recover_meta(&self) -> Pending<'_, Result<(MetaState, Position), StartError>> {
+    fn recover_meta(&self) -> BoxFuture<'_, Result<(MetaState, Position), StartError>> {
         Box::pin(async move { Ok((MetaState::new(), Position::default())) })
     }
 
-    fn recover_shard(&self, _: ShardId) -> Pending<'_, Result<(ShardState, Position), StartError>> {
+    fn recover_shard(&self, _: ShardId) -> BoxFuture<'_, Result<(ShardState, Position), StartError>> {
         Box::pin(async move { Ok((ShardState::new(), Position::default())) })
     }
 
@@ -77,11 +78,11 @@ impl Groups for HostileGroups {
         false
     }
 
-    fn keep(&self, _: Group) -> Pending<'_, Result<(), String>> {
+    fn keep(&self, _: Group) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
 
-    fn give_up(&self, _: Group, _: String) -> Pending<'_, bool> {
+    fn give_up(&self, _: Group, _: String) -> BoxFuture<'_, bool> {
         Box::pin(async { false })
     }
 
@@ -101,7 +102,7 @@ impl Groups for HostileGroups {
         None
     }
 
-    fn close(&self) -> Pending<'_, ()> {
+    fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 }

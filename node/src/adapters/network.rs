@@ -3,8 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 
+use proffer_cluster::ports::BoxFuture;
 use proffer_cluster::ports::network::{Caller, Network, Stream};
-use proffer_cluster::ports::propose::Pending;
 use tokio::net::{TcpListener, TcpStream};
 
 /// Plain TCP without Nagle's delay. Addresses are `host:port`.
@@ -34,11 +34,11 @@ impl TcpNetwork {
 }
 
 impl Network for TcpNetwork {
-    fn dial<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Stream>> {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move { stream(TcpStream::connect(address).await?) })
     }
 
-    fn accept(&self) -> Pending<'_, io::Result<Caller>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Caller>> {
         Box::pin(async {
             let (accepted, from) = self.listener.accept().await?;
             Ok(Caller { stream: stream(accepted)?, from: from.to_string(), proof: None })
@@ -87,7 +87,7 @@ mod tests {
     }
 
     impl Service for Open {
-        fn serve(&self, _: &Hello, mut request: Request) -> Pending<'static, Vec<u8>> {
+        fn serve(&self, _: &Hello, mut request: Request) -> BoxFuture<'static, Vec<u8>> {
             request.body.reverse();
             Box::pin(std::future::ready(request.body))
         }

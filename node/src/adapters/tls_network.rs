@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use proffer_api::admission::connections::Connections;
+use proffer_cluster::ports::BoxFuture;
 use proffer_cluster::ports::network::{Caller, Network, Proof, Stream};
-use proffer_cluster::ports::propose::Pending;
 use proffer_cluster::transport::refusals::RefusalLog;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -56,7 +56,7 @@ impl Drop for TlsNetwork {
 }
 
 impl Network for TlsNetwork {
-    fn dial<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Stream>> {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
             let host = host_of(address)?;
             let stream = TcpStream::connect(address).await?;
@@ -67,7 +67,7 @@ impl Network for TlsNetwork {
         })
     }
 
-    fn accept(&self) -> Pending<'_, io::Result<Caller>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Caller>> {
         Box::pin(async {
             match self.callers.lock().await.recv().await {
                 Some(caller) => caller,

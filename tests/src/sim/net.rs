@@ -10,9 +10,9 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
+use proffer_cluster::ports::BoxFuture;
 use proffer_cluster::ports::network::{Caller, Network, Stream};
 use proffer_cluster::ports::pipe::{Link, Pipe, PipeStream};
-use proffer_cluster::ports::propose::Pending;
 
 use super::seed::Draws;
 use super::trace::Trace;
@@ -285,7 +285,7 @@ impl Drop for Dialling<'_> {
 }
 
 impl Network for SimHost {
-    fn dial<'a>(&'a self, address: &'a str) -> Pending<'a, io::Result<Stream>> {
+    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
             let id = {
                 let mut state = self.fabric.lock();
@@ -315,7 +315,7 @@ impl Network for SimHost {
         })
     }
 
-    fn accept(&self) -> Pending<'_, io::Result<Caller>> {
+    fn accept(&self) -> BoxFuture<'_, io::Result<Caller>> {
         Box::pin(poll_fn(|context| {
             let mut state = self.fabric.lock();
             match state.listening.get_mut(&self.number).filter(|listener| listener.start == self.start) {

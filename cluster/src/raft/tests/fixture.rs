@@ -11,14 +11,14 @@ use proffer_engine::time::Timestamp;
 
 use super::super::members::StepError;
 use super::super::{
-    AnyStateMachine, Carrier, Commands, RaftAnswer, RaftMessage, Replica, ReplicaNode, ReplicaPorts, Step, Unreached,
+    AnyStateMachine, Carrier, RaftAnswer, RaftMessage, Replica, ReplicaNode, ReplicaPorts, Step, Unreached,
 };
+use crate::ports::BoxFuture;
 use crate::ports::entropy::{Entropy, SeededEntropy};
 use crate::ports::fatal::RecordedFatal;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::offload::InlineOffload;
-use crate::ports::propose::{Gone, InstallError, Machine, Pending, Pieces, Proposed, Replicated};
-use crate::raft::Results;
+use crate::ports::propose::{Gone, InstallError, Machine, Pieces, Propose, Proposed, Replicated};
 use crate::storage::log::{Log, LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
 use crate::types::shard_command::Command;
@@ -39,7 +39,7 @@ impl Marks {
 }
 
 impl Machine<Command, Outcome> for Marks {
-    fn apply(&self, position: Position, commands: Vec<Command>) -> Pending<'_, Result<Vec<Outcome>, Gone>> {
+    fn apply(&self, position: Position, commands: Vec<Command>) -> BoxFuture<'_, Result<Vec<Outcome>, Gone>> {
         Box::pin(async move {
             let mut applied = self.applied.lock().unwrap();
             for command in &commands {
@@ -52,7 +52,7 @@ impl Machine<Command, Outcome> for Marks {
 }
 
 impl Replicated<Command, Outcome> for Marks {
-    fn share(&self) -> Pending<'_, Result<Pieces, Gone>> {
+    fn share(&self) -> BoxFuture<'_, Result<Pieces, Gone>> {
         let applied = self.applied.lock().unwrap().clone();
         let pieces: Pieces = Box::new(move || {
             let piece = |(index, mark): &(u64, i64)| [index.to_le_bytes(), mark.to_le_bytes()].concat();
@@ -61,7 +61,7 @@ impl Replicated<Command, Outcome> for Marks {
         Box::pin(async move { Ok(pieces) })
     }
 
-    fn install(&self, _: Position, pieces: Vec<Vec<u8>>) -> Pending<'_, Result<(), InstallError>> {
+    fn install(&self, _: Position, pieces: Vec<Vec<u8>>) -> BoxFuture<'_, Result<(), InstallError>> {
         *self.applied.lock().unwrap() = decode(&pieces);
         Box::pin(async { Ok(()) })
     }
@@ -122,7 +122,7 @@ impl Carrier for Plug {
         _: ReplicaNode,
         message: RaftMessage,
         _: Duration,
-    ) -> Pending<'_, Result<RaftAnswer, Unreached>> {
+    ) -> BoxFuture<'_, Result<RaftAnswer, Unreached>> {
         Box::pin(async move {
             let wires = &self.wires;
             if matches!(message, RaftMessage::Snapshot(_)) {
@@ -275,9 +275,8 @@ impl Group {
     }
 
     /// Proposes a mark at a leader.
-    pub(super) async fn propose(&self, mark: i64, leader: Leader) -> Proposed<Results> {
-        let commands = Commands::Shard(vec![marked(mark, leader)]);
-        self.replica(leader.replica).propose(commands, leader).await
+    pub(super) async fn propose(&self, mark: i64, leader: Leader) -> Proposed<Outcome> {
+        self.replica(leader.replica).propose(vec![marked(mark, leader)], leader).await
     }
 
     /// Waits until all that run have applied the same marks, and gives them.

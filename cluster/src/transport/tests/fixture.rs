@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::ports::BoxFuture;
 use crate::ports::entropy::SeededEntropy;
 use crate::ports::memory_network::MemoryNetwork;
-use crate::ports::propose::Pending;
 use crate::transport::{Class, Hello, PeerAdmission, Peers, PeersConfig, Request, Service, Unreached};
 
 pub(super) const CLUSTER: u128 = 77;
@@ -32,7 +32,7 @@ impl Drop for UnderWay {
 }
 
 impl Service for Activity {
-    fn serve(&self, from: &Hello, request: Request) -> Pending<'static, Vec<u8>> {
+    fn serve(&self, from: &Hello, request: Request) -> BoxFuture<'static, Vec<u8>> {
         assert_eq!(from.cluster.unwrap_or(CLUSTER), CLUSTER);
         self.begun.fetch_add(1, Ordering::Relaxed);
         self.under_way.fetch_add(1, Ordering::Relaxed);
