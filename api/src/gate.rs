@@ -428,7 +428,6 @@ pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use axum::middleware::from_fn_with_state;
     use proffer_cluster::ports::clock::ManualClock;
     use proffer_cluster::ports::entropy::SeededEntropy;
     use proffer_cluster::ports::fatal::RecordedFatal;
@@ -447,7 +446,7 @@ pub(crate) mod tests {
     use crate::auth::key::Pepper;
     use crate::context::config::Config;
     use crate::limits::UPLOADS_PER_TENANT;
-    use crate::server::middleware;
+    use crate::server::interface::Interface;
     use crate::tokens::recommendation::{TokenKey, TokenKeys};
 
     pub(crate) async fn app(request_timeout: Duration) -> Arc<App> {
@@ -490,10 +489,8 @@ pub(crate) mod tests {
     }
 
     async fn call(app: &Arc<App>, routes: Routes) -> Response {
-        let surround = from_fn_with_state(Arc::clone(app), middleware::surround);
-        let router = routes.router.layer(surround).with_state(Arc::clone(app));
         let request = Request::builder().uri("/api/v1/tags").header("X-API-Key", "key");
-        router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
+        Interface::new(Arc::clone(app), routes).answer(request.body(Body::empty()).unwrap()).await
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@
 //! | `gate` | authenticates, admits and times a call before its handler runs |
 //! | `handlers` | one folder for each subject, with its routes |
 //! | `metrics`, `openapi` | the Prometheus page and the OpenAPI document |
-//! | [`server`] | the list of routes and the middleware around it |
+//! | [`server`] | the list of routes and the service around it |
 //!
 //! Invariants: no response of 400 or more without a problem document; no route without a declared role; no panic leaves a
 //! handler; nothing here knows of actors, Raft or files.
@@ -55,5 +55,5 @@ pub fn interface(handle: Handle, config: Config) -> Interface {
     if let Some(spans) = &config.spans {
         handle.propagate_spans(Arc::clone(spans) as _);
     }
-    Interface::new(Arc::new(App::new(handle, config, routes())))
+    Interface::new(Arc::new(App::new(handle, config, routes())), server::routes::all())
 }

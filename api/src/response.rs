@@ -10,6 +10,8 @@ use schemars::generate::SchemaGenerator;
 use schemars::{JsonSchema, Schema};
 use serde::Serialize;
 
+use crate::ids::REQUEST_ID;
+
 /// A JSON response.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     let bytes = serde_json::to_vec(body).expect("answers can be written");
@@ -24,6 +26,13 @@ pub(crate) fn no_content() -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
+}
+
+/// Adds the headers of every response: the request id, and a ban on caching, because two tenants ask for the same URLs.
+pub(crate) fn add_common_headers(response: &mut Response, request_id: HeaderValue) {
+    let headers = response.headers_mut();
+    headers.insert(REQUEST_ID, request_id);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
 }
 
 /// Says which revision holds what was written.

@@ -4,17 +4,14 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
 use proffer_api as api;
 use proffer_api::Interface;
 use proffer_api::admission::connections::Connections;
 use proffer_api::admission::rates::Rates;
-use proffer_api::problem::Problem;
 use proffer_api::server::starting::Starting;
 use proffer_api::spans::Spans;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
@@ -46,7 +43,7 @@ use crate::descriptors::room_for_clients;
 use crate::first_key::{FirstKey, PendingFirstKey};
 use crate::jwks::Jwks;
 use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX};
-use crate::listen::{Answer, Server, serve};
+use crate::listen::{ListenerRole, Server, StartupSwitch, serve};
 use crate::tls::{Pair, PeerFiles, PeerTls, follow};
 use crate::{bind, memory};
 
@@ -182,71 +179,6 @@ fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
     })
 }
 
-/// The set of endpoints that an address serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ListenerRole {
-    /// Everything.
-    Whole,
-    /// The endpoints for channels and authors.
-    Clients,
-    /// The endpoints for operators.
-    Operators,
-}
-
-impl ListenerRole {
-    fn shows(self, path: &str) -> bool {
-        let is_probe = ["/livez", "/readyz"].contains(&path);
-        let is_for_operators = path == "/metrics" || path.starts_with("/cluster/");
-        match self {
-            ListenerRole::Whole => true,
-            ListenerRole::Clients => !is_for_operators,
-            ListenerRole::Operators => is_probe || is_for_operators,
-        }
-    }
-}
-
-/// The service at a node's address. It first reports that the node is recovering, and later passes requests to the node.
-#[derive(Clone)]
-struct StartupSwitch<N> {
-    starting: Arc<Starting>,
-    node: Arc<OnceLock<N>>,
-}
-
-impl<N: Answer> StartupSwitch<N> {
-    fn new(starting: Starting) -> Self {
-        StartupSwitch { starting: Arc::new(starting), node: Arc::new(OnceLock::new()) }
-    }
-
-    /// From now on the node answers.
-    fn open(&self, node: N) {
-        // There is one node behind it, and it opens once.
-        let _ = self.node.set(node);
-    }
-
-    /// Returns the service that exposes the endpoints of `role`.
-    fn behind(&self, role: ListenerRole) -> ListenerService<N> {
-        ListenerService { switch: self.clone(), role }
-    }
-}
-
-/// A node as one of its addresses shows it.
-#[derive(Clone)]
-struct ListenerService<N> {
-    switch: StartupSwitch<N>,
-    role: ListenerRole,
-}
-
-impl<N: Answer + Sync> Answer for ListenerService<N> {
-    async fn answer(self, request: Request) -> Response {
-        let path = request.uri().path();
-        match self.switch.node.get() {
-            _ if !self.role.shows(path) => Problem::not_found(path).into_response(),
-            Some(node) => node.clone().answer(request).await,
-            None => self.switch.starting.answer(&request),
-        }
-    }
-}
-
 /// A running node.
 pub struct Node {
     /// The address for clients, followed by the address for operators if that is different.
@@ -356,7 +288,7 @@ async fn recover(
     composition: Composition,
     address: SocketAddr,
     connections: Arc<Connections>,
-    switch: &StartupSwitch<Interface>,
+    switch: &StartupSwitch,
     clock: Arc<SystemClock>,
     entropy: Arc<SystemEntropy>,
 ) -> anyhow::Result<(Handle, Interface, PendingFirstKey)> {

@@ -4,25 +4,27 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use axum::BoxError;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Router};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use proffer_api::Interface;
 use proffer_api::admission::connections::{Connected, Connections};
 use proffer_api::admission::rates::Client;
 use proffer_api::problem::Problem;
 use proffer_api::response::Pause;
+use proffer_api::server::starting::Starting;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -45,35 +47,97 @@ pub(crate) struct Server {
 pub(crate) type Certificate = Option<Arc<ArcSwap<ServerConfig>>>;
 
 /// A request handler. Each request has its [`Client`] among its extensions.
-pub(crate) trait Answer: Clone + Send + 'static {
-    /// Answers one.
-    fn answer(self, request: Request) -> impl Future<Output = Response> + Send + 'static;
+pub(crate) trait Responder: Clone + Send + Sync + 'static {
+    /// Answers one request.
+    fn respond(&self, request: Request) -> impl Future<Output = Response> + Send;
 }
 
-impl<S> Answer for S
-where
-    S: Service<Request, Response = Response, Error = Infallible, Future: Send> + Clone + Send + 'static,
-{
-    async fn answer(mut self, request: Request) -> Response {
-        // Interfaces and routers are always ready.
-        self.call(request).await.unwrap_or_else(|never| match never {})
+impl Responder for Router {
+    async fn respond(&self, request: Request) -> Response {
+        // A router is always ready.
+        self.clone().call(request).await.unwrap_or_else(|never| match never {})
     }
 }
 
-/// Serves `answers` to every client that connects and gets a slot in `connections`.
+/// The set of endpoints that an address serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ListenerRole {
+    /// Everything.
+    Whole,
+    /// The endpoints for channels and authors.
+    Clients,
+    /// The endpoints for operators.
+    Operators,
+}
+
+impl ListenerRole {
+    fn shows(self, path: &str) -> bool {
+        let is_probe = ["/livez", "/readyz"].contains(&path);
+        let is_for_operators = path == "/metrics" || path.starts_with("/cluster/");
+        match self {
+            ListenerRole::Whole => true,
+            ListenerRole::Clients => !is_for_operators,
+            ListenerRole::Operators => is_probe || is_for_operators,
+        }
+    }
+}
+
+/// The service at a node's address. It first reports that the node is recovering, and later passes requests to the node.
+#[derive(Clone)]
+pub(crate) struct StartupSwitch {
+    pub(crate) starting: Arc<Starting>,
+    node: Arc<OnceLock<Interface>>,
+}
+
+impl StartupSwitch {
+    pub(crate) fn new(starting: Starting) -> Self {
+        StartupSwitch { starting: Arc::new(starting), node: Arc::new(OnceLock::new()) }
+    }
+
+    /// From now on the node answers.
+    pub(crate) fn open(&self, node: Interface) {
+        // There is one node behind it, and it opens once.
+        let _ = self.node.set(node);
+    }
+
+    /// Returns the service that exposes the endpoints of `role`.
+    pub(crate) fn behind(&self, role: ListenerRole) -> ListenerService {
+        ListenerService { switch: self.clone(), role }
+    }
+}
+
+/// A node as one of its addresses shows it.
+#[derive(Clone)]
+pub(crate) struct ListenerService {
+    switch: StartupSwitch,
+    role: ListenerRole,
+}
+
+impl Responder for ListenerService {
+    async fn respond(&self, request: Request) -> Response {
+        let path = request.uri().path();
+        match self.switch.node.get() {
+            _ if !self.role.shows(path) => Problem::not_found(path).into_response(),
+            Some(node) => node.answer(request).await,
+            None => self.switch.starting.answer(&request),
+        }
+    }
+}
+
+/// Serves `responder` to every client that connects and gets a slot in `connections`.
 pub(crate) fn serve(
     listener: TcpListener,
     certificate: Certificate,
     connections: Arc<Connections>,
-    answers: impl Answer,
+    responder: impl Responder,
 ) -> Server {
-    serve_within(ClientListener { listener, connections, said: None }, certificate, answers, CLIENT_TIMEOUT)
+    serve_within(ClientListener { listener, connections, said: None }, certificate, responder, CLIENT_TIMEOUT)
 }
 
 fn serve_within(
     mut clients: ClientListener,
     certificate: Certificate,
-    answers: impl Answer,
+    responder: impl Responder,
     patience: Duration,
 ) -> Server {
     let (drain, mut drained) = oneshot::channel::<()>();
@@ -90,17 +154,17 @@ fn serve_within(
                 accepted = clients.next() => accepted,
             };
             let acceptor = certificate.as_ref().map(|current| TlsAcceptor::from(current.load_full()));
-            let answers = answers.clone();
+            let responder = responder.clone();
             let (http, watcher) = (http.clone(), conversations.watcher());
             let mut served = serving.subscribe();
             tokio::spawn(async move {
                 let ended = match acceptor {
-                    None => converse(&http, stream, client, answers, watcher, patience).await,
+                    None => converse(&http, stream, client, responder, watcher, patience).await,
                     Some(acceptor) => tokio::select! {
                         biased;
                         _ = served.changed() => return,
                         shaken = timeout(patience, acceptor.accept(stream)) => match shaken {
-                            Ok(Ok(stream)) => converse(&http, stream, client, Secure(answers), watcher, patience).await,
+                            Ok(Ok(stream)) => converse(&http, stream, client, Secure(responder), watcher, patience).await,
                             Ok(Err(error)) => Err(error.into()),
                             Err(late) => Err(late.into()),
                         },
@@ -123,35 +187,31 @@ async fn converse<S>(
     http: &http1::Builder,
     stream: S,
     client: Client,
-    answers: impl Answer,
+    responder: impl Responder,
     watcher: Watcher,
     patience: Duration,
 ) -> Result<(), BoxError>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    // Until when the next call waits, in nanoseconds since the connection began.
-    let (begun, paused) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
+    // The next call waits until then, in nanoseconds since the connection began.
+    let (begun, paused, responder) = (Instant::now(), &AtomicU64::new(0), &responder);
+    let service = service_fn(move |request: hyper::Request<Incoming>| async move {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(client);
-        let fault = ambiguity(&request);
-        let (answering, paused) = (answers.clone().answer(request), Arc::clone(&paused));
-        async move {
-            if let Some(problem) = fault {
-                return Ok(([(header::CONNECTION, "close")], *problem).into_response());
-            }
-            let until = paused.load(Ordering::Relaxed);
-            if until > 0 {
-                sleep_until(begun + Duration::from_nanos(until)).await;
-                paused.store(0, Ordering::Relaxed);
-            }
-            let response = answering.await;
-            if let Some(Pause(length)) = response.extensions().get() {
-                paused.store((begun.elapsed() + *length).as_nanos() as u64, Ordering::Relaxed);
-            }
-            Ok::<_, Infallible>(response)
+        if let Some(problem) = ambiguity(&request) {
+            return Ok(([(header::CONNECTION, "close")], *problem).into_response());
         }
+        let until = paused.load(Ordering::Relaxed);
+        if until > 0 {
+            sleep_until(begun + Duration::from_nanos(until)).await;
+            paused.store(0, Ordering::Relaxed);
+        }
+        let response = responder.respond(request).await;
+        if let Some(Pause(length)) = response.extensions().get() {
+            paused.store((begun.elapsed() + *length).as_nanos() as u64, Ordering::Relaxed);
+        }
+        Ok::<_, Infallible>(response)
     });
     let mut stream = TimeoutWriter::new(stream);
     stream.set_timeout(Some(patience));
@@ -175,9 +235,9 @@ fn ambiguity(request: &Request) -> Option<Box<Problem>> {
 #[derive(Clone)]
 struct Secure<A>(A);
 
-impl<A: Answer> Answer for Secure<A> {
-    async fn answer(self, request: Request) -> Response {
-        let mut response = self.0.answer(request).await;
+impl<A: Responder> Responder for Secure<A> {
+    async fn respond(&self, request: Request) -> Response {
+        let mut response = self.0.respond(request).await;
         response.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000"));
         response
     }
@@ -230,8 +290,8 @@ fn is_of_the_client(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use axum::Extension;
     use axum::routing::get;
-    use axum::{Extension, Router};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::sleep;
 

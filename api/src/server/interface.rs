@@ -1,29 +1,31 @@
-//! The service that answers a node's clients: an overload check, then the router. A call that the gate would reject for overload is rejected here
-//! more cheaply. At tenfold overload, that is most calls. Even so, rejecting clients that retry at once would leave little time to answer others, so
-//! a rejection carries a [`Pause`].
+//! The service that answers a node's clients. It wraps the router with what every response needs, also one that no route made:
+//! the overload check, the clients' rate limits, the request id, and a problem document in place of a panic.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
 use axum::Router;
 use axum::extract::Request;
-use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::future::RouteFuture;
-use futures_util::future::{BoxFuture, Either};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tower::Service;
 
+use crate::admission::rates::Counted;
 use crate::auth::access::Route;
+use crate::auth::key;
 use crate::context::app::App;
 use crate::context::request_meters::RouteIndex;
-use crate::gate::unwanted;
+use crate::gate::{Routes, unwanted};
 use crate::ids::REQUEST_ID;
 use crate::limits::BUSY_PAUSE;
-use crate::response::Pause;
-use crate::server::middleware::{label, surround};
-use crate::server::routes::{all, routes};
+use crate::problem::Problem;
+use crate::response::{Pause, add_common_headers};
+use crate::server::routes::routes;
 
 /// The HTTP interface of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -33,10 +35,9 @@ pub struct Interface {
 }
 
 impl Interface {
-    /// Puts all routes and the middleware around `app`.
-    pub(crate) fn new(app: Arc<App>) -> Self {
-        let middleware = from_fn_with_state(Arc::clone(&app), surround);
-        let router = all().finish().layer(middleware).with_state(Arc::clone(&app));
+    /// Serves `routes` with the state `app`.
+    pub(crate) fn new(app: Arc<App>, routes: Routes) -> Self {
+        let router = routes.finish().with_state(Arc::clone(&app));
         let router = match &app.config.spans {
             Some(spans) => spans.instrument(app.handle.report().node, router),
             None => router,
@@ -44,39 +45,77 @@ impl Interface {
         Interface { app, router }
     }
 
-    /// The route of a call that is not worth more than a look at its head now.
-    fn refuses(&self, request: &Request) -> Option<RouteIndex> {
+    /// Answers a request.
+    pub async fn answer(&self, request: Request) -> Response {
+        let id = self.app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
+        let request_id = || id.to_str().unwrap_or_default();
+        let mut answer = pin!(self.route(request));
+        let caught = poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(context))) {
+            Ok(polled) => polled.map(Some),
+            Err(_panic) => Poll::Ready(None),
+        });
+        let mut response = caught.await.unwrap_or_else(|| {
+            self.app.meters.panics.add(1);
+            tracing::error!(request_id = request_id(), "a handler panicked");
+            Problem::Internal.into_response()
+        });
+        if response.status().is_server_error() {
+            tracing::warn!(request_id = request_id(), status = response.status().as_u16(), "failed");
+        }
+        add_common_headers(&mut response, id);
+        response
+    }
+
+    /// Passes a request to the router, unless the node is overloaded or the client exceeds its rate.
+    async fn route(&self, mut request: Request) -> Response {
+        if let Some(route) = self.route_to_shed(&request) {
+            return Box::pin(self.shed(route, request)).await;
+        }
+        key::take_bearer(request.headers_mut());
+        let Counted { headers, refused } = self.app.throttle.count(&request);
+        let mut response = match refused {
+            // A router is always ready.
+            None => self.router.clone().call(request).await.unwrap_or_else(|never| match never {}),
+            Some(problem) => Box::pin(unwanted(&self.app, request, problem)).await.into_response(),
+        };
+        response.headers_mut().extend(headers);
+        response
+    }
+
+    /// Returns the route of a call that the gate would refuse for overload. At tenfold overload that is most calls, and refusing them here is cheaper.
+    fn route_to_shed(&self, request: &Request) -> Option<RouteIndex> {
         /// The customer routes. Routes with a customer in the path are left to the gate.
         static ROUTES: LazyLock<Vec<(&Route, RouteIndex)>> = LazyLock::new(|| {
             let routes = routes().iter().zip((0..).map(RouteIndex));
             routes.filter(|(route, _)| route.is_of_customer && !route.path.contains('{')).collect()
         });
         let is_asked = |route: &Route| request.uri().path() == route.path && request.method().as_str() == route.method;
-        let asked = || ROUTES.iter().find(|(route, _)| is_asked(route)).map(|(_, place)| *place);
+        let asked = || ROUTES.iter().find(|(route, _)| is_asked(route)).map(|(_, index)| *index);
         self.app.load.is_full().then(asked).flatten()
+    }
+
+    /// Answers 429 with a [`Pause`]. Without it, clients that retry at once would leave little time for the others.
+    async fn shed(&self, route: RouteIndex, request: Request) -> Response {
+        let begun = Instant::now();
+        let mut response = unwanted(&self.app, request, self.app.load.refuse()).await.into_response();
+        response.extensions_mut().insert(Pause(BUSY_PAUSE));
+        self.app.meters.requests.note(route, response.status(), begun.elapsed());
+        response
     }
 }
 
 impl Service<Request> for Interface {
     type Response = Response;
     type Error = Infallible;
-    type Future = Either<RouteFuture<Infallible>, BoxFuture<'static, Result<Response, Infallible>>>;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Service::<Request>::poll_ready(&mut self.router, context)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let Some(place) = self.refuses(&request) else { return Either::Left(self.router.call(request)) };
-        let (app, begun) = (Arc::clone(&self.app), Instant::now());
-        Either::Right(Box::pin(async move {
-            let id = app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
-            let mut response = unwanted(&app, request, app.load.refuse()).await.into_response();
-            label(id, &mut response);
-            response.extensions_mut().insert(Pause(BUSY_PAUSE));
-            app.meters.requests.note(place, response.status(), begun.elapsed());
-            Ok(response)
-        }))
+        let interface = self.clone();
+        Box::pin(async move { Ok(interface.answer(request).await) })
     }
 }
 
@@ -97,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_has_too_much_to_do_refuses_customers_and_nobody_else() {
         let app = app(Duration::from_secs(2)).await;
-        let interface = Interface::new(Arc::clone(&app));
+        let interface = Interface::new(Arc::clone(&app), crate::server::routes::all());
         let ask = async |method: &str, path: &str| {
             let request = Request::builder().method(method).uri(path).header("X-API-Key", "key");
             interface.clone().oneshot(request.body(Body::from("{}")).unwrap()).await.unwrap()

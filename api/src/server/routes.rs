@@ -16,7 +16,7 @@ use crate::problem::Problem;
 use crate::{metrics, openapi};
 
 /// Returns all routes with their handlers. The OpenAPI document names its components in this order.
-pub(super) fn all() -> Routes {
+pub(crate) fn all() -> Routes {
     let parts = [
         admin::probe_routes,
         document_routes,

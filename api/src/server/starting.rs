@@ -16,7 +16,7 @@ use crate::handlers::admin::probes;
 use crate::ids::{REQUEST_ID, RequestIds};
 use crate::limits::STARTING_RETRY_AFTER_MS;
 use crate::problem::Problem;
-use crate::server::middleware::label;
+use crate::response::add_common_headers;
 
 /// Answers for a node until its [`crate::interface()`] can.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Starting {
             "/readyz" if is_read => self.not_ready(request).unwrap_or_else(Problem::into_response),
             _ => recovering().into_response(),
         };
-        label(self.request_ids.take_or_make(request.headers().get(REQUEST_ID)), &mut response);
+        add_common_headers(&mut response, self.request_ids.take_or_make(request.headers().get(REQUEST_ID)));
         response
     }
 
