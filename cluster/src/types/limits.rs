@@ -332,8 +332,8 @@ pub const CHANGED_HERE_MS: u64 = 500;
 pub const STEP_DOWN_MS_MAX: u64 = 2_000;
 /// Entries that a replica may lack to be handed the leadership: they reach it while nothing new is proposed.
 pub const HAND_OVER_ENTRIES_MAX: u64 = 256;
-/// Largest part of a change of the catalogue that goes to its leader at a time.
-pub const CHANGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Bytes of a bulk change of the catalogue that go to its leader at a time. A tenant that was alone is throttled only from the next part on.
+pub const CHANGE_BYTES_MAX: usize = 128 * 1024;
 /// Interval at which a node checks that it hosts the replicas it should, unless it is notified of a change, in milliseconds.
 pub const HOSTING_ROUND_MS: u64 = 60_000;
 /// Delay before a node retries a failed check of its hosted replicas, in milliseconds.

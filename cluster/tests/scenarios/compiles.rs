@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use proffer_engine::catalog::{Command, CommandV1, Op};
+use proffer_engine::codec::encode;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
@@ -21,7 +22,7 @@ use crate::ports::offload::{InlineOffload, Offload, Pool, Running, Step};
 use crate::requests::{Call, Changed};
 use crate::types::config::Config;
 use crate::types::error::Error;
-use crate::types::limits::ENTRY_CHECK_TIME;
+use crate::types::limits::{ENTRY_CHECK_TIME, THROTTLED_PART_BYTES};
 
 const SLOW: Duration = Duration::from_secs(20);
 
@@ -185,4 +186,26 @@ async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
     node.change(exclude("one"), soon()).await.unwrap();
     assert!(matches!(node.change(with_more, soon()).await, Err(Error::Overloaded { .. })));
     node.change(of_neighbour(offer("four", 1, vec![])), soon()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_that_began_alone_is_throttled_once_another_tenant_calls() {
+    const OFFERS: usize = 4_000;
+    let (node, machine) = two_tenants("began-alone").await;
+    let offers = (0..OFFERS).map(|number| offer(&format!("o{number}"), 1, vec![])).collect();
+    // The neighbour begins to call during the first compile.
+    machine.is_next_slow.store(true, Ordering::SeqCst);
+    let (busy, number) = (node.clone(), node.tenant(&neighbour()).unwrap().number);
+    tokio::spawn(async move {
+        for _ in 0..100 {
+            sleep(Duration::from_secs(1)).await;
+            busy.activity().note(number);
+        }
+    });
+    let changed = node.change_many(offers, Instant::now() + 5 * SLOW).await.unwrap();
+    let revisions: Vec<_> = changed.into_iter().map(|changed| changed.unwrap().revision).collect();
+    let entries = revisions.chunk_by(|one, next| one == next).map(<[_]>::len);
+    let throttled_max = THROTTLED_PART_BYTES / encode(&offer("o0", 1, vec![])).len();
+    let unthrottled: usize = entries.filter(|offers| *offers > throttled_max).sum();
+    assert!((1..OFFERS / 2).contains(&unthrottled), "{unthrottled}");
 }
