@@ -210,6 +210,48 @@ async fn lost_call_is_repeated_if_twice_is_as_good_as_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lost_call_about_an_old_id_reaches_the_merged_profile() {
+    let pair = Pair::start().await;
+    pair.asked.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "ann"}"#).await;
+    let answer = pair.losing_the_answer(true, pair.recommend(Some("k"))).await;
+    assert_eq!((answer.status, pair.reserved().await), (StatusCode::OK, json!(1)), "{answer:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn merge_or_deletion_succeeds_wherever_a_merge_overtakes_it() {
+    let pair = Pair::start().await;
+    let Pair { asked, leader, network, hosts, .. } = &pair;
+    network.slow(hosts[1], hosts[0], Duration::from_millis(20));
+    for (method, suffix) in [("POST", "/merge"), ("DELETE", "")] {
+        for delay_ms in (5..120).step_by(10) {
+            let [new, old] = ["new", "old"].map(|name| format!("{name}-{method}-{delay_ms}"));
+            let (path, from) = (format!("/api/v1/profiles/{new}"), json!({"from": old}).to_string());
+            leader.ok("PUT", &path, r#"{"attributes": {"age": 41}}"#).await;
+            let slow_path = format!("{path}{suffix}");
+            tokio::join!(asked.ok(method, &slow_path, if method == "POST" { &from } else { "" }), async {
+                sleep(Duration::from_millis(delay_ms)).await;
+                leader.ok("POST", &format!("{path}/merge"), &from).await
+            });
+            let reached = leader.ok("PUT", &format!("/api/v1/profiles/{old}"), r#"{"attributes": {}}"#).await;
+            let export = leader.call("GET", &format!("{path}/export"), "").await.json();
+            assert_eq!(reached["customerId"] == new, export["merged"][0]["customerId"] == old, "{reached} {export}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn outcome_that_a_lagging_node_cannot_name_is_to_be_retried() {
+    let pair = Pair::start().await;
+    pair.network.cut(pair.hosts[0], pair.hosts[1]);
+    let offer = pair.leader.create("offers", r#"{"name": "B", "status": "active", "priority": 100}"#).await;
+    let id = recommend(&pair.leader, None).await.json()["recommendationId"].clone();
+    let click = json!({"customerId": "ann", "recommendationId": id, "offerId": offer, "outcome": "click", "idempotencyKey": "1"});
+    assert_unavailable(&pair.asked.call("POST", "/api/v1/respond", &click.to_string()).await, "notApplied");
+    pair.heal().await;
+    assert_eq!(pair.asked.ok("POST", "/api/v1/respond", &click.to_string()).await["recorded"], true);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_decision_without_a_key_is_never_repeated() {
     let pair = Pair::start().await;
     assert_unavailable(&pair.losing_the_answer(true, pair.recommend(None)).await, "unknown");
