@@ -64,7 +64,7 @@ pub(crate) struct MetaBody {
     fences: Fences,
     alarm: Alarm,
     /// A `Work` of our own is in the mailbox.
-    summoned: bool,
+    is_work_queued: bool,
 }
 
 impl Actor for MetaActor {
@@ -97,7 +97,7 @@ impl Actor for MetaActor {
             tasks,
             fences,
             alarm: Alarm::default(),
-            summoned: false,
+            is_work_queued: false,
         })
     }
 
@@ -108,7 +108,7 @@ impl Actor for MetaActor {
         body: &mut MetaBody,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            MetaMsg::Work => body.summoned = false,
+            MetaMsg::Work => body.is_work_queued = false,
             MetaMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let outcomes = body.leader.apply(position, &commands);
                 check_level(body.leader.level(), body.context.can)?;
@@ -119,9 +119,9 @@ impl Actor for MetaActor {
                 body.leader.proposed(proposed);
                 // What the answer said of the leader may be older than what the port says by now.
                 let leader = *body.propose.leader().borrow();
-                body.follow(leader, &myself);
+                body.set_leadership(leader, &myself);
             }
-            MetaMsg::Log(LogMsg::Leads(leader)) => body.follow(leader, &myself),
+            MetaMsg::Log(LogMsg::Leads(leader)) => body.set_leadership(leader, &myself),
             MetaMsg::Confirmed(is_leader) => body.leader.confirmed(is_leader),
             MetaMsg::Compiled(compiled) => body.leader.compiled(*compiled),
             MetaMsg::Ring => body.alarm.rang(),
@@ -152,8 +152,8 @@ impl Actor for MetaActor {
 
 impl MetaBody {
     /// This replica leads, or does not: calls are let in while it does.
-    fn follow(&mut self, leader: Option<Leader>, myself: &ActorRef<MetaMsg>) {
-        self.leader.follow(leader);
+    fn set_leadership(&mut self, leader: Option<Leader>, myself: &ActorRef<MetaMsg>) {
+        self.leader.set_leadership(leader);
         match (leader, self.context.inbox.is_up()) {
             (Some(_), false) => {
                 let woken = myself.clone();
@@ -195,8 +195,8 @@ impl MetaBody {
                 let _ = myself.cast(MetaMsg::Proposed(proposed));
             });
         }
-        if self.leader.wants_a_batch() && !self.summoned {
-            self.summoned = true;
+        if self.leader.wants_a_batch() && !self.is_work_queued {
+            self.is_work_queued = true;
             let _ = myself.cast(MetaMsg::Work);
         }
         if let Some(fence) = self.leader.fence_to_tell() {

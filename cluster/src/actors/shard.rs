@@ -130,7 +130,7 @@ pub(crate) struct ShardBody {
     /// A quorum is being asked whether this replica leads.
     confirming: bool,
     /// A `Work` is in the mailbox.
-    summoned: bool,
+    is_work_queued: bool,
 }
 
 impl Actor for ShardActor {
@@ -148,7 +148,7 @@ impl Actor for ShardActor {
         let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
         let (alarm, posting) = Default::default();
         let mut body =
-            ShardBody { leader, context, propose, proposals, alarm, posting, confirming: false, summoned: false };
+            ShardBody { leader, context, propose, proposals, alarm, posting, confirming: false, is_work_queued: false };
         body.publish_state()?;
         Ok(body)
     }
@@ -162,7 +162,7 @@ impl Actor for ShardActor {
         body.leader.set_time(body.context.now());
         let violated = |violation| body.context.violated(violation);
         match message {
-            ShardMsg::Work => body.summoned = false,
+            ShardMsg::Work => body.is_work_queued = false,
             ShardMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let outcomes = body.leader.apply(position, &commands).map_err(violated)?;
                 body.publish_state()?;
@@ -173,9 +173,9 @@ impl Actor for ShardActor {
                 body.leader.proposed(proposed).map_err(violated)?;
                 // The port may know of a newer leader than the result does.
                 let leader = *body.propose.leader().borrow();
-                body.follow(leader, &myself);
+                body.set_leadership(leader, &myself);
             }
-            ShardMsg::Log(LogMsg::Leads(leader)) => body.follow(leader, &myself),
+            ShardMsg::Log(LogMsg::Leads(leader)) => body.set_leadership(leader, &myself),
             ShardMsg::Ring => {
                 body.alarm.rang();
                 if body.posting.due().is_some_and(|due| due <= Instant::now()) {
@@ -259,12 +259,12 @@ impl ShardBody {
     }
 
     /// This replica leads, or does not: calls are let in while it does.
-    fn follow(&mut self, leader: Option<Leader>, myself: &ActorRef<ShardMsg>) {
-        self.leader.follow(leader);
+    fn set_leadership(&mut self, leader: Option<Leader>, myself: &ActorRef<ShardMsg>) {
+        self.leader.set_leadership(leader);
         match (leader, self.context.inbox.is_open()) {
             (Some(leader), false) => {
                 // The inbox's waker sends the first `Work`.
-                self.summoned = true;
+                self.is_work_queued = true;
                 let woken = myself.clone();
                 self.context.inbox.open(leader.replica, Arc::new(move || drop(woken.cast(ShardMsg::Work))));
             }
@@ -328,9 +328,9 @@ impl ShardBody {
         }
         self.perform_effects();
         // From here on, a new call wakes the actor again.
-        let has_more = self.context.inbox.rest() || !self.leader.ready().is_empty();
-        if has_more && !self.summoned && may_read && !self.leader.is_held_up() {
-            self.summoned = true;
+        let has_more = self.context.inbox.rearm() || !self.leader.ready().is_empty();
+        if has_more && !self.is_work_queued && may_read && !self.leader.is_held_up() {
+            self.is_work_queued = true;
             let _ = myself.cast(ShardMsg::Work);
         }
         let ring = myself.clone();

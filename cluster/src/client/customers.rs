@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::catalogue::view::TenantView;
 use crate::client::handle::Handle;
-use crate::inbox::reply::of_generation;
+use crate::inbox::reply::check_generation;
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
@@ -51,7 +51,8 @@ impl Handle {
         let founder = inbox.founder();
         loop {
             let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
-            let called = self.call_merged(&view, &decide.request.customer, retry, &request, call.deadline).await;
+            let called =
+                self.call_following_merges(&view, &decide.request.customer, retry, &request, call.deadline).await;
             let decided = match called.map_err(|error| if tries > 0 { doubt(error) } else { error })?.1 {
                 CallResult::Decided(decided) => decided,
                 CallResult::DecidedElsewhere(decided) => {
@@ -62,7 +63,7 @@ impl Handle {
             };
             // A node that was stopped meanwhile may not know what has been excluded or recovered since.
             self.leased_for(&view.tenant, call.deadline).await.map_err(doubt)?;
-            of_generation(inbox, founder)?;
+            check_generation(inbox, founder)?;
             if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
                 return Ok(decided);
             }
@@ -149,8 +150,9 @@ impl Handle {
         }
         let record = Arc::new(RecordRequest { event, call });
         let request = |customer: &CustomerId| ShardRequest::Record(record_for(&record, customer));
-        let (_, result) =
-            self.call_merged(&view, record.event.customer(), Retry::Idempotent, &request, call.deadline).await?;
+        let (_, result) = self
+            .call_following_merges(&view, record.event.customer(), Retry::Idempotent, &request, call.deadline)
+            .await?;
         let CallResult::Answered(ShardAnswer::Recorded(responded), _) = result else { return Err(Error::Unknown) };
         Ok(responded)
     }
@@ -164,7 +166,7 @@ impl Handle {
         let op = |tenant, customer| {
             ShardOp::Release(Release { tenant, customer, decision: *decision, ranks: ranks.clone() })
         };
-        self.write_merged(tenant, customer, &op, call.deadline).await.map(drop)
+        self.write_following_merges(tenant, customer, &op, call.deadline).await.map(drop)
     }
 
     /// Replaces attributes and segments of a profile, for the next decision. Returns the profile's id, which a merge may have changed.
@@ -176,7 +178,7 @@ impl Handle {
             let (attributes, segments) = (write.attributes.clone(), write.segments.clone());
             ShardOp::PutProfile(PutProfile { tenant, customer, attributes, segments })
         };
-        self.write_merged(&write.tenant, &write.customer, &op, deadline).await
+        self.write_following_merges(&write.tenant, &write.customer, &op, deadline).await
     }
 
     /// Changes some attributes, segments or opt-outs of a profile. Harmless when repeated.
@@ -191,7 +193,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(), Error> {
         let op = |tenant, customer| ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch.clone()) };
-        self.write_merged(tenant, customer, &op, deadline).await.map(drop)
+        self.write_following_merges(tenant, customer, &op, deadline).await.map(drop)
     }
 
     /// Returns the profile of a customer, or the profile that it was merged into.
@@ -206,7 +208,7 @@ impl Handle {
     ) -> Result<Found, Error> {
         let view = self.known(tenant)?;
         let request = |id: &CustomerId| ShardRequest::Profile { tenant: tenant.clone(), customer: id.clone() };
-        let (customer, result) = self.call_merged(&view, customer, Retry::Read, &request, deadline).await?;
+        let (customer, result) = self.call_following_merges(&view, customer, Retry::Read, &request, deadline).await?;
         let CallResult::Answered(ShardAnswer::Profile(profile), revision) = result else { return Err(Error::Unknown) };
         let view = match self.view_since(&view, revision, deadline.min(Instant::now() + REVISION_WAIT)).await {
             Ok(newer) => newer,
@@ -304,7 +306,7 @@ impl Handle {
     }
 
     /// Applies such a command to a customer's profile, or to the one that it was merged into. Returns that profile's id.
-    async fn write_merged(
+    async fn write_following_merges(
         &self,
         tenant: &TenantId,
         customer: &CustomerId,
@@ -312,11 +314,11 @@ impl Handle {
         deadline: Instant,
     ) -> Result<CustomerId, Error> {
         let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()));
-        Ok(self.call_merged(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await?.0)
+        Ok(self.call_following_merges(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await?.0)
     }
 
     /// As [`Handle::call`], but follows a profile that was merged into another. Returns the id that answered, with the result.
-    async fn call_merged(
+    async fn call_following_merges(
         &self,
         view: &TenantView,
         named: &CustomerId,

@@ -39,8 +39,8 @@ pub(crate) struct Inputs {
     pub(crate) seed: u64,
     /// Offers that others took the last unit of while this was decided: the request excludes them too.
     pub(crate) masked: Vec<OfferKey>,
-    /// Nothing was free: others took it again and again.
-    pub(crate) barren: bool,
+    /// No unit counted as free, because the decision kept losing units to others.
+    pub(crate) hides_escrow: bool,
     /// The present, if `at` is another instant.
     pub(crate) present: Option<Timestamp>,
 }
@@ -62,7 +62,7 @@ impl Inputs {
     fn decide_explained(&self) -> Decision {
         let reader = self.overlay.view(&self.state);
         let id = self.profile_id();
-        let escrow = Searched::new(&reader, self.view.number, self.barren).seen_from(self.present);
+        let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());
         scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
         let subject = reader.subject(&id);
@@ -74,7 +74,7 @@ impl Inputs {
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let reader = self.overlay.view(&self.state);
         let id = self.profile_id();
-        let escrow = Searched::new(&reader, self.view.number, self.barren).seen_from(self.present);
+        let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
         let noting = Noting::new(&escrow);
         let subject = reader.subject(&id);
         let (mut binding, mut scratch) = (Binding::new(), Scratch::default());

@@ -224,7 +224,7 @@ impl MetaInbox {
     pub(crate) fn next_lease_request(&self) -> Option<LeaseRequest> {
         loop {
             let next = self.lock().leases.pop_front();
-            if next.is_some() || !self.lease_signal.rest(|| !self.lock().leases.is_empty()) {
+            if next.is_some() || !self.lease_signal.rearm(|| !self.lock().leases.is_empty()) {
                 return next;
             }
         }
@@ -291,9 +291,9 @@ impl MetaInbox {
         self.lock().calls.pop_front()
     }
 
-    /// The actor has looked: says whether it has to look again.
-    pub(crate) fn rest(&self) -> bool {
-        self.wake_signal.rest(|| !self.is_empty())
+    /// Lets the next call wake the actor again. Returns true if calls wait already.
+    pub(crate) fn rearm(&self) -> bool {
+        self.wake_signal.rearm(|| !self.is_empty())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -342,7 +342,7 @@ mod tests {
         assert_eq!(inbox.next_reports(), Some((ShardId(1), 0, vec![report(7, 999, 1), report(8, 999, 0)])));
         assert_eq!(inbox.next_reports(), Some((ShardId(2), 0, vec![report(7, 1, 0)])));
         assert_eq!(inbox.next_reports(), None);
-        assert!(!inbox.rest());
+        assert!(!inbox.rearm());
     }
 
     #[test]

@@ -47,15 +47,15 @@ pub(crate) struct Searched<'a, L: ?Sized> {
     reader: &'a L,
     tenant: u32,
     pub(crate) missed: RefCell<Vec<AccountId>>,
-    /// Nothing is free: the last resort of a decision that others keep outrunning.
-    barren: bool,
+    /// No unit counts as free. This is the last resort of a decision that keeps losing units to others.
+    hides_escrow: bool,
     /// The present, in a dry run at another instant. Other periods than its own have units.
     present: Option<Timestamp>,
 }
 
 impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
-    pub(crate) fn new(reader: &'a L, tenant: u32, barren: bool) -> Self {
-        Searched { reader, tenant, missed: RefCell::default(), barren, present: None }
+    pub(crate) fn new(reader: &'a L, tenant: u32, hides_escrow: bool) -> Self {
+        Searched { reader, tenant, missed: RefCell::default(), hides_escrow, present: None }
     }
 
     pub(crate) fn seen_from(self, present: Option<Timestamp>) -> Self {
@@ -73,7 +73,7 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
             }
         }
         let mut free = escrow.free(cap, now)?;
-        if self.barren {
+        if self.hides_escrow {
             free.amount = 0;
         }
         let mut missed = self.missed.borrow_mut();

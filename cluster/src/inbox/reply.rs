@@ -12,7 +12,7 @@ use crate::types::error::Error;
 ///
 /// # Errors
 /// [`Error::Unknown`] if not: what the lost generation has done is lost, or not.
-pub(crate) fn of_generation(shard: &ShardInbox, founder: u64) -> Result<(), Error> {
+pub(crate) fn check_generation(shard: &ShardInbox, founder: u64) -> Result<(), Error> {
     if shard.founder() == founder { Ok(()) } else { Err(Error::Unknown) }
 }
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::inbox::meter::ShardMeter;
 use crate::inbox::pending::{Pending, Served};
-use crate::inbox::reply::{answered, of_generation};
+use crate::inbox::reply::{answered, check_generation};
 use crate::inbox::shard_request::ShardRequest;
 use crate::inbox::wake_signal::{WakeSignal, Waker};
 use crate::types::error::Error;
@@ -30,7 +30,7 @@ pub(crate) struct ShardInbox {
     /// Moving estimate of one command's cost, in nanoseconds.
     command_ns: AtomicU64,
     /// The replica that served the inbox last.
-    behind: AtomicU64,
+    serving_replica: AtomicU64,
     /// Replicas with lower ids are of a generation that was lost, and so are lower terms.
     founder: AtomicU64,
     term_floor: AtomicU64,
@@ -73,7 +73,7 @@ impl ShardInbox {
             waiting: Mutex::new(Waiting::default()),
             wake_signal: WakeSignal::default(),
             command_ns: AtomicU64::new(WORK_NS_START),
-            behind: AtomicU64::new(0),
+            serving_replica: AtomicU64::new(0),
             founder: AtomicU64::new(0),
             term_floor: AtomicU64::new(0),
             places: Arc::new(Semaphore::new(SHARD_OPEN_MAX)),
@@ -122,7 +122,7 @@ impl ShardInbox {
 
     /// A recovered actor serves the inbox from now on, which leads as this replica.
     pub(crate) fn open(&self, replica: u64, waker: Waker) {
-        self.behind.store(replica, Ordering::SeqCst);
+        self.serving_replica.store(replica, Ordering::SeqCst);
         self.wake_signal.open(waker);
     }
 
@@ -139,7 +139,7 @@ impl ShardInbox {
 
     /// Returns true if the last replica behind the inbox belongs to a lost generation. Its answers are void.
     fn is_lost(&self) -> bool {
-        self.behind.load(Ordering::SeqCst) < self.founder()
+        self.serving_replica.load(Ordering::SeqCst) < self.founder()
     }
 
     /// Returns the term floor. A leader whose term is not higher leads a lost generation.
@@ -184,7 +184,7 @@ impl ShardInbox {
         let (pending, result) = Pending::new(request, expires);
         self.send(pending)?;
         let served = answered(deadline, result).await?;
-        of_generation(self, founder).map(|()| served)
+        check_generation(self, founder).map(|()| served)
     }
 
     /// Queues an internal request, which reaches the leader wherever that is. Returns the receiver of the result.
@@ -255,9 +255,9 @@ impl ShardInbox {
         Some(waiter.pending)
     }
 
-    /// The actor has looked: says whether it has to come again.
-    pub(crate) fn rest(&self) -> bool {
-        self.wake_signal.rest(|| self.waiting() > 0)
+    /// Lets the next call wake the actor again. Returns true if calls wait already.
+    pub(crate) fn rearm(&self) -> bool {
+        self.wake_signal.rearm(|| self.waiting() > 0)
     }
 
     /// Learns how long so many `commands` took.

@@ -61,8 +61,8 @@ impl WakeSignal {
         }
     }
 
-    /// The actor has looked: says whether it has to come again, because `waits` finds something.
-    pub(crate) fn rest(&self, waits: impl FnOnce() -> bool) -> bool {
+    /// Lets the next call wake the actor again. Returns true if `waits` finds calls that wait already.
+    pub(crate) fn rearm(&self, waits: impl FnOnce() -> bool) -> bool {
         // In this order: what comes after the look rings.
         self.woken.store(false, Ordering::SeqCst);
         let waits = waits();
@@ -96,14 +96,14 @@ mod tests {
         wake_signal.ring();
         wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 1, "it was woken when it came");
-        assert!(wake_signal.rest(|| true), "it has to come again");
+        assert!(wake_signal.rearm(|| true), "it has to come again");
         wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 1, "and knows");
-        assert!(!wake_signal.rest(|| false));
+        assert!(!wake_signal.rearm(|| false));
         wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 2);
         wake_signal.close();
-        wake_signal.rest(|| false);
+        wake_signal.rearm(|| false);
         wake_signal.ring();
         assert_eq!(rung.load(Ordering::SeqCst), 2);
     }

@@ -90,16 +90,16 @@ impl Task {
                     self.append(first, payloads, is_synced, flushed).await;
                 }
                 Op::Truncate { from, done } => {
-                    let _ = done.send(self.patiently(Write::Truncate(from)).await);
+                    let _ = done.send(self.write_when_room(Write::Truncate(from)).await);
                 }
                 Op::Head { head, done } => {
-                    let _ = done.send(self.patiently(Write::Head(head)).await);
+                    let _ = done.send(self.write_when_room(Write::Head(head)).await);
                 }
                 Op::Purge { head, through, done } => {
                     // In this order: a head that says too much is made true at the next start.
-                    let mut result = self.patiently(Write::Head(head)).await;
+                    let mut result = self.write_when_room(Write::Head(head)).await;
                     if result.is_ok() {
-                        result = self.patiently(Write::Purge(through)).await;
+                        result = self.write_when_room(Write::Purge(through)).await;
                     }
                     let _ = done.send(result);
                 }
@@ -126,7 +126,7 @@ impl Task {
             waiting.push(flushed);
         }
         let next = first + payloads.len() as u64;
-        let result = self.patiently(Write::Append(first, payloads, is_synced)).await;
+        let result = self.write_when_room(Write::Append(first, payloads, is_synced)).await;
         if result.is_ok() {
             self.recent.lock().expect("no holder panics").durable(next);
         }
@@ -136,8 +136,8 @@ impl Task {
         }
     }
 
-    /// Does it as soon as there is room on the disk.
-    async fn patiently(&self, write: Write) -> io::Result<()> {
+    /// Performs a write. While the disk is full, it waits and tries again.
+    async fn write_when_room(&self, write: Write) -> io::Result<()> {
         loop {
             let (log, group) = (&self.log, self.group);
             let result = match &write {

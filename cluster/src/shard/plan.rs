@@ -140,7 +140,7 @@ impl Planner<'_> {
         let Planner { request, params, attempts, state, overlay, view, binding, scratch } = self;
         let Params { ref id, ref call, at, seed, ref learned } = *params;
         let now = at.now;
-        let barren = attempts.contended >= CONTENTION_TRIES;
+        let hides_escrow = attempts.contended >= CONTENTION_TRIES;
         let mut request = request.clone();
         let explain = std::mem::replace(&mut request.explain, Explain::Off);
         request.exclude_offers.extend(&attempts.masked);
@@ -148,7 +148,7 @@ impl Planner<'_> {
         let reader = overlay.view(state);
         request.exclude_offers.extend(offers_on_page(&reader, id, call, now));
 
-        let escrow = Searched::new(&reader, view.number, barren);
+        let escrow = Searched::new(&reader, view.number, hides_escrow);
         let noting = Noting::new(&escrow);
         let seen: &dyn EscrowView = if call.trace { &noting } else { &escrow };
         let mut decision =
@@ -157,10 +157,10 @@ impl Planner<'_> {
             return Err(view.over_budget(spender));
         }
         let noted = noting.into_seen();
-        let missed = if barren { Vec::new() } else { escrow.missed.into_inner() };
+        let missed = if hides_escrow { Vec::new() } else { escrow.missed.into_inner() };
         // After three refusals, offers that take units are left out. After one more, for a policy or the mandatory limit, so is every offer
         // that takes anything.
-        let contention = match (barren, attempts.contended > CONTENTION_TRIES) {
+        let contention = match (hides_escrow, attempts.contended > CONTENTION_TRIES) {
             (false, _) => Contention::None,
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
@@ -182,7 +182,7 @@ impl Planner<'_> {
                 .idempotency
                 .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
             supersedes: call.supersedes,
-            contended: barren,
+            contended: hides_escrow,
             enrols: !enrolments.is_empty(),
             page: call.page,
         };
@@ -192,7 +192,7 @@ impl Planner<'_> {
             let request = Request { explain, ..request };
             let masked = attempts.masked.clone();
             let (view, learned) = (Arc::clone(view), Arc::clone(learned));
-            Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, barren, present: None })
+            Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, hides_escrow, present: None })
         });
         let draft = Draft {
             decided: Decided {
@@ -203,7 +203,7 @@ impl Planner<'_> {
                 duplicate: false,
                 excluded: BTreeMap::new(),
                 comparisons: BTreeMap::new(),
-                degraded: barren.then_some(Degraded::Contention),
+                degraded: hides_escrow.then_some(Degraded::Contention),
                 view: Arc::clone(view),
                 decision,
                 trace: None,

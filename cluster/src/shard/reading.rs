@@ -51,7 +51,7 @@ impl ShardLeader {
             at: Moment { now, frame },
             seed,
             masked: Vec::new(),
-            barren: false,
+            hides_escrow: false,
             present: None,
         }))))
     }

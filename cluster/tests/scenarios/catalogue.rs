@@ -68,7 +68,7 @@ impl Bench {
             can: Level::NEWEST,
         };
         let mut leader = MetaLeader::new(context, state, founded);
-        leader.follow(Some(LED));
+        leader.set_leadership(Some(LED));
         let mut bench = Bench { leader, inbox, index: 1 };
         let _kept = bench.change([command(Op::CreateTenant)].into_iter().chain(commands).collect());
         while let Some(entry) = bench.run_batch() {
@@ -209,7 +209,7 @@ async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
     let [mut begun, mut queued] = ["one", "two"].map(|id| bench.change(vec![offer(id, 50, vec![])]));
     assert!(bench.run_batch().is_some());
     // The leadership is lost first, then the log says that it took nothing.
-    bench.leader.follow(None);
+    bench.leader.set_leadership(None);
     bench.leader.proposed(Proposed::Refused(Reason::NotLeader(None)));
     for ready in bench.leader.acknowledgements() {
         ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));

@@ -74,7 +74,7 @@ impl Bench {
             can: Level::NEWEST,
         };
         let mut leader = MetaLeader::new(context, state, Position { leader: LED, index });
-        leader.follow(Some(LED));
+        leader.set_leadership(Some(LED));
         Bench { leader, inbox, heartbeats, roster, index }
     }
 

@@ -98,7 +98,7 @@ impl Bench {
         let clock = TokioClock::new();
         let now = Now { instant: Instant::now(), wall: clock.wall() };
         let mut leader = ShardLeader::new(context, ShardState::new(), Position::default(), now);
-        leader.follow(Some(LED));
+        leader.set_leadership(Some(LED));
         Bench { leader, views, seed: 0, index: 0, inbox: VecDeque::new(), clock }
     }
 
@@ -118,8 +118,8 @@ impl Bench {
         self.feed(ShardLeader::wake);
     }
 
-    pub(super) fn follow(&mut self, leader: Option<Leader>) {
-        self.feed(|shard| shard.follow(leader));
+    pub(super) fn set_leadership(&mut self, leader: Option<Leader>) {
+        self.feed(|shard| shard.set_leadership(leader));
     }
 
     pub(super) fn proposed(&mut self, proposed: Proposed<Outcome>) {

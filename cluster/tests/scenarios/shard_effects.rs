@@ -83,7 +83,7 @@ async fn a_decision_behind_the_fence_waits_for_the_catalogue_or_a_new_leader() {
     let caller = bench.decide(1, Call::until(soon()));
     assert!(bench.run_batch().is_empty() && caller.waits());
     assert_eq!(bench.leader.next_timer(), Some(Instant::now() + Duration::from_millis(BEHIND_MS)));
-    bench.follow(None);
+    bench.set_leadership(None);
     assert!(matches!(caller.error(), Error::NotLed { .. }));
 }
 

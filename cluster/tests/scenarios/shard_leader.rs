@@ -170,7 +170,7 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
         let write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
         let commands = bench.run_batch();
         assert_eq!(commands.len(), 3);
-        bench.follow(None);
+        bench.set_leadership(None);
         let timeout = Timing::Fast.longest_election();
         assert_eq!(bench.leader.next_timer(), Some(Instant::now() + timeout));
         tokio::time::advance(timeout - Duration::from_millis(1)).await;
@@ -196,7 +196,7 @@ async fn calls_in_flight_at_a_leader_that_is_cut_off_are_answered_and_may_have_b
                 false
             }
         };
-        bench.follow(Some(Leader { term: 3, ..LED }));
+        bench.set_leadership(Some(Leader { term: 3, ..LED }));
         assert!(bench.run_batch().is_empty(), "nothing of it is begun again here");
         let state = bench.leader.state();
         assert_eq!(state.profiles_of(&tenant()).count(), if taken { 3 } else { 0 }, "ending {ending}");
@@ -208,9 +208,9 @@ async fn an_entry_in_flight_is_waited_for_by_a_replica_that_soon_leads_again() {
     let mut bench = capped();
     let write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
     let commands = bench.run_batch();
-    bench.follow(None);
+    bench.set_leadership(None);
     tokio::time::advance(Timing::Fast.longest_election() / 2).await;
-    bench.follow(Some(LED));
+    bench.set_leadership(Some(LED));
     tokio::time::advance(Timing::Fast.longest_election()).await;
     bench.wake();
     bench.commit(&commands);
@@ -225,7 +225,7 @@ async fn nobody_leads_when_the_log_says_so() {
     assert!(bench.run_batch().is_empty() && bench.leader.is_held_up());
     // It is handed back: done when this replica leads again, it could be an hour late.
     assert!(matches!(decision.result(), Err(Error::NotLed { .. })));
-    bench.follow(Some(LED));
+    bench.set_leadership(Some(LED));
     let again = bench.decide(1, keyed(5));
     bench.run_until_idle();
     assert_eq!(again.decided().decision.propositions.len(), 1);

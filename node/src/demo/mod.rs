@@ -24,7 +24,7 @@ async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Resul
         is_in_doubt |= created.as_ref().is_err_and(|error| problem(error).is_some_and(Problem::is_in_doubt));
         created?["id"].as_str().map(str::to_owned).with_context(|| format!("{collection}: answer without id"))
     };
-    patiently(create).await.with_context(|| format!("creating {collection} {body}"))
+    retrying(create).await.with_context(|| format!("creating {collection} {body}"))
 }
 
 /// The id of the entity that has the body's name.
@@ -35,7 +35,7 @@ async fn find(client: &Client, collection: &str, body: &Value) -> anyhow::Result
 }
 
 /// Asks until the node does not ask for patience any more, within bounds.
-async fn patiently<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+async fn retrying<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + LOAD_PATIENCE;
     loop {
         match ask().await {
@@ -60,7 +60,7 @@ async fn load_profiles(client: &Client, profiles: &[Value]) -> anyhow::Result<()
             body.push(b'\n');
         }
         let import = || client.send(Method::POST, "/import/profiles", "application/x-ndjson", body.clone(), &[]);
-        patiently(async || import().await).await?;
+        retrying(async || import().await).await?;
     }
     Ok(())
 }

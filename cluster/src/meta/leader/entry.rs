@@ -34,7 +34,7 @@ impl MetaLeader {
         loop {
             self.build_entry(leader);
             // What was refused at once, or only read, leaves nothing to propose.
-            if !self.context.inbox.rest() || self.wants_a_batch() || !self.in_flight.is_empty() {
+            if !self.context.inbox.rearm() || self.wants_a_batch() || !self.in_flight.is_empty() {
                 break;
             }
         }
@@ -114,7 +114,7 @@ impl MetaLeader {
                 for (command, part) in parts.into_iter().rev() {
                     self.retry(&command, part);
                 }
-                self.follow(leader);
+                self.set_leadership(leader);
                 if self.leader.is_none() {
                     // It may have been lost before the refusal came: then what is begun again has nobody to begin it.
                     self.hand_back();

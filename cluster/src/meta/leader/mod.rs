@@ -173,7 +173,7 @@ impl MetaLeader {
     }
 
     /// This replica leads, or does not.
-    pub(crate) fn follow(&mut self, leader: Option<Leader>) {
+    pub(crate) fn set_leadership(&mut self, leader: Option<Leader>) {
         let before = std::mem::replace(&mut self.leader, leader);
         if before == leader {
             return;

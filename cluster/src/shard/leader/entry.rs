@@ -58,7 +58,7 @@ fn rewind(mut pending: Box<Pending>, command: &Command) -> Box<Pending> {
 
 impl ShardLeader {
     /// Applies a call's operation to the overlay and queues it. With `joins`, it goes into the same entry as the command before it.
-    pub(super) fn propose(
+    pub(super) fn apply_and_queue(
         &mut self,
         mut pending: Box<Pending>,
         op: ShardOp,
@@ -85,7 +85,7 @@ impl ShardLeader {
 
     /// Proposes an operation that no caller waits for.
     pub(in crate::shard) fn propose_own(&mut self, op: ShardOp, leader: Leader) {
-        self.propose(Pending::of_leader(), op, self.context.views.revision(), false, leader);
+        self.apply_and_queue(Pending::of_leader(), op, self.context.views.revision(), false, leader);
     }
 
     /// Runs the command on the overlay, as `apply` will. A command that panics must never enter the log.
@@ -176,7 +176,7 @@ impl ShardLeader {
             }
             Proposed::Refused(Reason::NotLeader(leader)) => {
                 self.back_off();
-                self.follow(leader);
+                self.set_leadership(leader);
                 self.retry_entry(entry);
             }
             Proposed::NotApplied(reason) => {

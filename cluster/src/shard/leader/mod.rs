@@ -216,12 +216,12 @@ impl ShardLeader {
             Ok(Step::Answer(served)) => self.answer(pending, Ok(served)),
             Ok(Step::Wait(stage)) => self.wait(pending, stage),
             Ok(Step::Offload(job)) => self.effects.push(Effect::Offload(pending, job)),
-            Ok(Step::Record(op, revision)) => self.propose(pending, op, revision, false, leader),
+            Ok(Step::Record(op, revision)) => self.apply_and_queue(pending, op, revision, false, leader),
             Ok(Step::Take { op, revision, id, draft, supersedes }) => {
                 let view = Arc::clone(&draft.decided.view);
                 pending.stage = CallStage::Proposed(Some(draft));
                 // The old units do not go without the new ones being taken.
-                self.propose(pending, op, revision, supersedes, leader);
+                self.apply_and_queue(pending, op, revision, supersedes, leader);
                 self.trim(id, &view, leader);
             }
         }
@@ -233,11 +233,11 @@ impl ShardLeader {
         pending.deadline = None;
         let revision = self.context.views.revision();
         match <[ShardOp; 1]>::try_from(ops) {
-            Ok([op]) => self.propose(pending, op, revision, false, leader),
+            Ok([op]) => self.apply_and_queue(pending, op, revision, false, leader),
             Err(ops) if ops.is_empty() => self.answer(pending, Ok(Served::Answer(ShardAnswer::Applied(0)))),
             Err(ops) => {
                 for (part, op) in pending.split(ops.len()).zip(ops) {
-                    self.propose(part, op, revision, false, leader);
+                    self.apply_and_queue(part, op, revision, false, leader);
                 }
             }
         }
@@ -306,7 +306,7 @@ impl ShardLeader {
     }
 
     /// Notes that this replica leads in a term, or does not lead.
-    pub(crate) fn follow(&mut self, leader: Option<Leader>) {
+    pub(crate) fn set_leadership(&mut self, leader: Option<Leader>) {
         if self.leader == leader {
             return;
         }
