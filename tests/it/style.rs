@@ -1,7 +1,9 @@
 //! The form of the sources: retired names stay retired, files stay short, and prose fits a screen.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 const FILE_LINES_MAX: usize = 600;
 const PROSE_CHARS_MAX: usize = 160;
 
@@ -96,4 +98,34 @@ fn no_line_of_prose_has_more_than_160_characters() {
         }
     }
     assert!(long.is_empty(), "{long:#?}");
+}
+
+/// Returns the spans of inline code in a Markdown text without its fenced blocks.
+fn inline_code(text: &str) -> impl Iterator<Item = &str> {
+    text.split("```").step_by(2).flat_map(|prose| prose.split('`').skip(1).step_by(2))
+}
+
+#[test]
+fn every_item_that_the_architecture_names_is_in_the_code() {
+    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let sources = files("rs");
+    let code = sources.iter().flat_map(|(_, text)| text.lines()).filter(|line| !line.trim_start().starts_with("//"));
+    // Every second part of a line is inside a string.
+    let code = code.flat_map(|line| line.split('"').step_by(2));
+    let mut known: BTreeSet<&str> = code.flat_map(|part| part.split(|letter| !is_in_name(letter))).collect();
+    known.extend(sources.iter().flat_map(|(path, _)| path.split('/')));
+    known.extend(["recommendationId", "callsPerSecond", "_total"]);
+    let items = inline_code(ARCHITECTURE).filter(|span| span.chars().all(|letter| is_in_name(letter) || letter == ':'));
+    let unknown: Vec<_> = items.flat_map(|item| item.split("::")).filter(|name| !known.contains(name)).collect();
+    assert!(unknown.is_empty(), "{unknown:?}");
+}
+
+#[test]
+fn the_path_of_a_recommend_names_at_most_25_files() {
+    let steps = ARCHITECTURE.split_once("1. **Listener**").and_then(|(_, rest)| rest.split_once("These steps name"));
+    let named: BTreeSet<_> =
+        inline_code(steps.expect("the section exists").0).filter(|span| span.ends_with(".rs")).collect();
+    let sources = files("rs");
+    assert!(named.iter().all(|file| sources.iter().any(|(path, _)| path == file)), "{named:?}");
+    assert!(named.len() <= 25 && ARCHITECTURE.contains(&format!("These steps name {} files", named.len())));
 }
