@@ -83,7 +83,7 @@ async fn tell(context: &Context, notices: Vec<(ShardId, EscrowMessage)>, generat
 
 /// Has a shard do something, wherever it is led.
 pub(super) fn order(context: &Context, shard: ShardId, ops: Vec<ShardOp>) -> oneshot::Receiver<Result<Served, Error>> {
-    context.shards[usize::from(shard.0)].post(ShardRequest::internal_write(ops))
+    context.shards[usize::from(shard.0)].submit_internal(ShardRequest::internal_write(ops))
 }
 
 /// Waits a little for shards to give back what a lowered limit no longer covers; says what is still out.

@@ -188,7 +188,7 @@ impl ShardInbox {
     }
 
     /// Queues an internal request, which reaches the leader wherever that is. Returns the receiver of the result.
-    pub(crate) fn post(&self, request: ShardRequest) -> oneshot::Receiver<Result<Served, Error>> {
+    pub(crate) fn submit_internal(&self, request: ShardRequest) -> oneshot::Receiver<Result<Served, Error>> {
         let (pending, result) = Pending::new(request, None);
         self.push_internal(pending);
         result
@@ -436,7 +436,7 @@ mod tests {
     async fn an_inbox_without_an_actor_refuses_calls_but_keeps_the_clusters_own() {
         let inbox = ShardInbox::new();
         assert_eq!(inbox.call(request("a").request, Instant::now()).await.unwrap_err(), not_led());
-        inbox.post(ShardRequest::internal_write(vec![ShardOp::Tick]));
+        inbox.submit_internal(ShardRequest::internal_write(vec![ShardOp::Tick]));
         assert_eq!(inbox.waiting(), 1);
     }
 }

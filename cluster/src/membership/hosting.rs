@@ -162,7 +162,7 @@ impl Hosting {
                 continue;
             }
             tracing::warn!(%group, survivor, heir, by = recovery.of.by, "force-recovering the group from this node's replica");
-            self.groups.unseat(group).await;
+            self.groups.unassign(group).await;
             self.supervisor.unhost(group).await;
             self.unbegun.remove(&group);
             let catalogue = self.supervisor.catalogue().await.ok_or("the catalogue is being recovered here")?;
@@ -221,7 +221,7 @@ impl Hosting {
         })
         .await?;
         self.unbegun.remove(&group);
-        self.groups.unseat(group).await;
+        self.groups.unassign(group).await;
         self.supervisor.unhost(group).await;
         Ok(())
     }

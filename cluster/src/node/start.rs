@@ -490,7 +490,7 @@ impl Handle {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        let in_trouble = async {
+        let stays_degraded = async {
             let mut patience = DEGRADED_START_MS;
             while patience > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -501,7 +501,7 @@ impl Handle {
         tokio::select! {
             biased;
             () = all_led => {}
-            () = in_trouble => tracing::error!("the node started, but cannot write: some groups have no leader"),
+            () = stays_degraded => tracing::error!("the node started, but cannot write: some groups have no leader"),
         }
         inner.leader_client.directory.take_leads(true);
     }

@@ -173,8 +173,8 @@ impl RaftGroups {
         self.given_up.lock().expect("no holder panics").remove(&group);
     }
 
-    /// The group's replica does not belong here any more. It is ended, and nothing starts it again.
-    pub(crate) async fn unseat(&self, group: Group) {
+    /// Stops the group's replica and removes its assignment to this node, so that nothing starts it again.
+    pub(crate) async fn unassign(&self, group: Group) {
         self.lock_assigned().remove(&group);
         let running = self.hosted().remove(&group);
         if let Some(Hosted::Running(replica)) = running {
@@ -418,7 +418,7 @@ impl Groups for RaftGroups {
             }
             tracing::error!(%group, %reason, "a replica cannot be recovered: it is given up, and renewed from others");
             self.given_up.lock().expect("no holder panics").insert(group, reason);
-            self.unseat(group).await;
+            self.unassign(group).await;
             true
         })
     }

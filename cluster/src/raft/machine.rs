@@ -350,15 +350,15 @@ mod tests {
             building: Arc::clone(&building),
             failed: Arc::default(),
         };
-        let shelves: Vec<SnapshotStore> = (1..=3).map(snapshot_store).collect();
+        let stores: Vec<SnapshotStore> = (1..=3).map(snapshot_store).collect();
         let meta = SnapshotMeta::default();
         let writes =
-            shelves.iter().map(|snapshot_store| snapshot_store.write(&meta, Box::new(|| vec![b"piece".to_vec()])));
+            stores.iter().map(|snapshot_store| snapshot_store.write(&meta, Box::new(|| vec![b"piece".to_vec()])));
         for written in futures_util::future::join_all(writes).await {
             written.unwrap();
         }
         assert_eq!(counted.most.load(Ordering::Relaxed), 1);
-        for snapshot_store in &shelves {
+        for snapshot_store in &stores {
             assert_eq!(snapshot_store.load().await.unwrap().unwrap().1, [b"piece".to_vec()], "each is whole");
         }
     }

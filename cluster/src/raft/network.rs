@@ -53,7 +53,7 @@ pub(crate) enum Unreached {
     TimedOut,
 }
 
-/// Makes the ways to the other replicas of one.
+/// Creates the clients through which one replica calls the others of its group.
 pub(super) struct Network {
     pub(super) own: u64,
     pub(super) carrier: Arc<dyn Carrier>,
@@ -65,8 +65,8 @@ pub(super) struct Network {
     pub(super) news_within: Duration,
 }
 
-/// The way to one replica.
-pub(super) struct Way {
+/// The client that sends Raft messages to one replica.
+pub(super) struct ReplicaClient {
     own: u64,
     to: u64,
     host: ReplicaNode,
@@ -78,10 +78,10 @@ pub(super) struct Way {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Way;
+    type Network = ReplicaClient;
 
-    async fn new_client(&mut self, target: u64, node: &ReplicaNode) -> Way {
-        Way {
+    async fn new_client(&mut self, target: u64, node: &ReplicaNode) -> ReplicaClient {
+        ReplicaClient {
             own: self.own,
             to: target,
             host: *node,
@@ -94,7 +94,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-impl Way {
+impl ReplicaClient {
     async fn ask(
         &self,
         message: RaftMessage,
@@ -146,7 +146,7 @@ where
     }))
 }
 
-impl RaftNetworkV2<Types> for Way {
+impl RaftNetworkV2<Types> for ReplicaClient {
     type SnapshotData = SnapshotFile;
 
     fn stream_append<'s, S>(
@@ -220,7 +220,7 @@ impl RaftNetworkV2<Types> for Way {
     }
 }
 
-impl Way {
+impl ReplicaClient {
     async fn ballot(&self, message: RaftMessage, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let answer = self.ask(message, RPCTypes::Vote, option.soft_ttl()).await?;
         let RaftAnswer::Vote { vote, granted, last } = answer else { return Err(senseless(&answer)) };

@@ -30,7 +30,7 @@ impl ShardLeader {
         if let Some(last) = self.overlay.touched_profile(&id) {
             return Ok(Step::Wait(CallStage::AwaitsCommit(last, None)));
         }
-        self.check_home(&id, self.log_time())?;
+        self.check_not_merged(&id, self.log_time())?;
         Ok(ShardAnswer::Profile(view_profile(&self.state, &id).map(Box::new)).into())
     }
 
@@ -40,7 +40,7 @@ impl ShardLeader {
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let now = self.now.wall.max(self.state.log_time());
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
-        self.check_home(&id, now)?;
+        self.check_not_merged(&id, now)?;
         let (_, _, frame) = self.caches.of(&view, now);
         Ok(Step::Answer(Served::DryRun(Box::new(Inputs {
             state: self.state.excerpt(&id),
@@ -57,7 +57,7 @@ impl ShardLeader {
     }
 
     /// Fails if the profile is being merged into another, or has been.
-    fn check_home(&self, id: &ProfileId, now: Timestamp) -> Result<(), Error> {
+    fn check_not_merged(&self, id: &ProfileId, now: Timestamp) -> Result<(), Error> {
         self.state.profile(id).map_or(Ok(()), |profile| profile.check_active(now)).map_err(|refusal| refused(&refusal))
     }
 }

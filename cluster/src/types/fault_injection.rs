@@ -66,26 +66,29 @@ impl InjectedFault {
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::LazyLock::new(|| {
     let named = |name| {
-        InjectedFault::ALL.into_iter().find(|bug| format!("{bug:?}") == name).expect("PROFFER_PLANTED names a fault")
+        InjectedFault::ALL
+            .into_iter()
+            .find(|fault| format!("{fault:?}") == name)
+            .expect("PROFFER_PLANTED names a fault")
     };
     std::env::var("PROFFER_PLANTED").map_or(0, |name: String| named(name) as u8).into()
 });
 
 /// True if this program can be given a fault.
-pub const CAN_PLANT: bool = cfg!(feature = "planted");
+pub const CAN_INJECT: bool = cfg!(feature = "planted");
 
 /// From now on this process has this fault, if it can have one.
-pub fn plant(bug: InjectedFault) {
+pub fn inject(fault: InjectedFault) {
     #[cfg(feature = "planted")]
-    PLANTED.store(bug as u8, std::sync::atomic::Ordering::SeqCst);
+    PLANTED.store(fault as u8, std::sync::atomic::Ordering::SeqCst);
     #[cfg(not(feature = "planted"))]
-    let _ = bug;
+    let _ = fault;
 }
 
 /// Returns true if this process has this fault.
 #[cfg(feature = "planted")]
-pub(crate) fn is(bug: InjectedFault) -> bool {
-    PLANTED.load(std::sync::atomic::Ordering::SeqCst) == bug as u8
+pub(crate) fn is(fault: InjectedFault) -> bool {
+    PLANTED.load(std::sync::atomic::Ordering::SeqCst) == fault as u8
 }
 
 /// No process has any fault.

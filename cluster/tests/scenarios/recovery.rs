@@ -280,7 +280,7 @@ const HEIR: u64 = 1 << 20;
 const FLOOR: u64 = 1 << 32;
 
 /// Returns a disk with the survivor of shard 0: some of it in a snapshot, some in the log after it.
-async fn remains() -> MemoryDisk {
+async fn survivor_disk() -> MemoryDisk {
     let disk = Arc::new(MemoryDisk::new());
     let node = Kept::on(&disk, LogOptions::default()).await;
     let (_, propose) = node.shard(0).await.unwrap();
@@ -296,9 +296,9 @@ async fn remains() -> MemoryDisk {
 
 #[tokio::test(start_paused = true)]
 async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_later_terms_and_entries() {
-    let remains = remains().await;
+    let survivor = survivor_disk().await;
     let last = {
-        let node = Kept::on(&Arc::new(remains.copy()), LogOptions::default()).await;
+        let node = Kept::on(&Arc::new(survivor.copy()), LogOptions::default()).await;
         node.log.bounds(GroupId(SURVIVOR)).and_then(|bounds| bounds.next).unwrap() - 1
     };
     let amend_state = |state: &mut ShardState| {
@@ -309,9 +309,9 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         if is_whole && torn == 0 {
             break;
         }
-        let disk = Arc::new(remains.copy());
+        let disk = Arc::new(survivor.copy());
         let node = Kept::on(&disk, LogOptions::default()).await;
-        node.groups.unseat(Group::Shard(ShardId(0))).await;
+        node.groups.unassign(Group::Shard(ShardId(0))).await;
         disk.fail_after(calls);
         is_whole = node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.is_ok();
         failed += usize::from(!is_whole);
@@ -321,7 +321,7 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
         let node = Kept::on(&disk, LogOptions::default()).await;
         let (whole, _) = node.groups.recover_shard(ShardId(0)).await.unwrap();
         assert!(whole.profiles_of(&tenant()).count() >= 10, "the survivor is as it was");
-        node.groups.unseat(Group::Shard(ShardId(0))).await;
+        node.groups.unassign(Group::Shard(ShardId(0))).await;
         node.groups.force_recover_shard((SURVIVOR, HEIR), FLOOR, amend_state).await.unwrap();
         node.groups.assign(Group::Shard(ShardId(0)), HEIR);
         node.groups.destroy(SURVIVOR).await.unwrap();

@@ -34,7 +34,7 @@ impl MetaLeader {
                     Some(_) | None => Vec::new(),
                 };
                 let notice = Notice { generation, messages: messages.to_vec(), booked };
-                inbox.post(ShardRequest::Notice(notice));
+                inbox.submit_internal(ShardRequest::Notice(notice));
             }
         }
     }

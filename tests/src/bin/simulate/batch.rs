@@ -211,7 +211,12 @@ impl Runs {
 
     /// Looks for planted faults and tells how many seeds each took: for all of them in a few seeds, then for those that are left in more, so
     /// that what is found easily is told first. What `kept` has is not looked for again.
-    pub fn planted(self, only: Option<InjectedFault>, seeds: u64, kept: Option<PathBuf>) -> anyhow::Result<ExitCode> {
+    pub fn find_faults(
+        self,
+        only: Option<InjectedFault>,
+        seeds: u64,
+        kept: Option<PathBuf>,
+    ) -> anyhow::Result<ExitCode> {
         let bugs = || InjectedFault::ALL.into_iter().filter(|bug| only.is_none_or(|only| only == *bug));
         let mut kept = Kept::open(kept)?;
         let mut tried: BTreeMap<String, u64> = BTreeMap::new();

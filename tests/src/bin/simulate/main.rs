@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use proffer_cluster::types::fault_injection::{CAN_PLANT, InjectedFault, plant};
+use proffer_cluster::types::fault_injection::{CAN_INJECT, InjectedFault, inject};
 use proffer_tests::run::{Plan, run};
 use proffer_tests::sim::trace::{Keep, Trace};
 
@@ -53,7 +53,7 @@ struct Arguments {
     #[arg(long, num_args = 0..=1, default_missing_value = "500")]
     planted: Option<u64>,
     /// This fault only, or in the run of one seed.
-    #[arg(long, value_parser = bug)]
+    #[arg(long, value_parser = fault)]
     bug: Option<InjectedFault>,
     /// File that saves the result of each seed of a batch as it finishes. The same batch reads the results back when it is restarted.
     #[arg(long)]
@@ -74,7 +74,7 @@ fn range(text: &str) -> Result<Range<u64>, String> {
     Ok(number(from)?..number(to)?)
 }
 
-fn bug(text: &str) -> Result<InjectedFault, String> {
+fn fault(text: &str) -> Result<InjectedFault, String> {
     let known = InjectedFault::ALL.into_iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(text));
     known.ok_or_else(|| format!("one of {:?}", InjectedFault::ALL))
 }
@@ -88,8 +88,8 @@ fn main() -> anyhow::Result<ExitCode> {
     };
     if let Some(seeds) = arguments.planted {
         // Each run would end at once, and that looks as if it had found something.
-        anyhow::ensure!(CAN_PLANT, UNPLANTABLE);
-        return runs.planted(arguments.bug, seeds, arguments.kept);
+        anyhow::ensure!(CAN_INJECT, UNPLANTABLE);
+        return runs.find_faults(arguments.bug, seeds, arguments.kept);
     }
     if let Some(seeds) = arguments.seeds {
         return runs.many(seeds, arguments.kept);
@@ -97,8 +97,8 @@ fn main() -> anyhow::Result<ExitCode> {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
     tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stderr).init();
     if let Some(bug) = arguments.bug {
-        anyhow::ensure!(CAN_PLANT, UNPLANTABLE);
-        plant(bug);
+        anyhow::ensure!(CAN_INJECT, UNPLANTABLE);
+        inject(bug);
     }
     let keep = match arguments.bytes {
         _ if arguments.json && arguments.trace.is_none() => Keep::Hash,
