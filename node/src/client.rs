@@ -27,7 +27,7 @@ pub struct Target {
     /// Base URL of any node.
     #[arg(long, env = "PROFFER_URL", default_value = "http://127.0.0.1:7070", global = true)]
     pub url: String,
-    /// API key. Other local users see a command line: prefer PROFFER_KEY or --key-file.
+    /// API key. Other local users can see the command line, so prefer PROFFER_KEY or --key-file.
     #[arg(
         long,
         env = "PROFFER_KEY",
@@ -37,13 +37,13 @@ pub struct Target {
         global = true
     )]
     pub key: String,
-    /// File with the API key. It goes before --key.
+    /// File with the API key. It overrides --key.
     #[arg(long, env = "PROFFER_KEY_FILE", value_name = "FILE", global = true)]
     pub key_file: Option<PathBuf>,
-    /// Tenant that the key is to be of: a node refuses one of another. By default the key says it.
+    /// Expected tenant of the key. The node refuses a key of another tenant. Default: the key's tenant.
     #[arg(long, env = "PROFFER_TENANT", global = true)]
     pub tenant: Option<String>,
-    /// Certificate of the authority that the node's is signed by; by default those that the system trusts.
+    /// Certificate of the authority that signed the node's certificate. Default: the authorities that the system trusts.
     #[arg(long, env = "PROFFER_CA", value_name = "FILE", global = true)]
     pub ca: Option<PathBuf>,
 }

@@ -13,9 +13,9 @@ use tracing_subscriber::{Layer, registry};
 /// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// A line for people, coloured where there is a terminal.
+    /// Text lines, coloured on a terminal.
     Pretty,
-    /// A JSON object a line, for programs that collect logs.
+    /// One JSON object per line, for log collectors.
     Json,
 }
 

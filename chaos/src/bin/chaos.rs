@@ -16,22 +16,22 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Debug, Parser)]
 #[command(name = "proffer-chaos", version)]
 struct Args {
-    /// No faults: load one node steadily, and fail if its memory, open files, disk or p99 grow. Linux only.
+    /// Run a soak test without faults: load one node steadily, and fail if its memory, open files, disk use or p99 latency grow. Linux only.
     #[arg(long, conflicts_with_all = ["tenants", "nemesis", "nodes", "seed", "clients"])]
     soak: bool,
-    /// Outcomes a second in a soak.
+    /// Outcomes per second in a soak test.
     #[arg(long, default_value_t = 2_000, requires = "soak", value_parser = clap::value_parser!(u32).range(4..=100_000))]
     rate: u32,
-    /// Seconds that stand for a day in a soak.
+    /// Seconds that simulate one day in a soak test.
     #[arg(long, default_value_t = 30, requires = "soak", value_parser = clap::value_parser!(u32).range(4..=86_400))]
     day: u32,
-    /// No faults: measure what a hostile tenant costs another on one node [default: all but unlimited-flood].
+    /// Measure how much a hostile tenant slows another tenant on one node, without faults [default: all but unlimited-flood].
     #[arg(long, value_enum, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["nemesis", "nodes", "seed"])]
     tenants: Option<Vec<tenants::Abuse>>,
-    /// For how many minutes there are faults, or there is measuring.
+    /// Minutes of fault injection or measurement.
     #[arg(long, default_value_t = 3.0)]
     minutes: f64,
-    /// All draws come from it [default: a fresh one].
+    /// Seed of all random choices [default: a random one].
     #[arg(long)]
     seed: Option<u64>,
     /// Faults to inject.
@@ -51,7 +51,7 @@ struct Args {
     /// Number of concurrent clients.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=256))]
     clients: u64,
-    /// The `proffer` binary [default: the one beside this].
+    /// Path of the `proffer` binary [default: in the directory of this binary].
     #[arg(long)]
     binary: Option<PathBuf>,
     /// Output directory for the history, the report, and the nodes' data and logs.

@@ -46,13 +46,13 @@ pub enum Abuse {
     DryCatalogue,
     /// An editor changes a rule that 30,000 offers are compiled for.
     Edits,
-    /// An editor publishes a flow with 64 ways and 16 costly regular expressions, which 30,000 offers are compiled for.
+    /// An editor publishes a flow with 64 paths and 16 costly regular expressions, which 30,000 offers are compiled for.
     Flows,
     /// The same, while other connections exclude offers. Every node has to enforce those before it renews its lease.
     FlowsAndExclusions,
     /// A channel sends 8,000 bytes of text to a rule that searches it for each offer.
     Expressions,
-    /// The same with 64 bytes, so that the decision stays in its shard's turn.
+    /// The same with 64 bytes, so that the decision runs inline on its shard's leader.
     ShortExpressions,
     /// A channel begins imports and never ends them.
     Uploads,
@@ -70,7 +70,7 @@ pub enum Abuse {
     WhatIf,
     /// A channel asks for ordinary decisions, and its tenant has a quota of 200 calls a second.
     Flood,
-    /// The same without a quota. Two equal tenants then divide the node, so this cannot hold, and is tried only by name.
+    /// The same without a quota. Two equal tenants then share the node, so the check is expected to fail. It runs only if named.
     UnlimitedFlood,
 }
 

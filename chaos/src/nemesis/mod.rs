@@ -25,19 +25,19 @@ use operator::Operator;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "camelCase")]
 pub enum Kind {
-    /// SIGKILL, of one node or of several, and a start on what the disk holds.
+    /// Kill one or more nodes with SIGKILL, and restart them from their disks.
     Kill,
-    /// SIGSTOP and SIGCONT.
+    /// Pause a node with SIGSTOP, and resume it with SIGCONT.
     Pause,
-    /// Ways between nodes are cut and healed.
+    /// Cut and heal network links between nodes.
     Partition,
-    /// One node, or all one after the other, are stopped in order and started; or all are killed at once.
+    /// Restart one node gracefully, restart all nodes in turn, or kill all nodes at once.
     Restart,
-    /// A node loses its disk, and joins as a new one; the old one is removed.
+    /// Wipe a node's disk. The node joins as a new one, and the old one is removed.
     Wipe,
-    /// Bits of a killed node's log are flipped.
+    /// Flip bits in the log of a killed node.
     Corrupt,
-    /// Nodes join, are drained, are removed; leaderships are handed over.
+    /// Add, drain and remove nodes, and transfer leaderships.
     Membership,
 }
 

@@ -23,15 +23,16 @@ pub struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 enum AuditCommand {
-    /// Print what was changed, an entry a line, oldest first.
+    /// Print the audit trail, one entry per line, oldest first.
     Export {
-        /// Only what follows this number, that of the last line of the export before: refused if some of it is gone. Without it, all that is kept.
+        /// Print only the entries after this number, usually the last one of the previous export. Fails if some of them are no longer kept. By default all
+        /// kept entries are printed.
         #[arg(long, value_name = "NUMBER")]
         after: Option<u64>,
     },
     /// Print the last entry's number and hash, signed by the cluster.
     Head,
-    /// Say whether an export is what was sealed, without gaps; no node is asked.
+    /// Check that an export is unaltered and has no gaps. Works offline.
     Verify {
         /// File with the output of `export`.
         #[arg(value_name = "FILE")]
@@ -39,7 +40,7 @@ enum AuditCommand {
         /// File with the output of `head`, taken at the time of the export or later. The export must then reach or pass that head.
         #[arg(long, value_name = "FILE")]
         head: Option<PathBuf>,
-        /// The cluster's key, as `publicKey` of a head that you have from the cluster itself: the head has to be signed with it.
+        /// Public key that must have signed the head. Take it from `publicKey` of a head that you fetched from the cluster yourself.
         #[arg(long, value_name = "HEX", requires = "head")]
         signer: Option<String>,
     },

@@ -29,22 +29,21 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Write everything that the cluster holds to a new file, while it goes on. The file holds what keys are verified by, and all customers: guard
-    /// it as you do the nodes' disks.
+    /// Back up the running cluster to a new file. The file holds all customer data and the hashes of API keys: protect it like the nodes' disks.
     Create {
-        /// Must not be there yet.
+        /// Backup file to write. It must not exist yet.
         file: PathBuf,
     },
-    /// Say what a backup holds, and whether it is whole; no node is asked.
+    /// Check that a backup is complete, and print a summary of its contents. Works offline.
     Verify {
         /// Backup file written by `create`.
         file: PathBuf,
     },
-    /// Make a backup the data directory of the first node of another cluster.
+    /// Restore a backup into the data directory of the first node of a new cluster.
     Restore {
         /// Backup file written by `create`.
         file: PathBuf,
-        /// Empty, or not there yet. Start a node on it as ever; others join with empty directories.
+        /// Data directory to restore into. It must be empty or missing. Start a node on it as usual; other nodes join with empty directories.
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
         /// The newest file that `erasures` wrote. Customers who were erased since the backup are left out.
@@ -53,7 +52,7 @@ enum BackupCommand {
     },
     /// Write the list of erased customers, as hashes. Run it often and keep the file beside your backups.
     Erasures {
-        /// An earlier list in it is kept and added to.
+        /// File to write. If it already holds a list, the new entries are added to it.
         file: PathBuf,
     },
 }

@@ -47,31 +47,31 @@ use crate::listen::{self, Server};
 /// Arguments of `proffer bench`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct BenchArgs {
-    /// Start a node in memory with so many offers, and load that one in place of the one at --url.
+    /// Start an in-memory node with this many offers, and benchmark it instead of the node at --url.
     #[arg(long, value_name = "NUMBER", value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_OFFERS_MAX))]
     offers: Option<usize>,
-    /// Start a cluster of three nodes on loopback in place of all that: writes, decisions that take, and changes of the catalogue.
+    /// Benchmark a new three-node cluster on loopback instead: writes, decisions that take units, and catalogue changes.
     #[arg(long, conflicts_with_all = ["rate", "clients", "body", "customers", "path"])]
     cluster: bool,
-    /// Ask a node in memory for twice and ten times as much as it can, and say what it still does.
+    /// Load an in-memory node with two and ten times its capacity, and report how much it still serves.
     #[arg(long, conflicts_with_all = ["cluster", "rate", "clients", "body", "customers", "path"])]
     overload: bool,
-    /// Shards of that cluster. Fewer make larger entries of their logs.
+    /// Number of shards for --cluster. Fewer shards give larger log entries.
     #[arg(long, requires = "cluster", default_value_t = DEFAULT_SHARDS, value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
     shards: u16,
-    /// Requests a second at half load. Default: half of what the node reached at full load.
+    /// Requests per second at half load. Default: half of the rate that the node reached at full load.
     #[arg(long, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_RATE_MAX))]
     rate: Option<u64>,
-    /// Seconds of each run.
+    /// Duration of each run in seconds.
     #[arg(long, default_value_t = 5, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_SECONDS_MAX))]
     seconds: u64,
-    /// Connections.
+    /// Number of concurrent connections.
     #[arg(long, default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
     clients: usize,
     /// Body template. An `n` in braces becomes a number below `--customers`.
     #[arg(long, default_value = r#"{"customerId":"member-{n}","channel":"web","limit":5}"#)]
     body: String,
-    /// Different customers.
+    /// Number of distinct customers.
     #[arg(long, default_value_t = 1_000, value_parser = RangedU64ValueParser::<u64>::new().range(1..))]
     customers: u64,
     /// Path under /api/v1.

@@ -24,24 +24,24 @@ pub struct CatalogArgs {
 
 #[derive(Debug, Subcommand)]
 enum CatalogCommand {
-    /// Print all that is authored.
+    /// Print the whole catalogue.
     Export,
-    /// Say what `apply` would change; nothing is written.
+    /// Show what `apply` would change, without writing anything.
     Diff {
         /// File with the output of `export`, or a part of it.
         file: PathBuf,
-        /// Also name what the file does not have.
+        /// Also list the entities that are missing from the file.
         #[arg(long)]
         prune: bool,
     },
-    /// Write what a file says, all of it or nothing, and wait until it is in force on every node.
+    /// Apply a file atomically, and wait until it is in force on every node.
     Apply {
         /// File with the output of `export`, or a part of it.
         file: PathBuf,
-        /// Publish the flows that it changes.
+        /// Publish the flows that the file changes.
         #[arg(long)]
         publish: bool,
-        /// Remove what the file does not have, unless something uses it.
+        /// Delete the entities that are missing from the file, unless they are in use.
         #[arg(long)]
         prune: bool,
     },

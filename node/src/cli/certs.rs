@@ -34,15 +34,15 @@ pub struct CertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CertsCommand {
-    /// Make certificates for nodes, signed by the cluster's own authority, which is made if there is none yet. Nothing is overwritten.
+    /// Create node certificates signed by the cluster's certificate authority. Creates the authority if there is none. Never overwrites a file.
     Init {
         /// Output directory for the certificates. It also holds the certificate authority: `ca.pem`, `ca-key.pem`.
         #[arg(long, value_name = "DIR", default_value = "certs")]
         out: PathBuf,
-        /// Days that the nodes' certificates last.
+        /// Validity of the node certificates in days.
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=i64::from(AUTHORITY_DAYS)))]
         days: u16,
-        /// Names and IP addresses under which a node is reached, separated by commas: one argument a node. The first one names its files.
+        /// Host names and IP addresses of a node, separated by commas. Give one argument per node. The first name also names the node's files.
         #[arg(required = true, value_name = "HOST[,HOST…]")]
         nodes: Vec<String>,
     },

@@ -27,58 +27,58 @@ pub struct ClusterArgs {
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// For people.
+    /// Tables for people to read.
     Table,
-    /// As the node sent them.
+    /// The node's JSON response.
     Json,
 }
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Nodes, and how many of them may be lost.
+    /// Show the nodes, and how many of them the cluster can lose.
     Status,
-    /// Groups: who leads them, their members, and what is to become of them.
+    /// Show each Raft group's leader, members and pending membership change.
     Shards,
-    /// Compare what replicas hold, look at clocks, disks and stranded units. Fails if something is wrong.
+    /// Compare the replicas' state, and check clocks, disks and stranded units. Fails if it finds a problem.
     Doctor,
     /// Show where a customer's profile is stored.
     Locate {
-        /// Its id.
+        /// Customer id.
         customer: String,
     },
-    /// Empty a node: leaderships first, then replicas. It goes on serving clients.
+    /// Move all leaderships, then all replicas, off a node. The node keeps serving clients.
     Drain {
-        /// Like n3.
+        /// Node name, such as n3.
         #[arg(value_parser = node_id)]
         node: String,
     },
-    /// Take a drain back.
+    /// Cancel a drain.
     Undrain {
-        /// Like n3.
+        /// Node name, such as n3.
         #[arg(value_parser = node_id)]
         node: String,
     },
-    /// Take an empty or dead node out of the cluster for ever.
+    /// Permanently remove a drained or dead node from the cluster.
     Remove {
-        /// Like n3.
+        /// Node name, such as n3.
         #[arg(value_parser = node_id)]
         node: String,
         /// Accept fewer replicas than before.
         #[arg(long)]
         reduce_redundancy: bool,
     },
-    /// Have another node lead a shard.
+    /// Transfer the leadership of a shard to another node.
     Transfer {
-        /// Its number, or `meta`: the catalogue.
+        /// Shard number, or `meta` for the catalogue's group.
         #[arg(value_parser = shard_id)]
         shard: String,
-        /// Like n3; it must have a replica that votes.
+        /// Node name, such as n3. The node must be a voter of the shard.
         #[arg(value_parser = node_id)]
         node: String,
     },
     /// Recover a shard that has permanently lost its majority, from the most recent remaining replica.
     Recover {
-        /// Its number.
+        /// Shard number.
         #[arg(long)]
         shard: u16,
         /// Accept that data held only by the lost replicas may be lost. Without this flag, the command only reports what may be lost.
@@ -87,11 +87,11 @@ enum ClusterCommand {
     },
     /// Spread leaderships and replicas evenly.
     Rebalance,
-    /// The tenants, and how many keys each has.
+    /// List the tenants, and the number of API keys of each.
     Tenants,
-    /// Make a tenant; `proffer keys create --of TENANT` lets the first one in.
+    /// Create a tenant. Then create its first key with `proffer keys create --of TENANT`.
     AddTenant {
-        /// For ever.
+        /// Name of the tenant. It cannot be changed later.
         name: String,
     },
 }

@@ -34,9 +34,9 @@ pub struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Say whether a node would start with these options, as far as that can be told without starting it.
+    /// Validate the options of a node without starting it.
     Check(ServeArgs),
-    /// Show each option of a node, and where it comes from.
+    /// Show the value and the source of each option of a node.
     Show(ServeArgs),
 }
 

@@ -26,10 +26,10 @@ pub struct DecideArgs {
     /// Flow key.
     #[arg(long)]
     flow: Option<String>,
-    /// Most propositions.
+    /// Maximum number of propositions.
     #[arg(long)]
     limit: Option<u32>,
-    /// Request attributes, `name=value`; the value is read as JSON where it is JSON.
+    /// Request attribute, `name=value`. A value that is valid JSON is parsed as JSON.
     #[arg(long = "attribute", value_parser = name_value)]
     attributes: Vec<(String, Value)>,
     /// Request context, `name=value`.

@@ -24,7 +24,7 @@ pub struct DemoArgs {
     /// Data set to load.
     #[arg(long, value_enum, default_value = "rewards")]
     data: Data,
-    /// Members to load instead of generated ones (rewards): one JSON object a line with age, gender, income, became_member_on, id.
+    /// File with members to load instead of generated ones (rewards): one JSON object per line with age, gender, income, became_member_on, id.
     #[arg(long, value_name = "FILE")]
     members: Option<PathBuf>,
 }

@@ -18,10 +18,10 @@ use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 /// Arguments of `proffer demo-cluster`.
 #[derive(Debug, clap::Args)]
 pub struct DemoClusterArgs {
-    /// Nodes, 1 to 9.
+    /// Number of nodes, 1 to 9.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=i64::from(CLUSTER_NODES_MAX)))]
     nodes: u16,
-    /// Port of the first node; the others follow, and those for nodes among themselves lie 100 above. 0 picks free ones.
+    /// HTTP port of the first node. The other nodes use the next ports, and each peer port is 100 higher. 0 picks free ports.
     #[arg(long, default_value_t = 7070)]
     port: u16,
 }

@@ -27,11 +27,11 @@ pub struct KeysArgs {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Print a new key for `serve --admin-key-file`; no node is asked.
+    /// Generate a key for `serve --admin-key-file`, and print it. Works offline.
     Draw,
-    /// The tenant's keys, without their secrets.
+    /// List the tenant's keys, without their secrets.
     List,
-    /// Make a key and print it. Nobody can see it again.
+    /// Create a key and print it. The secret is shown only once.
     Create {
         /// Name of the key, shown in lists.
         name: String,
@@ -41,24 +41,24 @@ enum KeysCommand {
         /// Expiry time, such as 2027-01-01 or 2027-01-01T12:00:00Z. By default the key never expires.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
-        /// Make it for this tenant; for operators.
+        /// Create the key for this tenant. For operators only.
         #[arg(long, value_name = "TENANT")]
         of: Option<String>,
     },
-    /// Print another secret of a key. Those before go on working for a while.
+    /// Create a new secret for a key and print it. Earlier secrets stay valid during the overlap.
     Rotate {
-        /// Its id, as `list` shows it.
+        /// Key id, as `list` shows it.
         id: String,
-        /// For how long; 0 ends them at once.
+        /// Time for which earlier secrets stay valid. 0 revokes them at once.
         #[arg(long, value_name = "SECONDS", default_value_t = 86_400)]
         overlap_seconds: u32,
         /// Expiry time of the new key. Defaults to the expiry time of the previous one.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
     },
-    /// End a key: once this returns it lets nobody in, at any node.
+    /// Revoke a key. When the command returns, no node accepts the key.
     Revoke {
-        /// Its id, as `list` shows it.
+        /// Key id, as `list` shows it.
         id: String,
     },
 }

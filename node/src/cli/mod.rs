@@ -67,40 +67,40 @@ pub struct Cli {
 pub enum Command {
     /// Run a node.
     Serve(serve::ServeArgs),
-    /// Bring entities or profiles into a running node.
+    /// Import entities or profiles into a running node.
     Import(import::ImportArgs),
-    /// Keep what is authored in a file: print it, compare it, bring it back.
+    /// Export the catalogue, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
     /// Ask a running node for a decision.
     Decide(decide::DecideArgs),
-    /// Decide again what a trace holds, and say whether it comes to the same.
+    /// Replay the decision in a trace, and report whether the result is the same.
     Replay(replay::ReplayArgs),
     /// Start a node with sample data, show decisions, keep serving.
     Demo(demo::DemoArgs),
     /// Start a cluster of processes on this machine with sample data, keep serving.
     DemoCluster(demo_cluster::DemoClusterArgs),
-    /// Look at a running cluster and change who is in it.
+    /// Inspect a running cluster and change its membership.
     Cluster(cluster::ClusterArgs),
-    /// Say who is let in.
+    /// Create, list, rotate and revoke API keys.
     Keys(keys::KeysArgs),
-    /// Read who changed what, and verify it.
+    /// Export and verify the audit trail.
     Audit(audit::AuditArgs),
-    /// Keep everything that a cluster holds in a file, and begin another cluster out of it.
+    /// Back up a cluster to a file, or restore a backup as a new cluster.
     Backup(backup::BackupArgs),
-    /// Look at the options of a node, wherever they come from.
+    /// Check or show the options of a node.
     Config(config::ConfigArgs),
-    /// Make certificates, for nodes among each other and for clients.
+    /// Create TLS certificates for connections between nodes and from clients.
     Certs(certs::CertsArgs),
-    /// Make a stopped node's disk all there is of its cluster, because the majority of the catalogue is lost for good.
+    /// Rebuild a cluster from one stopped node's disk, after the meta group has permanently lost its majority.
     RecoverMeta(recover_meta::RecoverMetaArgs),
-    /// Print what a shell needs to complete commands and options.
+    /// Print a shell completion script.
     Completions {
         /// Shell to generate completions for.
         shell: clap_complete::Shell,
     },
-    /// Write the manual's pages, one a command, into a directory.
+    /// Write the man pages, one per command, into a directory.
     Man {
-        /// Made if missing.
+        /// Output directory. It is created if missing.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },

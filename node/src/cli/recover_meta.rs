@@ -10,7 +10,7 @@ use crate::compose;
 /// Arguments of `proffer recover-meta`.
 #[derive(Debug, clap::Args)]
 pub struct RecoverMetaArgs {
-    /// The data directory of the node that is to go on. Nothing may run on it.
+    /// Data directory of the surviving node. The node must be stopped.
     #[arg(long)]
     data: PathBuf,
     /// Accept that data held only by other nodes is lost, and that none of their disks will ever be used again. Without this flag, the command only

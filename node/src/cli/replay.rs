@@ -11,7 +11,7 @@ use crate::client::{Client, Target};
 /// Arguments of `proffer replay`.
 #[derive(Debug, clap::Args)]
 pub struct ReplayArgs {
-    /// A file that holds a trace, or an answer with one; `-` for standard input; or the id of a trace that the node keeps.
+    /// File with a trace or with a response that contains one, `-` for standard input, or the id of a trace that the node keeps.
     trace: String,
     #[command(flatten)]
     target: Target,

@@ -27,32 +27,32 @@ use crate::tls::{Pair, PeerFiles};
 /// Arguments of `proffer serve`.
 #[derive(Debug, clap::Args)]
 pub struct ServeArgs {
-    /// File with these options, as TOML: `listen = "10.0.0.1:7070"`. The command line and the environment (`PROFFER_LISTEN`) go before it.
+    /// TOML file with these options: `listen = "10.0.0.1:7070"`. The command line and the environment (`PROFFER_LISTEN`) override it.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Address of the HTTP interface; port 0 picks a free one.
     #[arg(long, default_value = "127.0.0.1:7070")]
     pub listen: SocketAddr,
-    /// Address for operators: /cluster and /metrics are served there and no more at --listen.
+    /// Address for operators. If set, /cluster and /metrics are served there instead of at --listen.
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
-    /// Certificate that clients are shown, as PEM: from then on they speak TLS. `proffer certs init` makes some; a changed file is in use within ten seconds.
+    /// PEM certificate that enables TLS for clients. `proffer certs init` creates one. Changes to the file take effect within ten seconds.
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --tls-cert.
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// Certificate that other nodes are shown, whose names must have the host that they are told. All nodes of a cluster have one, or none has.
+    /// Certificate for TLS between nodes. It must name the host that this node advertises. Set it on all nodes of a cluster or on none.
     #[arg(long, value_name = "FILE")]
     pub peer_cert: Option<PathBuf>,
-    /// Its key.
+    /// Private key for --peer-cert.
     #[arg(long, value_name = "FILE")]
     pub peer_key: Option<PathBuf>,
-    /// Certificate of the authority that signs for the nodes of this cluster, and for nobody else.
+    /// Certificate of the authority that signs this cluster's node certificates. It must sign no others.
     #[arg(long, value_name = "FILE")]
     pub peer_ca: Option<PathBuf>,
-    /// Speak without TLS where no certificate is given, also at addresses that others reach: what is before the node ends TLS, or nobody else is on this
-    /// network.
+    /// Allow connections without TLS where no certificate is given, even on addresses that other machines can reach. Use it only behind a proxy that
+    /// terminates TLS, or on a private network.
     #[arg(long)]
     pub plain: bool,
     /// Address for other nodes; by default the port 100 above that of --listen.
@@ -65,19 +65,19 @@ pub struct ServeArgs {
     /// container.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     pub advertise_peer: Option<String>,
-    /// Found a new cluster if there is no data yet; --dev implies it.
+    /// Create a new cluster if the data directory is empty; --dev implies it.
     #[arg(long, conflicts_with = "join")]
     pub bootstrap: bool,
-    /// Enter the cluster of one of these nodes if there is no data yet: their addresses for other nodes, separated by commas.
+    /// Join an existing cluster if the data directory is empty. Give the peer addresses of some of its nodes, separated by commas.
     #[arg(long, value_name = "PEER_ADDR", value_delimiter = ',')]
     pub join: Vec<String>,
-    /// Shards of a new cluster, fixed for ever [default: 16].
+    /// Number of shards of a new cluster. It cannot be changed later [default: 16].
     #[arg(long, value_name = "N", conflicts_with = "join", value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
     pub shards: Option<u16>,
-    /// Zone of this node: those of one zone fail together, and replicas are spread over zones.
+    /// Failure zone of this node. Replicas are spread across zones.
     #[arg(long, value_name = "ZONE", default_value = "")]
     pub zone: String,
-    /// Directory of this node's log and snapshots; made if missing, used by one node at a time.
+    /// Directory for this node's log and snapshots. It is created if missing. Only one node can use it at a time.
     #[arg(long, default_value = "proffer-data", conflicts_with = "ephemeral")]
     pub data: PathBuf,
     /// Guarantee of an acknowledgement: a majority of the shard's nodes has synced the write to disk, or only holds it in memory. In the second case,
@@ -101,29 +101,29 @@ pub struct ServeArgs {
     /// Required audience (`aud`) of the identity provider's tokens.
     #[arg(long, value_name = "NAME")]
     pub jwt_audience: Option<String>,
-    /// Calls a second, on average and at once, that this node takes from one address; more are answered 429. Not behind a proxy.
+    /// Rate limit per client address on this node, in calls per second; also the burst size. Further calls get a 429. Do not use it behind a proxy.
     #[arg(long, value_name = "N")]
     pub address_rate: Option<NonZeroU32>,
-    /// The same with one key, or with tokens that name one caller.
+    /// Rate limit per API key or token subject on this node, in calls per second; also the burst size.
     #[arg(long, value_name = "N")]
     pub key_rate: Option<NonZeroU32>,
-    /// Memory that the node may use. From 90 % on it takes no new customers and no more data [default: that of its container or machine].
+    /// Memory limit of the node. Above 90 % of it, the node accepts no new customers or data [default: the memory of its container or machine].
     #[arg(long, value_name = "MIB")]
     pub memory_limit: Option<NonZeroU32>,
-    /// Time after which an erased customer has left this node's log and snapshots. It writes snapshots four times as often.
+    /// Maximum time until an erased customer's data leaves this node's log and snapshots. The node writes snapshots four times in this period.
     #[arg(long, value_name = "SECONDS", default_value_t = ERASE_WITHIN_S, value_parser = clap::value_parser!(u64).range(4..=365 * 86_400))]
     pub erase_within: u64,
-    /// Feature level that this node says it can, in place of its release's: for tests of upgrades.
+    /// Feature level that this node reports instead of its release's level. For tests of upgrades.
     #[cfg(debug_assertions)]
     #[arg(long, hide = true)]
     pub level: Option<u32>,
-    /// Keep everything in memory only: a restart begins empty.
+    /// Keep all data in memory only. A restart loses it.
     #[arg(long)]
     pub ephemeral: bool,
-    /// Open to everyone who knows the well-known key. Never on a reachable network.
+    /// Development mode: accept the well-known API key. Never use it on a network that others can reach.
     #[arg(long)]
     pub dev: bool,
-    /// File with an administrator's key of tenant `default`, as `proffer keys draw` makes it: the way into a new cluster, or into one whose keys are lost.
+    /// File with an administrator key for tenant `default`, from `proffer keys draw`. It gives access to a new cluster, or to one whose keys are lost.
     #[arg(long, value_name = "FILE")]
     pub admin_key_file: Option<PathBuf>,
     /// Options for exporting traces of individual calls.
@@ -135,9 +135,9 @@ pub struct ServeArgs {
 /// See [`ServeArgs::durability`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum DurabilityArg {
-    /// Synced by a majority.
+    /// A majority has synced the write to disk.
     Fsync,
-    /// In the memory of a majority.
+    /// A majority holds the write in memory.
     Memory,
 }
 
@@ -153,9 +153,9 @@ impl From<DurabilityArg> for Durability {
 /// See [`ServeArgs::reads`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ReadsArg {
-    /// A lease: no message, and clocks that run evenly.
+    /// Use a read lease. It needs no message, but relies on clocks that run at the same rate.
     Lease,
-    /// A quorum: a round trip, and no clock.
+    /// Ask a quorum. It costs a round trip, but does not rely on clocks.
     Quorum,
 }
 
@@ -171,9 +171,9 @@ impl From<ReadsArg> for Reads {
 /// See [`ServeArgs::timing`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum TimingArg {
-    /// Heartbeats of 50 ms, elections after 150 to 300.
+    /// Heartbeats every 50 ms, election timeout of 150 to 300 ms.
     Fast,
-    /// Heartbeats of 150 ms, elections after 500 to 1,000.
+    /// Heartbeats every 150 ms, election timeout of 500 to 1,000 ms.
     Slow,
 }
 

@@ -40,10 +40,10 @@ use crate::spans::exporter::OtlpExporter;
 /// Options of a node whose calls are followed.
 #[derive(Debug, clap::Args)]
 pub struct SpansArgs {
-    /// OpenTelemetry collector that is told how single calls went, by OTLP over HTTP: `http://127.0.0.1:4318`.
+    /// OpenTelemetry collector that receives the spans of calls, by OTLP over HTTP: `http://127.0.0.1:4318`.
     #[arg(long, value_name = "URL", value_parser = traces_at)]
     pub otlp: Option<Uri>,
-    /// Share of calls that it is told of, from 0 to 1. Those that come with a sampled `traceparent` are always among them.
+    /// Share of calls to trace, from 0 to 1. Calls with a sampled `traceparent` are always traced.
     #[arg(long, value_name = "SHARE", default_value = "0.01", value_parser = share)]
     pub otlp_sample: f64,
 }

@@ -42,7 +42,7 @@ pub(super) enum Type {
     Date,
     List,
     Object,
-    /// Any JSON value. A cell that is no JSON is text.
+    /// Any JSON value. A cell that is not valid JSON is text.
     Json,
 }
 

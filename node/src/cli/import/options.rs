@@ -23,10 +23,10 @@ pub(super) struct Options {
     /// Type of a column: text, number, boolean, date, list, object or json. May be repeated.
     #[arg(long = "type", value_name = "COLUMN=TYPE", value_parser = parse_type)]
     pub types: Vec<Setting<Type>>,
-    /// Decimal mark of all columns or of one: point or comma. Needed only where the cells leave it open.
+    /// Decimal mark of all columns or of one: point or comma. Needed only if the cells are ambiguous.
     #[arg(long, value_name = "[COLUMN=]MARK", value_parser = parse_setting::<Decimal>)]
     pub decimal: Vec<Setting<Decimal>>,
-    /// Order of day and month in all columns or in one: dmy or mdy. Needed only where the cells leave it open.
+    /// Order of day and month in all columns or in one: dmy or mdy. Needed only if the cells are ambiguous.
     #[arg(long, value_name = "[COLUMN=]ORDER", value_parser = parse_setting::<DateOrder>)]
     pub dates: Vec<Setting<DateOrder>>,
     /// Character between the columns, or `tab`. Default: found from the header.
