@@ -25,7 +25,7 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "nobody leads {{ $value }} groups: their customers get no decisions"
+          summary: "{{ $value }} groups have no leader: their customers get no decisions"
           runbook: docs/operations/runbooks.md#proffershardunled
 
       - alert: ProfferNoSpareNode

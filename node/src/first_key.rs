@@ -136,7 +136,7 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
                 match change(Op::CreateApiKey(new)).await {
                     // Another node may have been started with the same file.
                     Err(Error::Refused(refusal)) if !is_known(key.id()) => {
-                        tracing::warn!(%refusal, "the administrator key of this start was refused");
+                        tracing::warn!(%refusal, "could not create the administrator key given at startup");
                     }
                     made => accept_known(made)?,
                 }

@@ -35,7 +35,7 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     let version = [([("version", env!("CARGO_PKG_VERSION"))], 1)];
     encoder.gauges("proffer_build_info", "Always 1; the label says which release runs.", version)?;
     let is_ready = u64::from(gauges.status.ready);
-    encoder.gauge("proffer_ready", "1 if the node decides everything that it is asked.", is_ready)?;
+    encoder.gauge("proffer_ready", "1 if the node is ready to serve all decisions.", is_ready)?;
     let is_leased = u64::from(gauges.is_leased);
     encoder.gauge("proffer_catalog_lease", "1 while the node holds a catalogue lease.", is_leased)?;
     let revision = gauges.status.revision.0;
@@ -123,11 +123,11 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     let by_shard =
         |of: fn(&ShardGauges) -> u64| gauges.shards.iter().map(move |shard| ([("shard", shard.shard.0)], of(shard)));
     let rows = by_shard(|shard| shard.waiting as u64);
-    encoder.gauges("proffer_shard_waiting_calls", "Calls in the inbox of a shard led here.", rows)?;
+    encoder.gauges("proffer_shard_waiting_calls", "Calls in the inbox of a shard that this node leads.", rows)?;
     let rows = by_shard(|shard| shard.open as u64);
-    encoder.gauges("proffer_shard_open_calls", "Calls to a shard led here that are not answered yet.", rows)?;
+    encoder.gauges("proffer_shard_open_calls", "Unanswered calls to a shard that this node leads.", rows)?;
     let rows = by_shard(|shard| shard.profiles);
-    encoder.gauges("proffer_shard_profiles", "Profiles in a shard led here.", rows)?;
+    encoder.gauges("proffer_shard_profiles", "Profiles in a shard that this node leads.", rows)?;
 
     let (bulk, batches) = (app.fairness.bulk.used(), app.fairness.batches.used());
     let rows = [
@@ -189,7 +189,7 @@ fn replicas(encoder: &mut MetricsEncoder<'_>, replicas: &[ReplicaGauges]) -> Res
     };
     encoder.gauges(
         "proffer_raft_leads",
-        "1 if the replica here leads.",
+        "1 if this node's replica is the leader.",
         by_group(|replica| u64::from(replica.leads)),
     )?;
     encoder.gauges("proffer_raft_term", "Current Raft term of the replica.", by_group(|replica| replica.term))?;

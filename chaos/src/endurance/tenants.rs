@@ -46,7 +46,7 @@ pub enum Abuse {
     DryCatalogue,
     /// An editor changes a rule that 30,000 offers are compiled for.
     Edits,
-    /// An editor publishes a flow with 64 paths and 16 costly regular expressions, which 30,000 offers are compiled for.
+    /// An editor publishes a flow with 64 ways and 16 costly regular expressions, which 30,000 offers are compiled for.
     Flows,
     /// The same, while other connections exclude offers. Every node has to enforce those before it renews its lease.
     FlowsAndExclusions,

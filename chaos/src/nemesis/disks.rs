@@ -23,7 +23,7 @@ impl Nemesis {
     /// A node loses its disk: it joins as a new one, and the old one is removed.
     pub(super) async fn lose_disk(&mut self) -> anyhow::Result<String> {
         let victim = self.victim().await;
-        let old = self.operator.id(&self.cluster, victim).await.context("nobody says which node this is")?;
+        let old = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
         self.say(format!("kill node {victim} ({old}) and empty its disk"));
         self.cluster.kill(victim).await?;
         sleep(self.millis(1, 1_000)).await;
@@ -48,7 +48,7 @@ impl Nemesis {
     /// Bits of a killed node's log are flipped: the node may refuse to start, or make good what is lost; but it must not go on as if nothing were.
     pub(super) async fn flip_bits(&mut self) -> anyhow::Result<String> {
         let victim = self.victim().await;
-        let old = self.operator.id(&self.cluster, victim).await.context("nobody says which node this is")?;
+        let old = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
         self.say(format!("kill node {victim} ({old}) and flip bits in its log"));
         self.cluster.kill(victim).await?;
         let Some(flipped) = flip(&self.cluster.data(victim), &mut self.draw)? else {

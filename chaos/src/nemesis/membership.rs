@@ -20,7 +20,7 @@ impl Nemesis {
     }
 
     async fn hand_over(&mut self) -> anyhow::Result<String> {
-        let status = self.operator.status(&self.cluster).await.context("nobody says who is there")?;
+        let status = self.operator.status(&self.cluster).await.context("no node reports the cluster status")?;
         let shards = status["shards"].as_u64().unwrap_or(1);
         let names = |status: &Value| -> Vec<String> {
             let nodes = status["nodes"].as_array().into_iter().flatten();
@@ -53,7 +53,7 @@ impl Nemesis {
             anyhow::bail!("node {new} could not join: {words}");
         }
         self.tell_clients(None);
-        let id = self.operator.id(&self.cluster, old).await.context("nobody says which node this is")?;
+        let id = self.operator.id(&self.cluster, old).await.context("no node reports the id of this node")?;
         sleep(self.millis(1, 3_000)).await;
         self.say(format!("drain node {old} ({id})"));
         self.operator.insist(&self.cluster, &format!("/cluster/nodes/{id}/drain"), &Value::Null).await?;

@@ -102,7 +102,7 @@ impl LeaseHolder {
     pub(crate) fn refusal(&self) -> Error {
         let reason = match self.lost_for() {
             Some(lost) => format!("no catalogue lease for {} ms", lost.as_millis()),
-            None => "no catalogue lease: the catalogue here is not new enough".to_owned(),
+            None => "no catalogue lease: this node's catalogue is out of date".to_owned(),
         };
         Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
     }

@@ -86,22 +86,21 @@ impl Diagnosis {
             };
             let deviating = comparison.deviating().into_iter();
             findings.extend(
-                deviating
-                    .map(|node| format!("n{node} holds something else of {group} than others after entry {index}")),
+                deviating.map(|node| format!("n{node} differs from the other replicas of {group} after entry {index}")),
             );
             // A node that answers nothing is named once.
             let silent = hashes.iter().filter(|(node, hash)| hash.is_none() && self.nodes.get(node) != Some(&None));
-            findings.extend(silent.map(|(node, _)| format!("n{node} did not get to entry {index} of {group} in time")));
+            findings.extend(silent.map(|(node, _)| format!("n{node} did not reach entry {index} of {group} in time")));
         }
         let Some(stranded) = &self.stranded else {
-            findings.push("nobody says where the units of global caps are".to_owned());
+            findings.push("the units of global caps were not checked: the meta leader does not answer".to_owned());
             return findings;
         };
         findings.extend(stranded.iter().map(|Stranded { shard, actions, is_unled }| {
             let group = Group::Shard(*shard).in_words();
             match is_unled {
-                true => format!("{actions} actions of global caps lie in {group}, which nobody leads"),
-                false => format!("{actions} actions of global caps do not arrive in {group}"),
+                true => format!("{actions} actions of global caps are stranded in {group}, which has no leader"),
+                false => format!("{actions} actions of global caps were granted to {group} but have not arrived"),
             }
         }));
         findings
@@ -241,11 +240,11 @@ mod tests {
                 "the clock of n1 is -1001 ms ahead of cluster time",
                 "the disk of n1 has 5 MiB left",
                 "n4 does not answer",
-                "n2 holds something else of shard 3 than others after entry 9",
-                "n2 did not get to entry 9 of shard 5 in time",
+                "n2 differs from the other replicas of shard 3 after entry 9",
+                "n2 did not reach entry 9 of shard 5 in time",
                 "the catalogue cannot be written",
-                "12 actions of global caps lie in shard 3, which nobody leads",
-                "12 actions of global caps do not arrive in shard 3",
+                "12 actions of global caps are stranded in shard 3, which has no leader",
+                "12 actions of global caps were granted to shard 3 but have not arrived",
             ]
         );
     }

@@ -209,7 +209,7 @@ pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
     loop {
         let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
         match leader_client.call(Group::Meta, &MetaRequest::Enroll(info.clone()), deadline).await {
-            Ok(MetaAnswer::Barred(reason)) => tracing::error!(%reason, "the cluster does not take this node back"),
+            Ok(MetaAnswer::Barred(reason)) => tracing::error!(%reason, "the cluster refused to readmit this node"),
             Ok(_) => return,
             Err(error) => tracing::debug!(%error, "the cluster has not recorded this start yet"),
         }

@@ -55,7 +55,7 @@ pub(crate) async fn open_log(
         return Err(failed(what, OpenError::Corrupt(corruptions)));
     };
     let words = OpenError::Corrupt(corruptions.clone()).to_string();
-    tracing::error!(reason = %words, groups = ?hurt.keys().collect::<Vec<_>>(), "replicas are given up, and renewed from others");
+    tracing::error!(reason = %words, groups = ?hurt.keys().collect::<Vec<_>>(), "discarding corrupt replicas; they will be rebuilt from other nodes");
     let can_report =
         corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(InjectedFault::ReplicaIdReused);
     let kept = identity_store.change(|identity| {

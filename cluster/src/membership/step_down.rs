@@ -64,7 +64,7 @@ impl StepDown {
                     // When all nodes start together none has a lease yet, and none could lead better.
                     let has_heir = self.hand_over(group).await;
                     if has_heir || is_wrong {
-                        tracing::warn!(%group, is_unfit, is_wrong, "this node has no catalogue lease, or too old a catalogue, or its clock is wrong");
+                        tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalogue lease, an outdated catalogue or a wrong clock");
                     }
                 }
             }

@@ -233,7 +233,7 @@ impl MembershipCoordinator {
 
     /// The start of this node was refused.
     pub(super) fn barred(&mut self, words: &str) {
-        tracing::error!(words, "the cluster does not know this start of the node");
+        tracing::error!(words, "the cluster refused to register this start of the node");
         self.is_barred = true;
     }
 

@@ -247,7 +247,11 @@ async fn build(
     if let Begin::Bootstrap { shards } = config.begin
         && founding.shards != shards
     {
-        tracing::warn!(asked = shards, shards = founding.shards, "the number of shards is fixed for ever");
+        tracing::warn!(
+            asked = shards,
+            shards = founding.shards,
+            "ignoring --shards: the number of shards of an existing cluster cannot change"
+        );
     }
     let router = Router::new(founding.secret, founding.shards);
     let (views, meta) = (Arc::new(Views::new()), Arc::new(MetaInbox::default()));

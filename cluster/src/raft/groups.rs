@@ -413,10 +413,10 @@ impl Groups for RaftGroups {
                 return false;
             }
             if let Err(error) = identity_store.change_belonging(|cluster| cluster.give_up(group)).await {
-                tracing::error!(%group, %error, "a replica that cannot be recovered could not be given up");
+                tracing::error!(%group, %error, "could not discard an unrecoverable replica");
                 return false;
             }
-            tracing::error!(%group, %reason, "a replica cannot be recovered: it is given up, and renewed from others");
+            tracing::error!(%group, %reason, "discarding an unrecoverable replica; it will be rebuilt from other nodes");
             self.given_up.lock().expect("no holder panics").insert(group, reason);
             self.unassign(group).await;
             true
@@ -511,9 +511,9 @@ impl Groups for RaftGroups {
 
     fn remarks(&self) -> Vec<String> {
         let promise = match self.ports.log.durability() {
-            Durability::Fsync => "durability fsync: what was acknowledged outlives a power cut of all nodes",
+            Durability::Fsync => "durability fsync: acknowledged writes survive a power loss on all nodes",
             Durability::Memory => {
-                "durability memory: what was acknowledged is lost if most of a shard's nodes stop at the same time"
+                "durability memory: acknowledged writes are lost if a majority of a shard's nodes stop at once"
             }
         };
         let given_up = self.given_up.lock().expect("no holder panics");

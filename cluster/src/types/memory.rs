@@ -30,6 +30,7 @@ impl Memory {
 
     /// Returns a sentence for operators if memory is low.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.is_low().then(|| "low on memory: the shards led here take no new customers and no more data".to_owned())
+        self.is_low()
+            .then(|| "low on memory: the shards that this node leads accept no new customers or data".to_owned())
     }
 }

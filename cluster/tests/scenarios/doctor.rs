@@ -53,7 +53,7 @@ async fn replicas_are_compared_while_calls_go_on_and_a_node_that_is_gone_is_told
     cluster.crash(3, false).await;
     let findings = cluster.node(1).diagnose(later()).await.findings();
     assert!(findings.contains(&format!("n{gone} does not answer")), "{findings:?}");
-    assert!(!findings.iter().any(|finding| finding.contains("something else")), "{findings:?}");
+    assert!(!findings.iter().any(|finding| finding.contains("differs from the other replicas")), "{findings:?}");
 }
 
 #[tokio::test(start_paused = true)]

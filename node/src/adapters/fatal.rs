@@ -8,7 +8,7 @@ pub struct AbortProcess;
 
 impl Fatal for AbortProcess {
     fn stop(&self, reason: &str) {
-        tracing::error!(reason, "this node cannot go on without risking acknowledged data, and ends");
+        tracing::error!(reason, "aborting: this node cannot continue without risking acknowledged data");
         std::process::abort();
     }
 }

@@ -108,7 +108,7 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
                 Ok(Ok(caller)) => drop(callers.send(Ok(caller)).await),
                 Ok(Err(error)) => refusals.note(from, error),
                 // Probes of the port do so, and nodes that start on a busy machine.
-                Err(_) => tracing::debug!(%from, "a peer was turned away: its TLS handshake timed out"),
+                Err(_) => tracing::debug!(%from, "refused a peer's connection: its TLS handshake timed out"),
             }
             drop(place);
         });

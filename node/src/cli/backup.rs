@@ -29,7 +29,7 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up the running cluster to a new file. The file holds all customer data and the hashes of API keys: protect it like the nodes' disks.
+    /// Back up the running cluster to a new file. The file holds all customer data and the data that verifies API keys: protect it like the nodes' disks.
     Create {
         /// Backup file to write. It must not exist yet.
         file: PathBuf,
@@ -90,7 +90,7 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
         download(client, "/cluster/backup", &part).await?;
         match verified(&part) {
             Err(ArchiveError::Torn(why)) if tries < BACKUP_TRIES => {
-                tracing::warn!(why, "the backup is taken again");
+                tracing::warn!(why, "the backup is inconsistent; retrying");
                 tries += 1;
                 sleep(BACKUP_PAUSE).await;
             }

@@ -152,7 +152,7 @@ impl ClusterCommand {
             ClusterCommand::Doctor => diagnosis(answer),
             ClusterCommand::Locate { .. } => location(answer),
             ClusterCommand::Tenants => tenants(answer),
-            ClusterCommand::AddTenant { name } => format!("there is a tenant {name} now\n"),
+            ClusterCommand::AddTenant { name } => format!("created tenant {name}\n"),
             ClusterCommand::Drain { .. }
             | ClusterCommand::Undrain { .. }
             | ClusterCommand::Remove { .. }
@@ -177,7 +177,10 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
         Output::Json => writeln!(out, "{}", serde_json::to_string_pretty(&answer)?),
     }
     .context("cannot write the answer")?;
-    anyhow::ensure!(answer["findings"].as_array().is_none_or(Vec::is_empty), "the cluster is not well");
+    anyhow::ensure!(
+        answer["findings"].as_array().is_none_or(Vec::is_empty),
+        "the doctor found problems; see docs/operations/monitoring.md"
+    );
     Ok(())
 }
 
@@ -211,7 +214,7 @@ pub fn status(answer: &Value) -> String {
         table::text(&answer["shards"]),
         table::text(&answer["redundancy"]),
         table::text(&answer["catalogRevision"]),
-        answer["metaLeader"].as_str().unwrap_or("nobody"),
+        answer["metaLeader"].as_str().unwrap_or("no node"),
     );
     let _ = writeln!(out, "{nodes}");
     for reason in answer["reasons"].as_array().into_iter().flatten() {
@@ -221,7 +224,7 @@ pub fn status(answer: &Value) -> String {
 }
 
 fn shards(answer: &Value) -> String {
-    let mut shards = table::new_table(&["shard", "led by", "term", "voters", "learners", "becoming"]);
+    let mut shards = table::new_table(&["shard", "leader", "term", "voters", "learners", "becoming"]);
     let names = |list: &Value| {
         let names: Vec<_> = list.as_array().into_iter().flatten().map(table::text).collect();
         names.join(" ")
@@ -235,7 +238,7 @@ fn shards(answer: &Value) -> String {
         };
         shards.add_row([
             table::text(&shard["shard"]),
-            shard["leader"].as_str().unwrap_or("nobody").to_owned(),
+            shard["leader"].as_str().unwrap_or("none").to_owned(),
             table::text(&shard["term"]),
             names(&shard["voters"]),
             names(&shard["learners"]),
@@ -248,7 +251,7 @@ fn shards(answer: &Value) -> String {
         // Writing to a String cannot fail.
         let _ = writeln!(
             out,
-            "shard {} was begun anew by {} at {}: generation {}",
+            "shard {} was force-recovered by {} at {}: generation {}",
             table::text(&shard["shard"]),
             table::text(&recovered["by"]),
             table::text(&recovered["at"]),
@@ -266,7 +269,7 @@ fn diagnosis(answer: &Value) -> String {
         let free = node["diskFreeBytes"].as_u64().map_or("?".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
         nodes.add_row([table::text(&node["node"]), clock, free]);
     }
-    let mut shards = table::new_table(&["shard", "after entry", "alike", "deviating", "not compared"]);
+    let mut shards = table::new_table(&["shard", "after entry", "matching", "deviating", "not compared"]);
     for shard in each(&answer["shards"]) {
         let replicas = each(&shard["replicas"]);
         let names = |is: &dyn Fn(&Value) -> bool| {
@@ -285,14 +288,14 @@ fn diagnosis(answer: &Value) -> String {
     let mut out = format!("{nodes}\n{shards}\n");
     // Writing to a String cannot fail.
     let _ = match findings.is_empty() {
-        true => writeln!(out, "nothing is wrong"),
+        true => writeln!(out, "no problems found"),
         false => findings.iter().try_for_each(|finding| writeln!(out, "{}", table::text(finding))),
     };
     out
 }
 
 fn tenants(answer: &Value) -> String {
-    let mut tenants = table::new_table(&["tenant", "made", "keys"]);
+    let mut tenants = table::new_table(&["tenant", "created", "keys"]);
     for tenant in answer["items"].as_array().into_iter().flatten() {
         tenants.add_row(["tenant", "createdAt", "apiKeys"].map(|member| table::text(&tenant[member])));
     }
@@ -301,11 +304,11 @@ fn tenants(answer: &Value) -> String {
 
 fn location(answer: &Value) -> String {
     let leader = match (answer["leader"].as_str(), answer["httpAddress"].as_str()) {
-        (Some(node), Some(address)) => format!("{node} at {address}"),
-        (Some(node), None) => node.to_owned(),
-        (None, _) => "nobody at the moment".to_owned(),
+        (Some(node), Some(address)) => format!("led by {node} at {address}"),
+        (Some(node), None) => format!("led by {node}"),
+        (None, _) => "no leader".to_owned(),
     };
-    format!("shard {}, led by {leader}\n", table::text(&answer["shard"]))
+    format!("shard {}, {leader}\n", table::text(&answer["shard"]))
 }
 
 #[cfg(test)]
@@ -383,21 +386,21 @@ mod tests {
             "learners": ["n2"], "target": {"voters": ["n1", "n2", "n3"], "learners": ["n4"]},
             "recovered": {"generation": 2, "by": "admin of acme", "at": "2026-11-22T12:00:00Z"}}]}));
         for part in
-            ["meta", "nobody", "n1 n2 n3 + n4", "begun anew by admin of acme at 2026-11-22T12:00:00Z: generation 2"]
+            ["meta", "none", "n1 n2 n3 + n4", "force-recovered by admin of acme at 2026-11-22T12:00:00Z: generation 2"]
         {
             assert!(said.contains(part), "{part}: {said}");
         }
         let said = diagnosis(&json!({
-            "findings": ["n2 holds something else"],
+            "findings": ["n2 differs from the other replicas"],
             "nodes": [{"node": "n1", "clockAheadMs": -2, "diskFreeBytes": 3 << 20}, {"node": "n4", "clockAheadMs": null}],
             "shards": [{"shard": 3, "entry": 9, "replicas": [{"node": "n1", "stateHash": "ab", "deviates": false},
                 {"node": "n2", "stateHash": "cd", "deviates": true}, {"node": "n4", "stateHash": null, "deviates": false}]}]}));
-        for part in ["-2 ms", "3 MiB", "something else"] {
+        for part in ["-2 ms", "3 MiB", "differs from the other replicas"] {
             assert!(said.contains(part), "{part}: {said}");
         }
         let row = said.lines().find(|line| line.contains('9')).unwrap();
         assert_eq!(row.split_whitespace().filter(|word| word.starts_with('n')).collect::<Vec<_>>(), ["n1", "n2", "n4"]);
         assert_eq!(location(&json!({"shard": 3, "leader": "n1", "httpAddress": "h:1"})), "shard 3, led by n1 at h:1\n");
-        assert_eq!(location(&json!({"shard": 3, "leader": null})), "shard 3, led by nobody at the moment\n");
+        assert_eq!(location(&json!({"shard": 3, "leader": null})), "shard 3, no leader\n");
     }
 }

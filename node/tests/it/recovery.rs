@@ -90,7 +90,7 @@ async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_an
         assert!(said["message"].as_str().is_some_and(|words| words.contains("begins anew")), "{said}");
     }
     let said = cluster(&entry, &["shards"], None).await;
-    assert!(said.contains("was begun anew by"), "{said}");
+    assert!(said.contains("was force-recovered by"), "{said}");
     for node in &lost {
         cluster(&entry, &["remove", node, "--reduce-redundancy"], None).await;
     }

@@ -16,7 +16,7 @@ use crate::wire::erasures::Erasures;
 pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
     let place = ctx.app.fairness.admit_backup()?;
     let backup = ctx.handle().back_up().await?;
-    tracing::warn!(by = caller(&ctx), "a copy of everything is taken");
+    tracing::warn!(by = caller(&ctx), "a backup of the whole cluster was started");
     Ok(stream_as("application/octet-stream", File(backup), place))
 }
 

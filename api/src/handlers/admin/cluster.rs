@@ -313,7 +313,7 @@ pub fn caller(ctx: &RequestContext) -> String {
 }
 
 async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
-    tracing::warn!(by = caller(ctx), ?operation, "an operator changes the cluster");
+    tracing::warn!(by = caller(ctx), ?operation, "an operator requested a cluster operation");
     operation_response(ctx.handle().operate(operation, ctx.deadline).await?)
 }
 

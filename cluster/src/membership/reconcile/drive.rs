@@ -114,11 +114,11 @@ impl Drive {
                     let Ok(permit) = Arc::clone(&context.bulk).try_acquire_owned() else { return Ok(RECONCILE_MS) };
                     self.filling = Some((permit, Instant::now()));
                 }
-                tracing::info!(group = %self.group, ?step, "the group's members change");
+                tracing::info!(group = %self.group, ?step, "changing the group's membership");
                 match replica.change_members(step, leader, members.at).await {
                     Ok(()) => Ok(0),
                     Err(error @ (StepError::Overtaken(_) | StepError::Refused(_) | StepError::Unknown)) => {
-                        tracing::debug!(group = %self.group, %error, "the group's members were not changed");
+                        tracing::debug!(group = %self.group, %error, "could not change the group's membership");
                         Ok(RECONCILE_MS)
                     }
                 }
@@ -144,7 +144,7 @@ async fn hand_over(replica: &Replica, group: Group, to: u64) -> Result<u64, Stuc
     for _ in 0..HAND_OVER_TRIES {
         match replica.hand_over(to).await {
             Ok(()) => {
-                tracing::info!(%group, to, "another replica leads");
+                tracing::info!(%group, to, "transferred the leadership to another replica");
                 return Ok(RECONCILE_MS);
             }
             Err(HandOver::NotLeading) => return Ok(RECONCILE_MS),

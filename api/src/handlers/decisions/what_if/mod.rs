@@ -86,7 +86,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
 /// Does what takes long where it holds nobody up.
 async fn offloaded<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
     offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
-        tracing::error!(%lost, "a change could not be tried out");
+        tracing::error!(%lost, "a what-if comparison failed");
         Problem::Internal
     })
 }
