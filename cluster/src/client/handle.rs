@@ -210,7 +210,7 @@ impl Handle {
 
     /// All nodes but this one, as far as it knows them.
     pub fn other_nodes(&self) -> Vec<u64> {
-        self.inner.leader_client.ways.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
+        self.inner.leader_client.peers.load().as_ref().map_or(Vec::new(), |peers| peers.nodes())
     }
 
     /// Continues the spans of calls across nodes from now on. Only the first propagator is taken.
@@ -413,7 +413,7 @@ impl Handle {
         if self.inner.closing.load(Ordering::Acquire) {
             reasons.push("shutting down".to_owned());
         }
-        reasons.extend(self.inner.unled().into_iter().map(|group| format!("nobody leads {}", group.in_words())));
+        reasons.extend(self.inner.unled().into_iter().map(|group| format!("no leader for {}", group.in_words())));
         if !self.inner.lease_holder.is_held() {
             reasons.push(self.inner.lease_holder.refusal().to_string());
         }
@@ -440,7 +440,7 @@ impl Handle {
         let mut drained = self.inner.drained.clone();
         // An error means that the supervisor is gone: then there is nothing left to wait for.
         let _ = drained.wait_for(|drained| *drained).await;
-        self.inner.leader_client.ways.store(None);
+        self.inner.leader_client.peers.store(None);
         self.inner.tasks.lock().expect("no holder panics").abort_all();
     }
 

@@ -25,7 +25,7 @@ impl Handle {
         let inner = &self.inner;
         let (roster, directory) = (self.roster(), &inner.leader_client.directory);
         let own = directory.own();
-        let (leads, peers) = (directory.counts(), inner.leader_client.ways.load_full());
+        let (leads, peers) = (directory.counts(), inner.leader_client.peers.load_full());
         let nodes = roster.nodes().map(|(node, record)| NodeReport {
             node,
             peer_address: record.info.peer_address.clone(),

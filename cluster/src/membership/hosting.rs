@@ -191,13 +191,13 @@ impl Hosting {
     /// Updates the addresses of the other nodes. It also stores them on disk, for a start when no node can be asked.
     async fn keep_links(&self, roster: &Roster) -> Result<(), String> {
         let others = roster.nodes().filter(|(node, _)| *node != self.node);
-        let ways: BTreeMap<u64, String> = others
+        let addresses: BTreeMap<u64, String> = others
             .filter(|(_, record)| !record.info.peer_address.is_empty())
             // One that was started elsewhere since has said so itself.
             .filter(|(node, record)| self.directory.heard_boots(*node) <= record.info.boots)
             .map(|(node, record)| (node, record.info.peer_address.clone()))
             .collect();
-        for (node, address) in &ways {
+        for (node, address) in &addresses {
             self.peers.set_route(*node, address);
         }
         for (node, _) in roster.removed() {
@@ -205,7 +205,7 @@ impl Hosting {
         }
         self.change_belonging(|belonging| {
             belonging.peers.retain(|node, _| roster.node(*node).is_some());
-            belonging.peers.extend(ways);
+            belonging.peers.extend(addresses);
         })
         .await
     }

@@ -33,7 +33,7 @@ pub(crate) struct PeerService {
 impl PeerService {
     /// A node that was started again may be reached elsewhere than before: who it is has been judged when it came.
     fn meet_again(&self, node: u64, address: &str) {
-        if let Some(peers) = self.leader_client.ways.load_full()
+        if let Some(peers) = self.leader_client.peers.load_full()
             && !address.is_empty()
         {
             peers.set_route(node, address);

@@ -121,13 +121,13 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         .await
         .map_err(|error| failed("the snapshots", error.to_string()))?
         .map_err(|error| failed("the snapshots", error.to_string()))?;
-    let ways = PeerLinks::default();
+    let peer_links = PeerLinks::default();
     let replica_ports = ReplicaPorts {
         log,
         snapshots,
         offload: Arc::clone(&ports.offload),
         entropy: Arc::clone(&ports.entropy),
-        carrier: Arc::new(PeerCarrier(Arc::clone(&ways))),
+        carrier: Arc::new(PeerCarrier(Arc::clone(&peer_links))),
         timing: config.timing,
         was_unsynced: identity.notes.unsynced,
         building: Arc::default(),
@@ -149,7 +149,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     let groups = Arc::new(groups.renewed_by(Arc::clone(&identity_store), given_up).begun_at(reaches));
     let whereabouts = Whereabouts::of(info.clone());
     let heartbeats = Arc::clone(&whereabouts.heartbeats);
-    let place = NodePosition { founding: belonging.founding, node: belonging.node, whereabouts, ways };
+    let place = NodePosition { founding: belonging.founding, node: belonging.node, whereabouts, peer_links };
     let mut node = build(&config, &ports, Arc::clone(&groups) as _, place).await?;
     task::spawn_in(
         &mut node.inner.tasks.lock().expect("no holder panics"),
@@ -206,14 +206,19 @@ pub(crate) struct NodePosition {
     pub(crate) founding: Founding,
     pub(crate) node: u64,
     pub(crate) whereabouts: Whereabouts,
-    pub(crate) ways: PeerLinks,
+    pub(crate) peer_links: PeerLinks,
 }
 
 impl NodePosition {
     /// Creates the position of a node that founds a cluster and knows no other nodes.
     #[cfg(test)]
     pub(crate) fn alone(founding: Founding, whereabouts: Whereabouts) -> Self {
-        NodePosition { founding, node: crate::storage::identity::FOUNDER, whereabouts, ways: PeerLinks::default() }
+        NodePosition {
+            founding,
+            node: crate::storage::identity::FOUNDER,
+            whereabouts,
+            peer_links: PeerLinks::default(),
+        }
     }
 }
 
@@ -243,7 +248,7 @@ async fn build(
     groups: Arc<dyn Groups>,
     place: NodePosition,
 ) -> Result<Built, StartError> {
-    let NodePosition { founding, node, whereabouts, ways } = place;
+    let NodePosition { founding, node, whereabouts, peer_links } = place;
     if let Begin::Bootstrap { shards } = config.begin
         && founding.shards != shards
     {
@@ -343,7 +348,7 @@ async fn build(
         large_answers: Default::default(),
         spans: Default::default(),
     };
-    let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), ways);
+    let leader_client = LeaderClient::new(Arc::new(local), Arc::new(Directory::new(node)), peer_links);
     let (kept, grantor) = (Arc::clone(&lease_holder), Arc::new(NearestGrantor::new(leader_client.clone())));
     let mut over = drained.clone();
     task::spawn(async move {
@@ -436,7 +441,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
         peers.set_route(*node, address);
     }
     let peers = Arc::new(peers);
-    leader_client.ways.store(Some(Arc::clone(&peers)));
+    leader_client.peers.store(Some(Arc::clone(&peers)));
     let hosting = Hosting {
         node: own,
         identity_store: Arc::clone(&identity_store),

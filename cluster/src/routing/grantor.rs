@@ -30,7 +30,7 @@ impl NearestGrantor {
 
     /// Returns the next peer to relay a renewal, unless this node leads or has a link to the leader. A node without a lease may not know who leads.
     fn relay(&self) -> Option<u64> {
-        let peers = self.leader_client.ways.load_full()?;
+        let peers = self.leader_client.peers.load_full()?;
         match self.leader_client.locate(Group::Meta).ok()? {
             LeaderLocation::Here => None,
             LeaderLocation::At(leader) if peers.is_up(leader) => None,

@@ -15,7 +15,7 @@ use crate::types::limits::{DELIVERY_MS, LEARN_ASK_MS, LEARN_BULK_BYTES_MAX, LEAR
 pub(crate) async fn learn_from_others(leader_client: LeaderClient, learning: Arc<Learning>) {
     loop {
         tokio::time::sleep(Duration::from_millis(LEARN_ASK_MS)).await;
-        let nodes = leader_client.ways.load().as_ref().map_or_else(Vec::new, |peers| peers.nodes());
+        let nodes = leader_client.peers.load().as_ref().map_or_else(Vec::new, |peers| peers.nodes());
         // What one of them answers late keeps nobody from asking the others again for long.
         join_all(nodes.into_iter().map(|node| learn_from(&leader_client, &learning, node))).await;
     }

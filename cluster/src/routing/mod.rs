@@ -53,7 +53,7 @@ pub(crate) use message::{Answer, Message, Recipient, ToRecover};
 pub(crate) use node_request::{ExportTraces, ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
-/// The ways to the other nodes, once there are any.
+/// The links to the other nodes, once there are any.
 pub(crate) type PeerLinks = Arc<ArcSwapOption<Peers>>;
 
 /// Sends a request to the node that leads a group, which may be this one.
@@ -61,13 +61,13 @@ pub(crate) type PeerLinks = Arc<ArcSwapOption<Peers>>;
 pub(crate) struct LeaderClient {
     pub(crate) local: Arc<Local>,
     pub(crate) directory: Arc<Directory>,
-    pub(crate) ways: PeerLinks,
+    pub(crate) peers: PeerLinks,
 }
 
 impl LeaderClient {
     /// Between the inboxes of this node and those of others.
-    pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, ways: PeerLinks) -> Self {
-        LeaderClient { local, directory, ways }
+    pub(crate) fn new(local: Arc<Local>, directory: Arc<Directory>, peers: PeerLinks) -> Self {
+        LeaderClient { local, directory, peers }
     }
 
     /// A node that seems to have a way to one to which there is none from here.
@@ -81,7 +81,7 @@ impl LeaderClient {
     /// The node that leads a group, if it is another, and one that can be reached as far as is known.
     pub(crate) fn leader_elsewhere(&self, group: Group) -> Option<u64> {
         let (node, _) = self.leader(group).filter(|(node, _)| *node != self.directory.own())?;
-        let is_linked = self.ways.load().as_ref().is_some_and(|peers| peers.is_up(node));
+        let is_linked = self.peers.load().as_ref().is_some_and(|peers| peers.is_up(node));
         (is_linked || self.directory.is_fresh(node)).then_some(node)
     }
 
@@ -101,7 +101,7 @@ impl LeaderClient {
 
     /// Sends a message to another node, through a relay if there is no link to it.
     async fn deliver(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
-        if let Some(relay) = self.ways.load_full().and_then(|peers| self.go_between(&peers, node)) {
+        if let Some(relay) = self.peers.load_full().and_then(|peers| self.go_between(&peers, node)) {
             return self.ask_through(relay, Recipient::Node(node), message, deadline).await;
         }
         self.send(node, way_of(message), message, deadline).await
@@ -131,7 +131,7 @@ impl LeaderClient {
         body: Vec<u8>,
         deadline: Instant,
     ) -> Result<Vec<u8>, Error> {
-        let Some(peers) = self.ways.load_full() else { return Err(not_led("this node knows no others")) };
+        let Some(peers) = self.peers.load_full() else { return Err(not_led("this node knows no others")) };
         // A large message takes the bulk lane, whatever its kind.
         let lane = lane.max(Lane::of(body.len()));
         let answer = peers.ask_on(node, lane, class, body, left(deadline)?).await;
@@ -140,7 +140,7 @@ impl LeaderClient {
 
     /// Tells all other nodes, and does not wait for them.
     pub(crate) fn tell_all(&self, message: &Message, within: Duration) {
-        let Some(peers) = self.ways.load_full() else { return };
+        let Some(peers) = self.peers.load_full() else { return };
         let body = codec::encode(message);
         for node in peers.nodes() {
             let (peers, body) = (Arc::clone(&peers), body.clone());

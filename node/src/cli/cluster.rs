@@ -375,11 +375,11 @@ mod tests {
     #[test]
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
-            "redundancy": "one node", "reasons": ["nobody leads shard 3"], "nodes": [
+            "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
             {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "leads": 3, "replicas": 5},
             {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "leads": 0, "replicas": 2}]});
         let said = status(&answer);
-        for part in ["one node", "led by n2", "draining, down", "h:1", "nobody leads shard 3"] {
+        for part in ["one node", "led by n2", "draining, down", "h:1", "no leader for shard 3"] {
             assert!(said.contains(part), "{part}: {said}");
         }
         let said = shards(&json!({"shards": [{"shard": "meta", "leader": null, "term": 4, "voters": ["n1"],

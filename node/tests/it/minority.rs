@@ -43,7 +43,7 @@ async fn a_node_alone_of_three_says_what_it_misses_and_decides_nothing_until_it_
     let ask = json!({"customerId": "ann"});
     nodes.kill(0);
     nodes.kill(1);
-    says(&client, "nobody leads the catalogue").await;
+    says(&client, "no leader for the catalogue").await;
     for _ in 0..3 {
         let (status, problem) = refused(&client, Method::POST, "/api/v1/recommend", &ask).await;
         assert_eq!((status, &problem["retryable"]), (503, &json!(true)), "{problem}");
@@ -53,7 +53,7 @@ async fn a_node_alone_of_three_says_what_it_misses_and_decides_nothing_until_it_
         tokio::task::block_in_place(|| nodes.start_again(2));
         nodes
     });
-    says(&client, "nobody leads shard 3").await;
+    says(&client, "no leader for shard 3").await;
     let (status, _) = refused(&client, Method::POST, "/api/v1/recommend", &ask).await;
     assert_eq!(status, 503);
     let mut nodes = starting.await.expect("it listens at last, though it is alone");
