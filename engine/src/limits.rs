@@ -125,6 +125,8 @@ pub const TAGS_MAX: usize = 100;
 pub const CAPS_MAX: usize = 50;
 /// Entities that one deletion changes or deletes. The catalogue's leader does that in one piece, and grants no lease meanwhile.
 pub const CASCADE_MAX: usize = 4_000;
+/// Bytes of those entities together.
+pub const CASCADE_BYTES_MAX: usize = 4 << 20;
 /// Scopes of one rule or policy.
 pub const SCOPES_MAX: usize = 100;
 /// Custom fields of one category.

@@ -16,7 +16,7 @@ use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::FlowKey;
-use crate::limits::CASCADE_MAX;
+use crate::limits::{CASCADE_BYTES_MAX, CASCADE_MAX};
 use crate::model::category::{Category, SubCategory};
 use crate::model::collection::Collection;
 use crate::model::offer::Offer;
@@ -127,6 +127,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, stamp: &Stamp<'_>
             }
         }
     }
+    check_size(tenant, &cascade)?;
     // What loses everything that it was about goes instead of turning global.
     let unlinked = std::mem::take(&mut cascade.unlinked);
     for (user, targets) in unlinked {
@@ -150,6 +151,21 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, stamp: &Stamp<'_>
     }
     Refusal::from_findings(Faults::new(), conflicts)?;
     Ok(cascade)
+}
+
+/// Refuses a cascade whose entities are too large together: each is rewritten whole. O(the limit + one entity).
+fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> {
+    let mut bytes = 0;
+    for user in cascade.gone.iter().chain(cascade.unlinked.keys()) {
+        bytes +=
+            for_kind!(user.kind, Body => Body::table(tenant).get(user.key()).map_or(0, |row| decoded_size(&row.body)));
+        if bytes > CASCADE_BYTES_MAX {
+            let (mib, noun, id) = (CASCADE_BYTES_MAX >> 20, user.kind.noun(), id_of(tenant, *user));
+            let advice = format!("change or delete some of them first, such as {noun} {id}");
+            return Err(Refusal::conflict(format!("more than {mib} MiB of entities depend on it: {advice}")));
+        }
+    }
+    Ok(())
 }
 
 fn check_target(

@@ -2,7 +2,8 @@
 
 use super::{Fixture, json};
 use crate::catalog::{Changed, EntityKind, Op, Refusal};
-use crate::limits::CASCADE_MAX;
+use crate::codec::decoded_size;
+use crate::limits::{CASCADE_BYTES_MAX, CASCADE_MAX};
 
 const INVENTORY: &str = r#"{"id":"inv","type":"inventory","phase":1,"position":0}"#;
 
@@ -143,4 +144,25 @@ fn one_deletion_changes_a_bounded_number_of_entities() {
     assert!(matches!(fixture.delete(EntityKind::Category, &category, true), Err(Refusal::Conflict { .. })));
     fixture.delete(EntityKind::Offer, "o0", false).unwrap();
     fixture.delete(EntityKind::Category, &category, true).unwrap();
+}
+
+#[test]
+fn one_deletion_changes_a_bounded_number_of_bytes() {
+    let mut fixture = Fixture::empty();
+    let ids: Vec<_> = (0..500).map(|number| format!("o{number:060}")).collect();
+    for id in &ids {
+        fixture.create(EntityKind::Offer, id, json(&format!(r#"{{"name":"{id}"}}"#))).unwrap();
+    }
+    let (mut bytes, mut last) = (0, String::new());
+    while bytes <= CASCADE_BYTES_MAX {
+        last = format!("c{bytes}");
+        fixture
+            .create(EntityKind::Collection, &last, json(&format!(r#"{{"name":"{last}","offerIds":{ids:?}}}"#)))
+            .unwrap();
+        bytes += decoded_size(&fixture.tenant().collections().by_id(&last).unwrap().body);
+    }
+    let refused = fixture.delete(EntityKind::Offer, &ids[0], true).unwrap_err();
+    assert!(format!("{refused:?}").contains("more than 4 MiB"), "{refused:?}");
+    fixture.delete(EntityKind::Collection, &last, false).unwrap();
+    fixture.delete(EntityKind::Offer, &ids[0], true).unwrap();
 }
