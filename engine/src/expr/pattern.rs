@@ -20,6 +20,9 @@ const SMALLER: &str = r"write [A-Za-z0-9_] in place of \w";
 /// Named classes, such as `\w` and `\p{Greek}`, in one pattern. Building each takes time, even if the compiled pattern is small.
 const NAMED_CLASSES_MAX: usize = 24;
 
+/// A range of more characters counts as a named class. Ignoring its case adds a range for each of its letters.
+const NARROW_RANGE_MAX: u32 = 64;
+
 /// Counts the named classes of a pattern, before any is built.
 #[derive(Default)]
 struct NamedClasses(usize);
@@ -33,7 +36,7 @@ impl NamedClasses {
         self.0 += 1;
         if self.0 > NAMED_CLASSES_MAX {
             return Err(format!(
-                r"has more than {NAMED_CLASSES_MAX} classes such as \d or \p{{L}}: write \d{{4}} or [0-9]"
+                r"has more than {NAMED_CLASSES_MAX} classes such as \d, \p{{L}} or a wide range: write \d{{4}} or [0-9]"
             ));
         }
         Ok(())
@@ -64,6 +67,10 @@ impl ast::Visitor for NamedClasses {
             self.add(None)?;
         } else if let ClassSetItem::Bracketed(_) = item {
             // Each level of brackets copies all that it holds.
+            self.add(None)?;
+        } else if let ClassSetItem::Range(range) = item
+            && u32::from(range.end.c).saturating_sub(range.start.c.into()) >= NARROW_RANGE_MAX
+        {
             self.add(None)?;
         }
         Ok(())
@@ -229,7 +236,7 @@ mod tests {
     #[test]
     fn classes_are_counted_before_they_are_built() {
         assert!(Pattern::new(&r"\s".repeat(NAMED_CLASSES_MAX)).is_ok());
-        for part in [r"\s", r"\p{Greek}", r"[\s]", r"[a[b]]", r"[a&&a]"] {
+        for part in [r"\s", r"\p{Greek}", r"[\s]", r"[a[b]]", r"[a&&a]", "[ -~]"] {
             assert!(Pattern::new(&part.repeat(NAMED_CLASSES_MAX + 1)).unwrap_err().contains("more than"), "{part}");
         }
         for valued in [r"\p{script=Greek}", r"[a\p{sc:Greek}]"] {
