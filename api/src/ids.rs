@@ -1,9 +1,6 @@
 //! Ids that this node makes: of entities, and of requests that bring none.
 
-use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use axum::http::{HeaderName, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use proffer_cluster::ports::entropy::Entropy;
 use proffer_engine::time::Timestamp;
 
@@ -21,33 +18,14 @@ pub fn entity_id(prefix: &str, now: Timestamp, entropy: &dyn Entropy) -> String 
     prefix.chars().chain(digits).collect()
 }
 
-/// Makes request ids: a node's own number and a count, so that none costs a draw.
-#[derive(Debug)]
-pub struct RequestIds {
-    node: u64,
-    count: AtomicU64,
-}
-
-impl RequestIds {
-    /// Draws the node's number.
-    pub fn new(entropy: &dyn Entropy) -> Self {
-        RequestIds { node: entropy.u64(), count: AtomicU64::new(0) }
+/// Returns the client's request id if it has 1–128 visible ASCII characters, or else a random one. A counter would show strangers the node's traffic.
+pub fn request_id(headers: &HeaderMap, entropy: &dyn Entropy) -> HeaderValue {
+    if let Some(given) = headers.get(REQUEST_ID).filter(|id| is_sane(id.as_bytes())) {
+        return given.clone();
     }
-
-    /// The client's id if it is sane (1–128 visible ASCII characters), else a new one.
-    pub fn take_or_make(&self, given: Option<&HeaderValue>) -> HeaderValue {
-        match given {
-            Some(id) if is_sane(id.as_bytes()) => id.clone(),
-            _ => self.make(),
-        }
-    }
-
-    fn make(&self) -> HeaderValue {
-        let mut id = String::with_capacity(33);
-        let count = self.count.fetch_add(1, Ordering::Relaxed);
-        write!(id, "{:016x}-{count:x}", self.node).expect("a String takes everything");
-        HeaderValue::from_str(&id).expect("hex digits are visible")
-    }
+    let bits = u128::from(entropy.u64()) << 64 | u128::from(entropy.u64());
+    let digits: [u8; 20] = std::array::from_fn(|place| DIGITS[(bits >> (place * 5)) as usize & 31]);
+    HeaderValue::from_bytes(&digits).expect("digits are visible")
 }
 
 fn is_sane(id: &[u8]) -> bool {
@@ -74,11 +52,21 @@ mod tests {
 
     #[test]
     fn only_sane_request_ids_are_taken() {
-        let ids = RequestIds::new(&SeededEntropy::new(1));
+        let entropy = SeededEntropy::new(1);
+        let id_for = |given: &HeaderValue| request_id(&HeaderMap::from_iter([(REQUEST_ID, given.clone())]), &entropy);
         let kept = HeaderValue::from_static("abc-1");
-        assert_eq!(ids.take_or_make(Some(&kept)), kept);
+        assert_eq!(id_for(&kept), kept);
         let long = HeaderValue::from_str(&"x".repeat(REQUEST_ID_BYTES_MAX + 1)).unwrap();
-        assert_ne!(ids.take_or_make(Some(&long)), long);
-        assert_ne!(ids.take_or_make(None), ids.take_or_make(None));
+        assert_ne!(id_for(&long), long);
+    }
+
+    #[test]
+    fn request_ids_show_no_count_of_calls() {
+        let entropy = SeededEntropy::new(1);
+        let [one, next] = [(); 2].map(|()| request_id(&HeaderMap::new(), &entropy));
+        assert!(
+            one.as_bytes().iter().zip(next.as_bytes()).filter(|(one, next)| one == next).count() < 5,
+            "{one:?} {next:?}"
+        );
     }
 }

@@ -201,7 +201,7 @@ impl Node {
     /// When the address is taken, the directory is in use or cannot be recovered, or a part does not start.
     pub async fn start(composition: Composition) -> anyhow::Result<Node> {
         let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let switch = StartupSwitch::new(Starting::new(&*entropy));
+        let switch = StartupSwitch::new(Starting::new(entropy.clone()));
         let certificate = composition.certificate.clone().map(|pair| {
             let files = vec![pair.certificate.clone(), pair.key.clone()];
             follow(files, move || pair.for_clients())
@@ -288,7 +288,7 @@ async fn recover(
     composition: Composition,
     address: SocketAddr,
     connections: Arc<Connections>,
-    switch: &StartupSwitch,
+    switch: &StartupSwitch<Interface>,
     clock: Arc<SystemClock>,
     entropy: Arc<SystemEntropy>,
 ) -> anyhow::Result<(Handle, Interface, PendingFirstKey)> {
@@ -396,11 +396,6 @@ fn advertised(bound: SocketAddr, advertise: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use axum::Router;
-    use axum::body::Body;
-    use axum::http::StatusCode;
-    use axum::routing::get;
-
     use super::*;
 
     #[test]
@@ -414,36 +409,5 @@ mod tests {
         ] {
             assert_eq!(advertised(bound.parse().unwrap(), advertise), expected, "{bound} {advertise:?}");
         }
-    }
-
-    #[test]
-    fn operators_are_served_in_one_place_and_probes_in_both() {
-        for (path, clients, operators) in [
-            ("/api/v1/offers", true, false),
-            ("/cluster/status", false, true),
-            ("/metrics", false, true),
-            ("/livez", true, true),
-            ("/readyz", true, true),
-        ] {
-            assert_eq!(
-                [ListenerRole::Clients, ListenerRole::Operators].map(|role| role.shows(path)),
-                [clients, operators],
-                "{path}"
-            );
-            assert!(ListenerRole::Whole.shows(path));
-        }
-    }
-
-    #[tokio::test]
-    async fn probes_answer_before_the_node_and_the_node_from_then_on() {
-        let switch = StartupSwitch::new(Starting::new(&SystemEntropy));
-        let ask = async |path: &str| {
-            let request = Request::builder().uri(path).body(Body::empty()).unwrap();
-            switch.behind(ListenerRole::Whole).answer(request).await.status()
-        };
-        assert_eq!((ask("/livez").await, ask("/readyz").await), (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
-        assert_eq!(ask("/api/v1/offers").await, StatusCode::SERVICE_UNAVAILABLE);
-        switch.open(Router::new().route("/api/v1/offers", get(|| async { "all of them" })));
-        assert_eq!((ask("/api/v1/offers").await, ask("/elsewhere").await), (StatusCode::OK, StatusCode::NOT_FOUND));
     }
 }

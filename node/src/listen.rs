@@ -52,6 +52,12 @@ pub(crate) trait Responder: Clone + Send + Sync + 'static {
     fn respond(&self, request: Request) -> impl Future<Output = Response> + Send;
 }
 
+impl Responder for Interface {
+    fn respond(&self, request: Request) -> impl Future<Output = Response> + Send {
+        self.answer(request)
+    }
+}
+
 impl Responder for Router {
     async fn respond(&self, request: Request) -> Response {
         // A router is always ready.
@@ -84,41 +90,41 @@ impl ListenerRole {
 
 /// The service at a node's address. It first reports that the node is recovering, and later passes requests to the node.
 #[derive(Clone)]
-pub(crate) struct StartupSwitch {
+pub(crate) struct StartupSwitch<N> {
     pub(crate) starting: Arc<Starting>,
-    node: Arc<OnceLock<Interface>>,
+    node: Arc<OnceLock<N>>,
 }
 
-impl StartupSwitch {
+impl<N: Responder> StartupSwitch<N> {
     pub(crate) fn new(starting: Starting) -> Self {
         StartupSwitch { starting: Arc::new(starting), node: Arc::new(OnceLock::new()) }
     }
 
     /// From now on the node answers.
-    pub(crate) fn open(&self, node: Interface) {
+    pub(crate) fn open(&self, node: N) {
         // There is one node behind it, and it opens once.
         let _ = self.node.set(node);
     }
 
     /// Returns the service that exposes the endpoints of `role`.
-    pub(crate) fn behind(&self, role: ListenerRole) -> ListenerService {
+    pub(crate) fn behind(&self, role: ListenerRole) -> ListenerService<N> {
         ListenerService { switch: self.clone(), role }
     }
 }
 
 /// A node as one of its addresses shows it.
 #[derive(Clone)]
-pub(crate) struct ListenerService {
-    switch: StartupSwitch,
+pub(crate) struct ListenerService<N> {
+    switch: StartupSwitch<N>,
     role: ListenerRole,
 }
 
-impl Responder for ListenerService {
+impl<N: Responder> Responder for ListenerService<N> {
     async fn respond(&self, request: Request) -> Response {
         let path = request.uri().path();
         match self.switch.node.get() {
             _ if !self.role.shows(path) => Problem::not_found(path).into_response(),
-            Some(node) => node.answer(request).await,
+            Some(node) => node.respond(request).await,
             None => self.switch.starting.answer(&request),
         }
     }
@@ -291,11 +297,13 @@ fn is_of_the_client(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use axum::Extension;
+    use axum::http::StatusCode;
     use axum::routing::get;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::sleep;
 
     use super::*;
+    use crate::adapters::entropy::SystemEntropy;
 
     const PATIENCE: Duration = Duration::from_millis(300);
 
@@ -421,5 +429,36 @@ mod tests {
         assert!(late.starts_with("HTTP/1.1 200") && late.ends_with("late"), "{late}");
         timeout(Duration::from_secs(10), server.ended).await.expect("the server ends").unwrap();
         assert!(TcpStream::connect(address).await.is_err(), "it takes no new connections");
+    }
+
+    #[test]
+    fn operators_are_served_in_one_place_and_probes_in_both() {
+        for (path, clients, operators) in [
+            ("/api/v1/offers", true, false),
+            ("/cluster/status", false, true),
+            ("/metrics", false, true),
+            ("/livez", true, true),
+            ("/readyz", true, true),
+        ] {
+            assert_eq!(
+                [ListenerRole::Clients, ListenerRole::Operators].map(|role| role.shows(path)),
+                [clients, operators],
+                "{path}"
+            );
+            assert!(ListenerRole::Whole.shows(path));
+        }
+    }
+
+    #[tokio::test]
+    async fn probes_answer_before_the_node_and_the_node_from_then_on() {
+        let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
+        let ask = async |path: &str| {
+            let request = Request::builder().uri(path).body(Body::empty()).unwrap();
+            switch.behind(ListenerRole::Whole).respond(request).await.status()
+        };
+        assert_eq!((ask("/livez").await, ask("/readyz").await), (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
+        assert_eq!(ask("/api/v1/offers").await, StatusCode::SERVICE_UNAVAILABLE);
+        switch.open(Router::new().route("/api/v1/offers", get(|| async { "all of them" })));
+        assert_eq!((ask("/api/v1/offers").await, ask("/elsewhere").await), (StatusCode::OK, StatusCode::NOT_FOUND));
     }
 }

@@ -14,13 +14,11 @@ use crate::auth::key::Pepper;
 use crate::context::config::Config;
 use crate::context::fairness::Fairness;
 use crate::context::request_meters::{Meters, Requests};
-use crate::ids::RequestIds;
 
 /// State shared by all handlers.
 pub struct App {
     pub(crate) handle: Handle,
     pub(crate) config: Config,
-    pub(crate) request_ids: RequestIds,
     pub(crate) pepper: Pepper,
     /// The tenants' shares of this node.
     pub(crate) fairness: Fairness,
@@ -34,12 +32,11 @@ pub struct App {
 
 impl App {
     pub(crate) fn new(handle: Handle, config: Config, routes: &'static [Route]) -> Self {
-        let request_ids = RequestIds::new(&*config.entropy);
         let pepper = Pepper::of_cluster(&handle.secret());
         let fairness = Fairness::new(config.offload.processors());
         let meters = Meters { requests: Requests::new(routes), panics: Counter::default() };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        App { handle, config, request_ids, pepper, fairness, load: Arc::default(), throttle, meters }
+        App { handle, config, pepper, fairness, load: Arc::default(), throttle, meters }
     }
 
     /// Returns a tenant's use of the tables that each node has for itself.

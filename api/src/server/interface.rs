@@ -21,7 +21,7 @@ use crate::auth::key;
 use crate::context::app::App;
 use crate::context::request_meters::RouteIndex;
 use crate::gate::{Routes, unwanted};
-use crate::ids::REQUEST_ID;
+use crate::ids::request_id;
 use crate::limits::BUSY_PAUSE;
 use crate::problem::Problem;
 use crate::response::{Pause, add_common_headers};
@@ -47,8 +47,8 @@ impl Interface {
 
     /// Answers a request.
     pub async fn answer(&self, request: Request) -> Response {
-        let id = self.app.request_ids.take_or_make(request.headers().get(REQUEST_ID));
-        let request_id = || id.to_str().unwrap_or_default();
+        let id = request_id(request.headers(), &*self.app.config.entropy);
+        let shown = || id.to_str().unwrap_or_default();
         let mut answer = pin!(self.route(request));
         let caught = poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(context))) {
             Ok(polled) => polled.map(Some),
@@ -56,11 +56,11 @@ impl Interface {
         });
         let mut response = caught.await.unwrap_or_else(|| {
             self.app.meters.panics.add(1);
-            tracing::error!(request_id = request_id(), "a handler panicked");
+            tracing::error!(request_id = shown(), "a handler panicked");
             Problem::Internal.into_response()
         });
         if response.status().is_server_error() {
-            tracing::warn!(request_id = request_id(), status = response.status().as_u16(), "failed");
+            tracing::warn!(request_id = shown(), status = response.status().as_u16(), "failed");
         }
         add_common_headers(&mut response, id);
         response

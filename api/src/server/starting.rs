@@ -1,6 +1,6 @@
 //! The HTTP interface of a node that is still recovering: the process lives, but decides nothing yet.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
@@ -13,23 +13,29 @@ use crate::auth::key::Pepper;
 use crate::context::request::QueryParams;
 use crate::gate::knows_no_keys;
 use crate::handlers::admin::probes;
-use crate::ids::{REQUEST_ID, RequestIds};
+use crate::ids::request_id;
 use crate::limits::STARTING_RETRY_AFTER_MS;
 use crate::problem::Problem;
 use crate::response::add_common_headers;
 
 /// Answers for a node until its [`crate::interface()`] can.
-#[derive(Debug)]
 pub struct Starting {
-    request_ids: RequestIds,
+    /// The source of request ids.
+    entropy: Arc<dyn Entropy>,
     /// The cluster, once this node has found its place in it.
     handle: OnceLock<Handle>,
 }
 
+impl std::fmt::Debug for Starting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Starting").finish_non_exhaustive()
+    }
+}
+
 impl Starting {
-    /// Draws what request ids are made from.
-    pub fn new(entropy: &dyn Entropy) -> Self {
-        Starting { request_ids: RequestIds::new(entropy), handle: OnceLock::new() }
+    /// Creates the interface of a node that has no cluster yet.
+    pub fn new(entropy: Arc<dyn Entropy>) -> Self {
+        Starting { entropy, handle: OnceLock::new() }
     }
 
     /// From now on `/readyz?verbose` says what the cluster misses.
@@ -46,7 +52,7 @@ impl Starting {
             "/readyz" if is_read => self.not_ready(request).unwrap_or_else(Problem::into_response),
             _ => recovering().into_response(),
         };
-        add_common_headers(&mut response, self.request_ids.take_or_make(request.headers().get(REQUEST_ID)));
+        add_common_headers(&mut response, request_id(request.headers(), &*self.entropy));
         response
     }
 
@@ -89,7 +95,7 @@ mod tests {
 
     async fn ask(method: Method, path: &str) -> (StatusCode, String, Response<()>) {
         let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-        let (parts, body) = Starting::new(&SeededEntropy::new(1)).answer(&request).into_parts();
+        let (parts, body) = Starting::new(Arc::new(SeededEntropy::new(1))).answer(&request).into_parts();
         let text = String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap();
         (parts.status, text, Response::from_parts(parts, ()))
     }

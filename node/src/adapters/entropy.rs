@@ -12,6 +12,11 @@ impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         getrandom::fill(bytes).expect("the operating system gives random bytes");
     }
+
+    /// Every decision and request id needs one. The thread's cryptographic generator, which the system seeds, saves a system call each.
+    fn u64(&self) -> u64 {
+        rand::random()
+    }
 }
 
 #[cfg(test)]
