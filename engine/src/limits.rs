@@ -123,7 +123,7 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 pub const TAGS_MAX: usize = 100;
 /// Caps of one offer.
 pub const CAPS_MAX: usize = 50;
-/// Entities that one deletion changes or deletes. The catalogue's leader does that in one piece, and grants no lease meanwhile.
+/// Entities that one deletion changes or deletes. Other tenants' changes wait while it runs.
 pub const CASCADE_MAX: usize = 4_000;
 /// Bytes of those entities together.
 pub const CASCADE_BYTES_MAX: usize = 4 << 20;

@@ -132,7 +132,7 @@ mod tests {
         let views = Arc::new(Views::new());
         let clock = Arc::new(ManualClock::new(proffer_engine::time::Timestamp(0)));
         let inbox = Arc::new(MetaInbox::default());
-        inbox.open(Arc::new(|| {}));
+        inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         Context {
             inbox,
             shards: (0..shards).map(|_| Arc::new(ShardInbox::new())).collect(),

@@ -1,7 +1,9 @@
 //! The actor of the meta group.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use proffer_engine::profile::command::{Leader, Position};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -17,7 +19,7 @@ use crate::catalogue::compile::Compiled;
 use crate::catalogue::state::MetaState;
 use crate::meta::leader::{Context, MetaLeader};
 use crate::ports::fatal::Fatal;
-use crate::ports::offload::{self, Offload, Pool};
+use crate::ports::offload::{self, Lost, Offload, Pool};
 use crate::ports::propose::Proposed;
 use crate::raft::groups::{Groups, ProposeMeta};
 use crate::types::task;
@@ -30,8 +32,6 @@ pub(crate) enum MetaMsg {
     Log(LogMsg<MetaState>),
     /// The entry under way has been answered.
     Proposed(Proposed<MetaOutcome>),
-    /// The round has ended that confirms the leader, or does not.
-    Confirmed(bool),
     /// A compile has ended.
     Compiled(Box<Compiled>),
     /// The alarm rang.
@@ -55,7 +55,8 @@ pub(crate) struct MetaStart {
 
 /// The state of the meta actor.
 pub(crate) struct MetaBody {
-    leader: MetaLeader,
+    /// `None` only while another thread works on it.
+    leader: Option<Box<MetaLeader>>,
     context: Context,
     propose: ProposeMeta,
     offload: Arc<dyn Offload>,
@@ -88,8 +89,16 @@ impl Actor for MetaActor {
         let fences = Fences::new(&context, &mut tasks);
         let leader = MetaLeader::new(context.clone(), state, applied);
         check_level(leader.level(), context.can)?;
+        let (granter, inbox) = (Arc::clone(leader.lease_granter()), Arc::clone(&context.inbox));
+        let (granting, actor) =
+            (granter.run(inbox, Arc::clone(&propose), Arc::clone(&context.lease_holder)), myself.clone());
+        task::spawn_in(&mut tasks, async move {
+            // Only a panic ends it. The actor's successor starts another.
+            let _panic = AssertUnwindSafe(granting).catch_unwind().await;
+            let _ = actor.cast(MetaMsg::Log(LogMsg::Abandon("granting leases panicked".to_owned())));
+        });
         Ok(MetaBody {
-            leader,
+            leader: Some(Box::new(leader)),
             context,
             propose,
             offload,
@@ -110,38 +119,37 @@ impl Actor for MetaActor {
         match message {
             MetaMsg::Work => body.is_work_queued = false,
             MetaMsg::Log(LogMsg::Apply { position, commands, reply }) => {
-                let outcomes = body.leader.apply(position, &commands);
-                check_level(body.leader.level(), body.context.can)?;
+                let is_long = commands.iter().any(|command| command.is_change());
+                let outcomes = body.run_step(is_long, move |leader| leader.apply(position, &commands)).await?;
+                check_level(body.leader().level(), body.context.can)?;
                 // Whoever proposed may have gone; the entry is applied all the same.
                 let _ = reply.send(outcomes);
             }
             MetaMsg::Proposed(proposed) => {
-                body.leader.proposed(proposed);
+                body.leader().proposed(proposed);
                 // What the answer said of the leader may be older than what the port says by now.
                 let leader = *body.propose.leader().borrow();
                 body.set_leadership(leader, &myself);
             }
             MetaMsg::Log(LogMsg::Leads(leader)) => body.set_leadership(leader, &myself),
-            MetaMsg::Confirmed(is_leader) => body.leader.confirmed(is_leader),
-            MetaMsg::Compiled(compiled) => body.leader.compiled(*compiled),
+            MetaMsg::Compiled(compiled) => body.leader().compiled(*compiled),
             MetaMsg::Ring => body.alarm.rang(),
             MetaMsg::Log(LogMsg::Share(reply)) => {
-                let _ = reply.send(body.leader.share());
+                let _ = reply.send(body.leader().share());
                 return Ok(());
             }
             MetaMsg::Log(LogMsg::Install { state, position, reply }) => {
-                body.leader.install(*state, position);
-                check_level(body.leader.level(), body.context.can)?;
+                body.leader().install(*state, position);
+                check_level(body.leader().level(), body.context.can)?;
                 let _ = reply.send(());
             }
             MetaMsg::Log(LogMsg::Abandon(reason)) => return Err(reason.into()),
             MetaMsg::IsIdle(reply) => {
-                let _ = reply.send(body.leader.is_idle());
+                let _ = reply.send(body.leader().is_idle());
                 return Ok(());
             }
         }
-        body.run_batch(&myself);
-        Ok(())
+        Ok(body.run_batch(&myself).await?)
     }
 
     async fn post_stop(&self, _: ActorRef<MetaMsg>, body: &mut MetaBody) -> Result<(), ActorProcessingErr> {
@@ -151,25 +159,42 @@ impl Actor for MetaActor {
 }
 
 impl MetaBody {
+    fn leader(&mut self) -> &mut MetaLeader {
+        self.leader.as_mut().expect("the actor ends if a step does not return it")
+    }
+
+    /// Runs a step of the leader. One that may be long runs on another thread, so that this one goes on with decisions and leases.
+    async fn run_step<T: Send + 'static>(
+        &mut self,
+        is_long: bool,
+        step: impl FnOnce(&mut MetaLeader) -> T + Send + 'static,
+    ) -> Result<T, Lost> {
+        let Some(mut leader) = self.leader.take_if(|_| is_long) else { return Ok(step(self.leader())) };
+        let (result, leader) =
+            offload::call(&*self.offload, Pool::Catalogue, move || (step(&mut leader), leader)).await?;
+        self.leader = Some(leader);
+        Ok(result)
+    }
+
     /// This replica leads, or does not: calls are let in while it does.
     fn set_leadership(&mut self, leader: Option<Leader>, myself: &ActorRef<MetaMsg>) {
-        self.leader.set_leadership(leader);
+        self.leader().set_leadership(leader);
         match (leader, self.context.inbox.is_up()) {
             (Some(_), false) => {
-                let woken = myself.clone();
-                self.context.inbox.open(Arc::new(move || drop(woken.cast(MetaMsg::Work))));
+                let (woken, granter) = (myself.clone(), Arc::downgrade(self.leader().lease_granter()));
+                let wake_granter = move || granter.upgrade().iter().for_each(|granter| granter.wake());
+                self.context.inbox.open(Arc::new(move || drop(woken.cast(MetaMsg::Work))), Arc::new(wake_granter));
             }
             (None, true) => {
                 self.context.inbox.close();
-                self.leader.turn_away();
+                self.leader().turn_away();
             }
             (Some(_), true) | (None, false) => {}
         }
     }
 
-    fn run_batch(&mut self, myself: &ActorRef<MetaMsg>) {
-        while self.tasks.try_join_next().is_some() {}
-        for compile in self.leader.next_compiles() {
+    fn start_compiles(&mut self, myself: &ActorRef<MetaMsg>) {
+        for compile in self.leader().next_compiles() {
             let (throttle, clock) =
                 (self.context.background.throttle(compile.tenant()), Arc::clone(&self.context.clock));
             let run = move || {
@@ -188,35 +213,45 @@ impl MetaBody {
                 }
             });
         }
-        if let Some((commands, leader)) = self.leader.next_entry() {
+    }
+
+    async fn run_batch(&mut self, myself: &ActorRef<MetaMsg>) -> Result<(), Lost> {
+        while self.tasks.try_join_next().is_some() {}
+        self.start_compiles(myself);
+        self.leader().admit_calls();
+        let is_long = self.leader().has_changes_to_check();
+        if is_long {
+            // Finished changes do not wait for the next check.
+            self.acknowledge();
+        }
+        if let Some((commands, leader)) = self.run_step(is_long, MetaLeader::next_entry).await? {
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
             task::spawn_in(&mut self.tasks, async move {
                 let proposed = propose.propose(commands, leader).await;
                 let _ = myself.cast(MetaMsg::Proposed(proposed));
             });
         }
-        if self.leader.wants_a_batch() && !self.is_work_queued {
+        if self.leader().wants_a_batch() && !self.is_work_queued {
             self.is_work_queued = true;
             let _ = myself.cast(MetaMsg::Work);
         }
-        if let Some(fence) = self.leader.fence_to_tell() {
+        self.acknowledge();
+        let (ring, next) = (myself.clone(), self.leader().next_timer());
+        self.alarm.set(next, move || drop(ring.cast(MetaMsg::Ring)));
+        Ok(())
+    }
+
+    /// Tells the shards of the newest fence, and begins to answer the calls whose changes are in force.
+    fn acknowledge(&mut self) {
+        if let Some(fence) = self.leader().fence_to_tell() {
+            let level = self.leader().level();
             self.fences.raise(fence);
-            self.fences.raise_level(self.leader.level());
+            self.fences.raise_level(level);
         }
-        for ready in self.leader.acknowledgements() {
+        for ready in self.leader().acknowledgements() {
             // Its exclusion is committed, also if another leads by now.
             ready.fence.into_iter().for_each(|fence| self.fences.raise(fence));
             task::spawn_in(&mut self.tasks, acknowledge(self.context.clone(), ready));
         }
-        // Last, so that whoever waits for the leases from this batch on is looked at.
-        if self.leader.see_to_leases() {
-            let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
-            task::spawn_in(&mut self.tasks, async move {
-                let is_leader = propose.confirm().await;
-                let _ = myself.cast(MetaMsg::Confirmed(is_leader));
-            });
-        }
-        let ring = myself.clone();
-        self.alarm.set(self.leader.next_timer(), move || drop(ring.cast(MetaMsg::Ring)));
     }
 }

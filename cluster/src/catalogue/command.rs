@@ -25,6 +25,13 @@ pub enum MetaCommand {
     V1(MetaCommandV1),
 }
 
+impl MetaCommand {
+    /// Returns true if the command changes a tenant's catalogue.
+    pub(crate) fn is_change(&self) -> bool {
+        matches!(self, MetaCommand::V1(MetaCommandV1 { op: MetaOp::Change(_), .. }))
+    }
+}
+
 /// An operation, with its time and the leader under which it was proposed.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct MetaCommandV1 {

@@ -129,9 +129,9 @@ impl MetaInbox {
         self.wake_signal.is_up()
     }
 
-    /// A recovered actor serves the inbox from now on.
-    pub(crate) fn open(&self, waker: Waker) {
-        self.lease_signal.open(Arc::clone(&waker));
+    /// A recovered actor serves the inbox from now on, and its granter the lease requests.
+    pub(crate) fn open(&self, waker: Waker, granter: Waker) {
+        self.lease_signal.open(granter);
         self.wake_signal.open(waker);
     }
 
@@ -390,7 +390,7 @@ mod tests {
     #[tokio::test]
     async fn bytes_of_open_calls_are_bounded_until_they_are_answered() {
         let inbox = MetaInbox::default();
-        inbox.open(Arc::new(|| {}));
+        inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let send_mebibytes = |count: usize| {
             let body = Value::map([("name", Value::text("x".repeat(count * 1024 * 1024)))]);
             let op = Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body };

@@ -1,21 +1,26 @@
 //! The meta leader's part in catalogue leases (docs/adr/0013). It grants a requested lease after a round that confirms its leadership. It notifies
 //! callers that wait for a fence or a revision when no node can decide without it any more.
+//!
+//! It runs in a task of its own, so that no lease waits while the meta actor checks or applies a change (docs/adr/0047).
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use proffer_engine::keys::Revision;
 use proffer_engine::time::Timestamp;
-use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep_until};
 
 use crate::catalogue::roster::Roster;
 use crate::catalogue::state::MetaState;
 use crate::catalogue::view::TenantSet;
-use crate::inbox::meta::{LeaseRequest, MetaReply};
+use crate::inbox::meta::{LeaseRequest, MetaInbox, MetaReply};
 use crate::inbox::meta_request::MetaAnswer;
-use crate::lease::{Clocks, Grant, Granter, Renew};
+use crate::lease::{Clocks, Grant, Granter, LeaseHolder, Renew};
 use crate::ports::clock::Clock;
+use crate::raft::groups::ProposeMeta;
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_WARNING_MS, LEASE_MS, LEASE_POLL_MS};
@@ -23,30 +28,95 @@ use crate::types::limits::{CLOCK_WARNING_MS, LEASE_MS, LEASE_POLL_MS};
 /// The newest renewal request of each node, with its reply channel.
 type WaitingRenewals = BTreeMap<u64, (Renew, oneshot::Sender<Grant>)>;
 
-/// The leader's state and clock.
-pub(super) struct Sight<'a> {
-    pub(super) state: &'a MetaState,
-    pub(super) clock: &'a dyn Clock,
+/// The part of the meta group's applied state that leases need.
+struct Applied {
+    revision: Revision,
+    fence: Revision,
+    roster: Arc<Roster>,
 }
 
-impl Sight<'_> {
+impl Applied {
+    fn of(state: &MetaState) -> Self {
+        Applied { revision: state.revision(), fence: state.fence(), roster: Arc::clone(state.roster()) }
+    }
+
     /// All nodes that were ever let in: one that was removed may hold a lease for a while.
     fn nodes(&self) -> Vec<u64> {
-        let roster = self.state.roster();
+        let roster = &self.roster;
         roster.nodes().map(|(node, _)| node).chain(roster.removed().map(|(node, _)| node)).collect()
     }
 
     /// The nodes that vote in the meta group, as far as that is known.
     fn voters(&self) -> Vec<u64> {
-        let roster = self.state.roster();
+        let roster = &self.roster;
         let voters = roster.group(Group::Meta).into_iter().flat_map(|group| &group.now.voters);
         voters.filter_map(|replica| roster.node_of(*replica)).collect()
     }
 }
 
-/// Grants catalogue leases for the meta leader.
-pub(super) struct LeaseGranter {
+/// Grants catalogue leases for the meta leader. The leader and the task [`LeaseGranter::run`] share it.
+pub(crate) struct LeaseGranter {
+    leases: Mutex<Leases>,
+    /// Wakes the task.
+    changed: Notify,
+}
+
+impl LeaseGranter {
+    pub(super) fn new(state: &MetaState, clock: Arc<dyn Clock>) -> Self {
+        LeaseGranter { leases: Mutex::new(Leases::new(Applied::of(state), clock)), changed: Notify::new() }
+    }
+
+    /// Changes the record of leases, and wakes the task.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Leases) -> T) -> T {
+        let result = change(&mut self.lock());
+        self.wake();
+        result
+    }
+
+    /// Wakes the task, because a request waits in the inbox.
+    pub(crate) fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Serves the inbox's lease requests. `holder` is this node's own lease. Runs for ever: stop it by dropping its task.
+    pub(crate) async fn run(self: Arc<Self>, inbox: Arc<MetaInbox>, log: ProposeMeta, holder: Arc<LeaseHolder>) {
+        let mut confirming = None;
+        loop {
+            let next_timer = {
+                let mut leases = self.lock();
+                std::iter::from_fn(|| inbox.next_lease_request()).for_each(|request| leases.hear(request));
+                leases.answer_waiters();
+                if leases.begin_round() {
+                    confirming = Some(log.confirm());
+                }
+                leases.next_timer()
+            };
+            tokio::select! {
+                biased;
+                Some(is_leader) = OptionFuture::from(confirming.as_mut()) => {
+                    confirming = None;
+                    let mut leases = self.lock();
+                    // Under the lock, so that a verdict never outlives the leadership that it was made in.
+                    if let Some(clocks) = leases.confirmed(is_leader, holder.clock().known()) {
+                        holder.clock().judge_own(clocks);
+                    }
+                }
+                () = self.changed.notified() => {}
+                Some(()) = OptionFuture::from(next_timer.map(sleep_until)) => {}
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Leases> {
+        self.leases.lock().expect("no holder panics")
+    }
+}
+
+/// The leases that were asked for and granted, and the callers that wait for them to end.
+pub(super) struct Leases {
     granter: Granter,
+    applied: Applied,
+    clock: Arc<dyn Clock>,
     /// The renewals that wait for the next round.
     asked: WaitingRenewals,
     /// The round under way.
@@ -56,10 +126,12 @@ pub(super) struct LeaseGranter {
     warned_at: Option<Instant>,
 }
 
-impl LeaseGranter {
-    pub(super) fn new() -> Self {
-        LeaseGranter {
+impl Leases {
+    fn new(applied: Applied, clock: Arc<dyn Clock>) -> Self {
+        Leases {
             granter: Granter::new(LEASE_MS),
+            applied,
+            clock,
             asked: WaitingRenewals::new(),
             round: None,
             fences: Vec::new(),
@@ -68,9 +140,14 @@ impl LeaseGranter {
         }
     }
 
+    /// Takes a newly applied state. Call it before anything in that state is acknowledged: every later grant names its fence.
+    pub(super) fn set_applied(&mut self, state: &MetaState) {
+        self.applied = Applied::of(state);
+    }
+
     /// This replica leads from now on.
-    pub(super) fn lead(&mut self, now: Duration) {
-        self.granter.lead(now);
+    pub(super) fn lead(&mut self) {
+        self.granter.lead(self.clock.boottime());
     }
 
     /// It does not lead, and grants nothing any more: nor to those of the round under way.
@@ -85,8 +162,9 @@ impl LeaseGranter {
         }
     }
 
-    /// A node has something to say.
-    pub(super) fn hear(&mut self, request: LeaseRequest, roster: &Roster) {
+    /// Records a node's request or report.
+    fn hear(&mut self, request: LeaseRequest) {
+        let roster = &self.applied.roster;
         // The founder asks before it has enrolled itself.
         let is_known = |node| roster.node(node).is_some() || roster.nodes().next().is_none();
         match request {
@@ -101,7 +179,7 @@ impl LeaseGranter {
     }
 
     /// Returns true if a round is to begin: for all who have asked so far. Those who ask while it is under way are for the next one.
-    pub(super) fn begin_round(&mut self) -> bool {
+    fn begin_round(&mut self) -> bool {
         if self.round.is_some() || self.asked.is_empty() {
             return false;
         }
@@ -112,17 +190,17 @@ impl LeaseGranter {
     /// Finishes a round. `is_leader` says whether this node was the leader after the round began. `known` is cluster time as this node knew it, if it
     /// did. Each grant is recorded before its answer is sent. Returns the comparison of this node's clock with the requesters' clocks; `None` if this
     /// node was not the leader. No lease is granted while cluster time is unknown.
-    pub(super) fn confirmed(&mut self, is_leader: bool, sight: &Sight<'_>, known: Option<Timestamp>) -> Option<Clocks> {
+    fn confirmed(&mut self, is_leader: bool, known: Option<Timestamp>) -> Option<Clocks> {
         let round = self.round.take().unwrap_or_default();
         if !is_leader {
             return None;
         }
         let (revisions, wall, now) =
-            ((sight.state.revision(), sight.state.fence()), sight.clock.wall(), sight.clock.boottime());
+            ((self.applied.revision, self.applied.fence), self.clock.wall(), self.clock.boottime());
         for (renew, _) in round.values() {
             self.granter.showed(renew, now);
         }
-        let clocks = self.granter.clocks(wall, &sight.voters(), now);
+        let clocks = self.granter.clocks(wall, &self.applied.voters(), now);
         if let Clocks::Off(off_ms) = clocks {
             self.warn(off_ms);
         }
@@ -157,11 +235,11 @@ impl LeaseGranter {
     }
 
     /// Tells those whose wait is over.
-    pub(super) fn answer_waiters(&mut self, sight: &Sight<'_>) {
+    fn answer_waiters(&mut self) {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return;
         }
-        let (granter, nodes, now) = (&self.granter, sight.nodes(), sight.clock.boottime());
+        let (granter, nodes, now) = (&self.granter, self.applied.nodes(), self.clock.boottime());
         let is_fenced = |fence: &mut (Revision, _)| granter.may_decide_without(fence.0, &nodes, now).is_none();
         for (_, reply) in self.fences.extract_if(.., is_fenced) {
             let _ = reply.send(());
@@ -175,11 +253,11 @@ impl LeaseGranter {
     }
 
     /// Returns the next time when a wait may end through the passage of time alone.
-    pub(super) fn next_timer(&self, sight: &Sight<'_>) -> Option<Instant> {
+    fn next_timer(&self) -> Option<Instant> {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return None;
         }
-        let (nodes, now) = (sight.nodes(), sight.clock.boottime());
+        let (nodes, now) = (self.applied.nodes(), self.clock.boottime());
         let lapses = self.fences.iter().filter_map(|(fence, _)| self.granter.may_decide_without(*fence, &nodes, now));
         let lapses = lapses.filter(|until| *until != Duration::MAX);
         let lapses = lapses.min().map(|until| until.saturating_sub(now));

@@ -4,5 +4,5 @@
 pub(crate) mod failure_detector;
 pub(crate) mod job;
 pub(crate) mod leader;
-mod lease_granter;
+pub(crate) mod lease_granter;
 pub(crate) mod membership_coordinator;

@@ -14,6 +14,8 @@ pub enum Pool {
     Log,
     /// Everything else (snapshots, log reads, compiles): several at a time, in no order.
     Bulk,
+    /// Checking and applying changes of the catalogue. As [`Pool::Bulk`]. The meta actor waits for each job.
+    Catalogue,
     /// Long computations that a tenant asks for. As [`Pool::Bulk`], at a low priority.
     Background,
 }

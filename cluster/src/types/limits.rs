@@ -108,7 +108,7 @@ pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(500);
 pub const EDIT_PAUSE_MAX: Duration = Duration::from_millis(2_500);
 /// Catalogues that a node compiles at a time. A tenant waits for other tenants' compiles only if so many of them are slow at once.
 pub const COMPILES_MAX: usize = 16;
-/// Processor time after which the meta leader checks no further change for one entry. Leases are granted between entries.
+/// Processor time after which the meta leader checks no further change for one entry. Other tenants' changes get into the next one.
 pub const ENTRY_CHECK_TIME: Duration = Duration::from_millis(10);
 /// The same between bulk calls.
 pub const BULK_PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -52,7 +52,7 @@ impl Bench {
         let op = MetaOp::Found(founding);
         state.apply(founded, &MetaCommand::V1(MetaCommandV1 { now: Timestamp(NOON), leader: LED, op }));
         let inbox = Arc::new(MetaInbox::default());
-        inbox.open(Arc::new(|| {}));
+        inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
         views.expect(Revision(0));
         let context = Context {
@@ -82,6 +82,7 @@ impl Bench {
     }
 
     fn run_batch(&mut self) -> Option<Vec<Command>> {
+        self.leader.admit_calls();
         self.leader.next_entry().map(|(commands, _)| commands)
     }
 
@@ -228,4 +229,13 @@ async fn what_waits_in_the_door_when_the_leadership_is_lost_is_turned_away() {
     bench.inbox.close();
     bench.leader.turn_away();
     assert!(matches!(late.try_recv(), Ok(Err(Error::NotLed { .. }))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_comes_during_a_batch_gets_another_batch() {
+    let mut bench = Bench::new(vec![offer("one", 50, vec![])]).await;
+    bench.leader.admit_calls();
+    let _late = bench.change(vec![exclusion("one")]);
+    assert!(bench.leader.next_entry().is_none() && bench.leader.wants_a_batch());
+    assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "one");
 }

@@ -31,6 +31,8 @@ struct Machine {
     clock: TokioClock,
     /// The next bulk job takes [`SLOW`].
     is_next_slow: AtomicBool,
+    /// Every check and apply of a change takes [`SLOW`].
+    are_changes_slow: AtomicBool,
     /// Milliseconds of processor time between two readings of the thread's clock.
     step_ms: AtomicU64,
     thread_ms: AtomicU64,
@@ -38,7 +40,8 @@ struct Machine {
 
 impl Offload for Machine {
     fn run(&self, pool: Pool, steps: Vec<Step>) -> Running {
-        let is_slow = pool == Pool::Bulk && self.is_next_slow.swap(false, Ordering::SeqCst);
+        let is_slow = pool == Pool::Bulk && self.is_next_slow.swap(false, Ordering::SeqCst)
+            || pool == Pool::Catalogue && self.are_changes_slow.load(Ordering::SeqCst);
         let job = InlineOffload.run(pool, steps);
         Box::pin(async move {
             if is_slow {
@@ -77,8 +80,8 @@ fn exclude(id: &str) -> Command {
 
 /// Starts a node with two tenants. Each has the offers `one` and `two`.
 async fn two_tenants(name: &str) -> (Handle, Arc<Machine>) {
-    let (is_next_slow, step_ms, thread_ms) = Default::default();
-    let machine = Arc::new(Machine { clock: TokioClock::new(), is_next_slow, step_ms, thread_ms });
+    let (is_next_slow, are_changes_slow, step_ms, thread_ms) = Default::default();
+    let machine = Arc::new(Machine { clock: TokioClock::new(), is_next_slow, are_changes_slow, step_ms, thread_ms });
     let (mut ports, _) = ports(Arc::new(MemoryDisk::new()), 1);
     (ports.offload, ports.clock) = (Arc::clone(&machine) as _, Arc::clone(&machine) as _);
     let node = start(Config::founding(name, 2), ports).await.unwrap();
@@ -129,6 +132,23 @@ async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_check_or_apply_costs_no_tenant_its_lease() {
+    let (node, machine) = two_tenants("slow-apply").await;
+    machine.are_changes_slow.store(true, Ordering::SeqCst);
+    let (begun, before) = (Instant::now(), node.revision());
+    let (changed, ()) = tokio::join!(node.change(offer("three", 90, vec![]), begun + 3 * SLOW), async {
+        while begun.elapsed() < 2 * SLOW {
+            assert!(node.leased_time().is_ok(), "{:?}", begun.elapsed());
+            assert_eq!(node.revision(), before, "the change is still being checked or applied");
+            assert_eq!(best(&node, neighbour()).await.unwrap(), "one");
+            sleep(SLOW / 20).await;
+        }
+    });
+    changed.unwrap();
+    assert_eq!(best(&node, tenant()).await.unwrap(), "three");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tenant_decides_and_loses_a_key_while_its_compile_runs() {
     let (node, machine) = two_tenants("lagging").await;
     let before = change(&node, command(api_key(7, Timestamp::FOREVER))).await.revision;
@@ -151,7 +171,7 @@ async fn a_tenant_decides_and_loses_a_key_while_its_compile_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn costly_changes_get_an_entry_each_so_leases_pass_between() {
+async fn costly_changes_get_an_entry_each_so_others_pass_between() {
     let (node, machine) = two_tenants("costly-checks").await;
     for (step, entries) in [(Duration::ZERO, 1), (ENTRY_CHECK_TIME, 5)] {
         machine.step_ms.store(step.as_millis() as u64, Ordering::SeqCst);

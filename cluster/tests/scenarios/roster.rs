@@ -57,7 +57,7 @@ struct Bench {
 impl Bench {
     fn new(state: MetaState, index: u64, info: NodeInfo) -> Self {
         let inbox = Arc::new(MetaInbox::default());
-        inbox.open(Arc::new(|| {}));
+        inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let whereabouts = Whereabouts::of(info);
         let (heartbeats, roster) = (Arc::clone(&whereabouts.heartbeats), whereabouts.roster.subscribe());
         let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
@@ -96,8 +96,13 @@ impl Bench {
         results
     }
 
+    fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
+        self.leader.admit_calls();
+        self.leader.next_entry()
+    }
+
     fn run_until_idle(&mut self) {
-        while let Some((commands, _)) = self.leader.next_entry() {
+        while let Some((commands, _)) = self.next_entry() {
             self.commit(&commands);
         }
     }
@@ -172,7 +177,7 @@ async fn who_joins_is_told_its_id_or_why_not() {
     bench.run_until_idle();
     assert!(wrong.try_recv().unwrap().unwrap().into_verdict().unwrap().unwrap_err().contains("address"));
     let mut late = bench.ask_to_join(says(104, 1));
-    let (commands, _) = bench.leader.next_entry().unwrap();
+    let (commands, _) = bench.next_entry().unwrap();
     assert_eq!(commands.len(), 1);
     bench.leader.proposed(Proposed::Refused(Reason::NotLeader(None)));
     assert!(matches!(late.try_recv().unwrap(), Err(Error::NotLed { .. })));

@@ -93,7 +93,7 @@ impl Offload for Threads {
             Pool::Background => {
                 self.background().spawn_blocking(|| job.run());
             }
-            Pool::Bulk => {
+            Pool::Bulk | Pool::Catalogue => {
                 self.bulk.spawn_blocking(|| job.run());
             }
         }

@@ -25,19 +25,29 @@ use crate::types::limits::{
 };
 
 impl MetaLeader {
-    /// The next entry to propose, if none is under way and there is something to propose. Answers what only reads.
+    /// Takes the calls from the inbox, unless an entry is under way. Answers those that only read.
+    pub(crate) fn admit_calls(&mut self) {
+        while self.may_propose()
+            && let Some(admitted) = self.context.inbox.next_call()
+        {
+            self.begin(admitted);
+        }
+    }
+
+    /// Returns true if [`MetaLeader::next_entry`] would check a tenant's change now, which can take long.
+    pub(crate) fn has_changes_to_check(&self) -> bool {
+        self.may_propose() && !(self.urgent.is_empty() && self.open.is_empty())
+    }
+
+    fn may_propose(&self) -> bool {
+        self.leader.is_some() && self.in_flight.is_empty()
+    }
+
+    /// Returns the next entry, if none is under way and the admitted calls, the shards' reports or the leader's own duties need one.
     pub(crate) fn next_entry(&mut self) -> Option<(Vec<Command>, Leader)> {
-        let leader = self.leader?;
-        if !self.in_flight.is_empty() {
-            return None;
-        }
-        loop {
-            self.build_entry(leader);
-            // What was refused at once, or only read, leaves nothing to propose.
-            if !self.context.inbox.rearm() || self.wants_a_batch() || !self.in_flight.is_empty() {
-                break;
-            }
-        }
+        let leader = self.leader.filter(|_| self.may_propose())?;
+        self.build_entry(leader);
+        self.is_inbox_unread = self.context.inbox.rearm();
         if self.in_flight.is_empty() {
             return None;
         }
@@ -49,13 +59,10 @@ impl MetaLeader {
 
     /// Returns true if it wants another batch though nothing is under way: a batch tries no more than an entry's worth.
     pub(crate) fn wants_a_batch(&self) -> bool {
-        self.leader.is_some() && self.in_flight.is_empty() && self.has_unproposed()
+        self.may_propose() && (self.is_inbox_unread || self.has_unproposed())
     }
 
     pub(super) fn build_entry(&mut self, leader: Leader) {
-        while let Some(admitted) = self.context.inbox.next_call() {
-            self.begin(admitted);
-        }
         let now = self.now();
         if self.state.founding().is_none() {
             if Instant::now() < self.quiet_until {

@@ -66,7 +66,7 @@ impl MetaLeader {
                 let answers = answers.into_iter().flatten().map(known).collect();
                 // Its exclusions are applied: the newest fence is theirs, or a later one.
                 let fence = duties.fence.then(|| self.state.fence());
-                let fenced = fence.map(|fence| self.lease_granter.fenced(fence));
+                let fenced = fence.map(|fence| self.lease_granter.update(|leases| leases.fenced(fence)));
                 let shards = duties.notices.iter().map(|(shard, _)| *shard);
                 let generations = shards.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
                 let generations = generations.collect();
@@ -193,7 +193,9 @@ impl MetaLeader {
             MetaRequest::Configured(report) => self.coordinator.queue(Queued::Report(report), reply),
             MetaRequest::Recover(recover) => self.coordinator.queue(Queued::Recover(recover), reply),
             MetaRequest::Operate(operation) => self.coordinator.queue(Queued::Operate(operation), reply),
-            MetaRequest::Everywhere(revision, tenants) => self.lease_granter.everywhere(revision, tenants, reply),
+            MetaRequest::Everywhere(revision, tenants) => {
+                self.lease_granter.update(|leases| leases.everywhere(revision, tenants, reply))
+            }
             MetaRequest::Report { .. } | MetaRequest::Renew(_) | MetaRequest::InForce(_) => {
                 reply.send(Err(Error::Invalid("reports and leases have their own queues".to_owned())));
             }

@@ -31,7 +31,7 @@ use crate::inbox::meta::{Admitted, MetaInbox};
 use crate::inbox::shard::ShardInbox;
 use crate::lease::{Clocks, LeaseHolder};
 use crate::meta::job::{Job, Part, notices_of};
-use crate::meta::lease_granter::{LeaseGranter, Sight};
+use crate::meta::lease_granter::{LeaseGranter, Leases};
 use crate::meta::membership_coordinator::{MembershipCoordinator, Whereabouts};
 use crate::ports::clock::Clock;
 use crate::types::error::Error;
@@ -80,12 +80,14 @@ pub(crate) struct MetaLeader {
     /// Jobs that conflict with another job in the entry being built. They go into the next entry. Empty between entries.
     behind: Vec<u64>,
     next_job: u64,
+    /// Something came during the last batch. The inbox does not wake the actor for it, or for anything after it.
+    is_inbox_unread: bool,
     period_openings: PeriodOpenings,
     coordinator: MembershipCoordinator,
     compiler: Compiler,
     /// True if everything committed before this start is applied, as far as is known.
     caught_up: bool,
-    lease_granter: LeaseGranter,
+    lease_granter: Arc<LeaseGranter>,
     /// Accounts of which a shard may not have heard what it was last granted: told again every round until it reports. Empty where another leads.
     unheard: BTreeSet<AccountId>,
     last_round: Instant,
@@ -105,6 +107,7 @@ impl MetaLeader {
         context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
         MetaLeader {
             coordinator: MembershipCoordinator::new(context.whereabouts.clone(), state.roster(), applied.index),
+            lease_granter: Arc::new(LeaseGranter::new(&state, Arc::clone(&context.clock))),
             context,
             tried: state.catalog().clone(),
             tried_for: 0,
@@ -118,9 +121,9 @@ impl MetaLeader {
             open: VecDeque::new(),
             behind: Vec::new(),
             next_job: 0,
+            is_inbox_unread: false,
             compiler,
             caught_up: false,
-            lease_granter: LeaseGranter::new(),
             unheard: BTreeSet::new(),
             last_round: Instant::now(),
             holdings: None,
@@ -144,6 +147,7 @@ impl MetaLeader {
         // Before it counts as applied anywhere: a lease that names this entry is held by nobody who decides for a lost generation.
         bar_lost_generations(self.state.roster(), &self.context.shards);
         self.coordinator.publish(self.state.roster(), position.index);
+        self.lease_granter.update(|leases| leases.set_applied(&self.state));
         self.applied = position;
         let ours = self.in_flight.len() == commands.len()
             && self.in_flight.iter().zip(commands).all(|((tried, _), command)| Arc::ptr_eq(tried, command));
@@ -168,6 +172,7 @@ impl MetaLeader {
         self.period_openings = PeriodOpenings::of(&state);
         bar_lost_generations(state.roster(), &self.context.shards);
         self.coordinator.publish(state.roster(), applied.index);
+        self.lease_granter.update(|leases| leases.set_applied(&state));
         (self.tried, self.tried_for) = (state.catalog().clone(), 0);
         (self.state, self.applied) = (state, applied);
     }
@@ -178,11 +183,10 @@ impl MetaLeader {
         if before == leader {
             return;
         }
-        self.context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
         match leader {
             Some(_) => {
                 // An entry of its own term is applied. Between two terms, another may have led.
-                self.lease_granter.lead(self.context.clock.boottime());
+                self.lease_granter.update(Leases::lead);
                 if before.is_none() {
                     // Everything that was committed is applied: that is what changes are tried on.
                     (self.tried, self.tried_for) = (self.state.catalog().clone(), 0);
@@ -191,29 +195,16 @@ impl MetaLeader {
                 }
             }
             None => {
-                self.lease_granter.stop();
+                self.lease_granter.update(Leases::stop);
                 self.hand_back();
             }
         }
+        self.context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
     }
 
-    /// Hears what nodes say for the sake of their leases, and tells those who wait for that. `true`: the leader is to be confirmed, and
-    /// [`MetaLeader::confirmed`] to be told.
-    pub(crate) fn see_to_leases(&mut self) -> bool {
-        while let Some(request) = self.context.inbox.next_lease_request() {
-            self.lease_granter.hear(request, self.state.roster());
-        }
-        self.lease_granter.answer_waiters(&Sight { state: &self.state, clock: &*self.context.clock });
-        self.lease_granter.begin_round()
-    }
-
-    /// Takes the result of a request to confirm that this replica leads.
-    pub(crate) fn confirmed(&mut self, is_leader: bool) {
-        let known = self.context.lease_holder.clock().known();
-        let sight = Sight { state: &self.state, clock: &*self.context.clock };
-        if let Some(clocks) = self.lease_granter.confirmed(is_leader, &sight, known) {
-            self.context.lease_holder.clock().judge_own(clocks);
-        }
+    /// Returns the granter of leases. Somebody has to run its task.
+    pub(crate) fn lease_granter(&self) -> &Arc<LeaseGranter> {
+        &self.lease_granter
     }
 
     /// Fails the calls that were admitted before the inbox closed.
@@ -277,11 +268,6 @@ impl MetaLeader {
 
     /// Returns the time when the next timer is due.
     pub(crate) fn next_timer(&self) -> Option<Instant> {
-        let lapse = self.lease_granter.next_timer(&Sight { state: &self.state, clock: &*self.context.clock });
-        lapse.into_iter().chain(self.next_due()).min()
-    }
-
-    fn next_due(&self) -> Option<Instant> {
         if self.leader.is_none() || !self.in_flight.is_empty() {
             // Nothing can be begun: the answer, or the next leader, is a reason to look again.
             return None;
