@@ -12,6 +12,7 @@ use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::stored::Record;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::unroll::{InForce, UnrollError};
+use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::validate::{filter, flow, formula, node, text};
 use crate::codec::decoded_size;
 use crate::fields::fault::Faults;
@@ -70,12 +71,13 @@ fn check_for(tenant: &TenantCatalog, flow: FlowKey, draft: &Value, faults: &mut 
 fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) -> bool {
     // Those that call it directly, and those that call them.
     let mut callers = vec![flow];
+    let mut seen = BTreeSet::from([flow]);
     let mut looked_at = 0;
     while let Some(caller) = callers.get(looked_at).copied() {
         looked_at += 1;
         let users = tenant.index.users_of_kind(EntityRef::new(EntityKind::Flow, caller), EntityKind::Flow);
         for user in users.map(|user| user.key::<FlowKey>()) {
-            if !callers.contains(&user) {
+            if seen.insert(user) {
                 callers.push(user);
             }
         }
@@ -349,9 +351,10 @@ fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<F
             return None;
         }
         check_structure(nodes, &mut BTreeSet::new(), false, faults);
+        let lookups = &Lookups::new(tenant);
         let mut read = Vec::with_capacity(nodes.len());
         for (index, node) in nodes.iter().enumerate() {
-            read.extend(faults.within(&index.to_string(), |faults| read_node(tenant, node, faults)));
+            read.extend(faults.within(&index.to_string(), |faults| read_node(lookups, node, faults)));
         }
         read.sort_by_key(|node| node.position);
         Some(read)
@@ -460,23 +463,23 @@ fn within_all(path: &[String], faults: &mut Faults, check: impl FnOnce(&mut Faul
 /// Node types that a flow may have several of.
 const MANY: [&str; 6] = ["enrich", "qualify", "contact_policy", "filter", "conditional", "call_flow"];
 
-fn read_node(tenant: &TenantCatalog, value: &Value, faults: &mut Faults) -> Option<FlowNode> {
+fn read_node(lookups: &Lookups<'_>, value: &Value, faults: &mut Faults) -> Option<FlowNode> {
     let Some(mut node) = FlowNode::read(value, faults) else {
-        check_readable_parts(tenant, value, faults);
+        check_readable_parts(lookups, value, faults);
         return None;
     };
-    node::check(tenant, &mut node, faults);
+    node::check(lookups, &mut node, faults);
     Some(node)
 }
 
 /// Checks those nodes in the branches of an unreadable one that can be read: all faults are told at once.
-fn check_readable_parts(tenant: &TenantCatalog, value: &Value, faults: &mut Faults) {
+fn check_readable_parts(lookups: &Lookups<'_>, value: &Value, faults: &mut Faults) {
     for (place, nodes) in branches_of(value) {
         for (index, value) in nodes.iter().enumerate() {
             let place = [&place[..], &[index.to_string()]].concat();
             within_all(&place, faults, |faults| match FlowNode::read(value, &mut Faults::new()) {
-                Some(mut node) => node::check(tenant, &mut node, faults),
-                None => check_readable_parts(tenant, value, faults),
+                Some(mut node) => node::check(lookups, &mut node, faults),
+                None => check_readable_parts(lookups, value, faults),
             });
         }
     }

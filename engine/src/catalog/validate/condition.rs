@@ -49,6 +49,11 @@ impl Kind {
         }
     }
 
+    /// Returns the kind of an attribute that has values of both kinds.
+    pub(crate) fn join(self, other: Kind) -> Self {
+        if self == other { self } else { Kind::Any }
+    }
+
     fn admits(self, value: &Value) -> bool {
         match self {
             Kind::Number => value.as_number().is_some(),
@@ -85,19 +90,29 @@ fn is_moment(value: &Value) -> bool {
 
 /// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are `customer.x`. The kind stays open
 /// if columns of that name differ in type. It also stays open if a reference schema has such a column, because that schema may be loaded under any
-/// prefix.
+/// prefix. O(columns): a command that asks more than once uses `Lookups`.
 pub(crate) fn kind_of_attribute(tenant: &TenantCatalog, attribute: &str) -> Kind {
-    let Name { namespace: Namespace::Bare | Namespace::Customer, path: column } = Name::from(attribute) else {
-        return Kind::Any;
-    };
-    let columns = tenant.schemas().iter().flat_map(|schema| {
-        let named = schema.body.fields.iter().filter(|field| field.name == column);
-        named.map(|field| match schema.body.entity_type {
-            SchemaEntity::Customer => Kind::of_column(field.data_type),
-            SchemaEntity::Reference => Kind::Any,
+    let Some(column) = column_of(attribute) else { return Kind::Any };
+    common(columns(tenant).filter(|(name, _)| *name == column).map(|(_, kind)| kind))
+}
+
+/// Returns the column that an attribute of the customer names.
+pub(crate) fn column_of(attribute: &str) -> Option<String> {
+    let Name { namespace, path } = Name::from(attribute);
+    matches!(namespace, Namespace::Bare | Namespace::Customer).then_some(path)
+}
+
+/// The columns of all schemas, each with the kind that it gives the attribute of its name.
+pub(crate) fn columns(tenant: &TenantCatalog) -> impl Iterator<Item = (&str, Kind)> {
+    tenant.schemas().iter().flat_map(|schema| {
+        schema.body.fields.iter().map(move |field| {
+            let kind = match schema.body.entity_type {
+                SchemaEntity::Customer => Kind::of_column(field.data_type),
+                SchemaEntity::Reference => Kind::Any,
+            };
+            (field.name.as_str(), kind)
         })
-    });
-    common(columns)
+    })
 }
 
 /// Returns the kind of an offer's field: a built-in field, or else a custom field of any category.
@@ -119,7 +134,7 @@ pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str) -> Option
 }
 
 fn common(kinds: impl Iterator<Item = Kind>) -> Kind {
-    kinds.reduce(|one, other| if one == other { one } else { Kind::Any }).unwrap_or(Kind::Any)
+    kinds.reduce(Kind::join).unwrap_or(Kind::Any)
 }
 
 /// Checks that `value` is what `operator` takes, and of the attribute's kind: nothing is coerced when deciding.

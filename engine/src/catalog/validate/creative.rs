@@ -7,11 +7,11 @@ use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored
 use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::validate::{fallback, formula, text};
 use crate::fields::fault::Faults;
 use crate::keys::{CreativeKey, OfferKey};
 use crate::limits;
-use crate::model::category::CustomField;
 use crate::model::channel::Channel;
 use crate::model::creative::Creative;
 use crate::model::offer::Offer;
@@ -102,36 +102,37 @@ impl Authored for Creative {
 }
 
 /// Checks the placeholders in every text of `content`. `fields` are those of the offer's category.
-fn check_template(tenant: &TenantCatalog, content: &Value, fields: &[CustomField], faults: &mut Faults) {
+fn check_template(lookups: &Lookups<'_>, content: &Value, fields: &BTreeSet<&str>, faults: &mut Faults) {
     match content {
         Value::Text(text) => match template::pieces(text) {
             Err(why) => faults.add(why),
             Ok(pieces) => {
                 for piece in pieces {
                     if let Piece::Slot { name, .. } = piece {
-                        formula::check_placeholder(tenant, name, fields, faults);
+                        formula::check_placeholder(lookups, name, fields, faults);
                     }
                 }
             }
         },
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
-                faults.within(&index.to_string(), |faults| check_template(tenant, item, fields, faults));
+                faults.within(&index.to_string(), |faults| check_template(lookups, item, fields, faults));
             }
         }
         Value::Map(members) => {
             for (name, item) in members.iter() {
-                faults.within(name, |faults| check_template(tenant, item, fields, faults));
+                faults.within(name, |faults| check_template(lookups, item, fields, faults));
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
-/// Returns the custom fields of the offer's category.
-fn custom_fields(tenant: &TenantCatalog, offer: OfferKey) -> &[CustomField] {
+/// Returns the names of the custom fields of the offer's category.
+fn custom_fields(tenant: &TenantCatalog, offer: OfferKey) -> BTreeSet<&str> {
     let category = tenant.offers.get(offer).and_then(|row| row.body.category_id.as_ref());
-    category.and_then(|id| tenant.categories.by_id(&id.0)).map_or(&[], |row| &row.body.custom_fields)
+    let category = category.and_then(|id| tenant.categories.by_id(&id.0));
+    category.into_iter().flat_map(|row| &row.body.custom_fields).map(|field| field.name.as_str()).collect()
 }
 
 impl Creative {
@@ -139,7 +140,7 @@ impl Creative {
         if template::placeholders(&self.content).len() > limits::PLACEHOLDERS_MAX {
             return faults.add(format!("must have at most {} different placeholders", limits::PLACEHOLDERS_MAX));
         }
-        check_template(tenant, &self.content, custom_fields(tenant, offer), faults);
+        check_template(&Lookups::new(tenant), &self.content, &custom_fields(tenant, offer), faults);
         formula::check_reads(tenant, &self.names_read(), faults);
     }
 
@@ -158,7 +159,7 @@ impl Creative {
         let fields = custom_fields(tenant, offer);
         findings.faults.within("personalization", |faults| {
             for (index, name) in self.personalization.iter().enumerate() {
-                if !fields.iter().any(|field| field.name == *name) {
+                if !fields.contains(name.as_str()) {
                     let message = format!("the offer's category has no custom field {:?}", shown(name));
                     faults.add_at(&index.to_string(), message);
                 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::entity::shown;
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::validate::{condition, metric, rule};
 use crate::expr::Namespace;
 use crate::fields::fault::Faults;
@@ -11,31 +11,31 @@ use crate::limits;
 use crate::model::filter::{FilterCondition, FilterGroup, FilterOperator, FilterTerm};
 
 /// Checks a filter with all its groups.
-pub(crate) fn check(tenant: &TenantCatalog, filter: &FilterGroup, faults: &mut Faults) {
+pub(crate) fn check(lookups: &Lookups<'_>, filter: &FilterGroup, faults: &mut Faults) {
     if filter.conditions().len() > limits::FILTER_CONDITIONS_MAX {
         faults.add_at("conditions", format!("must have at most {} conditions", limits::FILTER_CONDITIONS_MAX));
         return;
     }
-    check_group(tenant, filter, faults);
+    check_group(lookups, filter, faults);
 }
 
-fn check_group(tenant: &TenantCatalog, group: &FilterGroup, faults: &mut Faults) {
+fn check_group(lookups: &Lookups<'_>, group: &FilterGroup, faults: &mut Faults) {
     faults.within("conditions", |faults| {
         if group.conditions.is_empty() {
             faults.add("must not be empty");
         }
         for (index, term) in group.conditions.iter().enumerate() {
             faults.within(&index.to_string(), |faults| match term {
-                FilterTerm::Condition(condition) => check_condition(tenant, condition, faults),
-                FilterTerm::Group(group) => check_group(tenant, group, faults),
+                FilterTerm::Condition(condition) => check_condition(lookups, condition, faults),
+                FilterTerm::Group(group) => check_group(lookups, group, faults),
             });
         }
     });
 }
 
-fn check_condition(tenant: &TenantCatalog, condition: &FilterCondition, faults: &mut Faults) {
+fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &mut Faults) {
     rule::check_attribute("field", &condition.field, faults);
-    let name = condition.name();
+    let (tenant, name) = (lookups.tenant, condition.name());
     let kind = match &name.namespace {
         Namespace::Offer | Namespace::Bare => match condition::kind_of_offer_field(tenant, &name.path) {
             Some(kind) => kind,
@@ -52,7 +52,7 @@ fn check_condition(tenant: &TenantCatalog, condition: &FilterCondition, faults: 
             None => condition::Kind::Number,
         },
         Namespace::Customer | Namespace::Attributes | Namespace::Context | Namespace::Other(_) => {
-            condition::kind_of_attribute(tenant, &name.to_string())
+            lookups.kind_of_attribute(&name.to_string())
         }
     };
     match (condition.operator, condition.operator.as_rule_operator()) {

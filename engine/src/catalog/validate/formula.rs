@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::validate::metric;
 use crate::expr::{self, Ast, Name, Namespace, NodeKind, Type};
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
-use crate::model::flow::Node;
 use crate::model::offer::Offer;
 use crate::model::scoring::FACTOR_NAMES;
 use crate::value::Value;
@@ -104,20 +104,20 @@ pub(crate) fn check_value(tenant: &TenantCatalog, member: &str, source: &str, fa
     });
 }
 
-/// Checks the expression of a placeholder. `fields` are the custom fields of the creative's offer.
-pub(crate) fn check_placeholder(tenant: &TenantCatalog, source: &str, fields: &[CustomField], faults: &mut Faults) {
+/// Checks the expression of a placeholder. `fields` name the custom fields of the creative's offer. O(source · log n).
+pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BTreeSet<&str>, faults: &mut Faults) {
     let mut found = Faults::new();
     if let Some((ast, _)) = read(source, &|_: &Name| Type::Any, &mut found) {
         for name @ Name { namespace, path } in ast.names() {
             match namespace {
                 Namespace::Bare | Namespace::Offer => {
-                    if !is_built_in_of(name) && !fields.iter().any(|field| field.name == *path) {
+                    if !is_built_in_of(name) && !fields.contains(path.as_str()) {
                         found.add(format!(
                             "the offer's category has no custom field {path:?}; an attribute is customer.{path}"
                         ));
                     }
                 }
-                Namespace::Other(prefix) if !is_loaded(tenant, prefix) => {
+                Namespace::Other(prefix) if !lookups.is_loaded(prefix) => {
                     found.add(format!("{prefix:?} is none of customer, offer, attributes, context and metric, and no published flow loads it"));
                 }
                 Namespace::Customer
@@ -127,19 +127,11 @@ pub(crate) fn check_placeholder(tenant: &TenantCatalog, source: &str, fields: &[
                 | Namespace::Other(_) => {}
             }
         }
-        metric::check_read(tenant, &ast, &mut found);
+        metric::check_read(lookups.tenant, &ast, &mut found);
     }
     for fault in found.into_vec() {
         faults.add(format!("in {{{{{}}}}}: {}", shown(source), fault.message));
     }
-}
-
-/// Returns true if a published flow loads rows under `prefix`.
-fn is_loaded(tenant: &TenantCatalog, prefix: &str) -> bool {
-    let versions = tenant.flows().iter().filter_map(|flow| tenant.current_version(flow.key));
-    versions.flat_map(|version| version.config.all_nodes()).any(|node| {
-matches!(&node.node, Node::Enrich(enrich) if enrich.sources.iter().any(|source| source.prefix == prefix))
-})
 }
 
 /// Checks a formula that scores: it must be able to yield a number.

@@ -13,6 +13,7 @@ pub(crate) mod filter;
 pub(crate) mod flow;
 pub(crate) mod formula;
 mod guardrail;
+pub(crate) mod lookups;
 pub(crate) mod metric;
 pub(crate) mod node;
 mod offer;

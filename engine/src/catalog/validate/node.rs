@@ -2,13 +2,14 @@
 
 use crate::catalog::entity::{Authored, resolve, resolve_all, shown};
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::validate::{algorithm, filter, formula, rule, text};
 use crate::expr::Namespace;
 use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::Status;
 use crate::model::branch::Conditional;
-use crate::model::category::{Category, CustomFieldType, SubCategory};
+use crate::model::category::{Category, SubCategory};
 use crate::model::channel::Channel;
 use crate::model::flow::{
     Enrich, EnrichSource, FlowNode, Inventory, InventoryScope, Node, Rank, Selection, SelectionMode,
@@ -22,7 +23,8 @@ use crate::model::scoring::{ExpressionScore, FormulaWeights, ImpactBlend, Releva
 use crate::value::Value;
 
 /// Checks a node that could be read, and those in its branches.
-pub(crate) fn check(tenant: &TenantCatalog, node: &mut FlowNode, faults: &mut Faults) {
+pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Faults) {
+    let tenant = lookups.tenant;
     match node.node.phase() {
         Some(phase) if node.phase != phase => {
             faults.add_at("phase", format!("a {} node belongs to phase {phase}", node.node.type_name()));
@@ -32,14 +34,14 @@ pub(crate) fn check(tenant: &TenantCatalog, node: &mut FlowNode, faults: &mut Fa
     }
     faults.within("config", |faults| match &mut node.node {
         Node::Inventory(config) => check_inventory(tenant, config, faults),
-        Node::Enrich(config) => check_enrich(tenant, config, faults),
+        Node::Enrich(config) => check_enrich(lookups, config, faults),
         Node::Qualify(config) => check_selection::<QualificationRule>(tenant, config, faults),
         Node::ContactPolicy(config) => check_selection::<ContactPolicy>(tenant, config, faults),
-        Node::Filter(config) => filter::check(tenant, config, faults),
+        Node::Filter(config) => filter::check(lookups, config, faults),
         Node::Score(config) => check_score(tenant, config, faults),
         Node::Rank(config) => check_rank(config, faults),
-        Node::Compute(config) => check_compute(tenant, &config.fields, faults),
-        Node::Conditional(config) => check_conditional(tenant, config, faults),
+        Node::Compute(config) => check_compute(lookups, &config.fields, faults),
+        Node::Conditional(config) => check_conditional(lookups, config, faults),
         Node::CallFlow(config) => {
             if tenant.flow_by_key(&config.flow_key).is_none() {
                 faults.add_at("flowKey", format!("no decision flow has the key {:?}", shown(&config.flow_key)));
@@ -54,10 +56,10 @@ pub(crate) fn check(tenant: &TenantCatalog, node: &mut FlowNode, faults: &mut Fa
     });
 }
 
-fn check_conditional(tenant: &TenantCatalog, config: &mut Conditional, faults: &mut Faults) {
+fn check_conditional(lookups: &Lookups<'_>, config: &mut Conditional, faults: &mut Faults) {
     let check_all = |nodes: &mut [FlowNode], faults: &mut Faults| {
         for (index, node) in nodes.iter_mut().enumerate() {
-            faults.within(&index.to_string(), |faults| check(tenant, node, faults));
+            faults.within(&index.to_string(), |faults| check(lookups, node, faults));
         }
     };
     let always = config.branches.iter().position(|branch| formula::is_literal(&branch.when, &[Value::Bool(true)]));
@@ -70,7 +72,7 @@ fn check_conditional(tenant: &TenantCatalog, config: &mut Conditional, faults: &
         }
         for (index, branch) in config.branches.iter_mut().enumerate() {
             faults.within(&index.to_string(), |faults| {
-                formula::check_branch(tenant, "when", &branch.when, faults);
+                formula::check_branch(lookups.tenant, "when", &branch.when, faults);
                 if formula::is_literal(&branch.when, &[Value::Bool(false), Value::Null]) {
                     faults.add_at("when", "is never true: remove the branch, or say when it is taken");
                 }
@@ -128,19 +130,20 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
     }
 }
 
-fn check_enrich(tenant: &TenantCatalog, config: &mut Enrich, faults: &mut Faults) {
+fn check_enrich(lookups: &Lookups<'_>, config: &mut Enrich, faults: &mut Faults) {
     text::check_count("sources", &config.sources, limits::SCOPES_MAX, faults);
     faults.within("sources", |faults| {
         if config.sources.is_empty() {
             faults.add("must not be empty");
         }
         for (index, source) in config.sources.iter_mut().enumerate().take(limits::SCOPES_MAX) {
-            faults.within(&index.to_string(), |faults| check_source(tenant, source, faults));
+            faults.within(&index.to_string(), |faults| check_source(lookups, source, faults));
         }
     });
 }
 
-fn check_source(tenant: &TenantCatalog, source: &mut EnrichSource, faults: &mut Faults) {
+fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut Faults) {
+    let tenant = lookups.tenant;
     if !text::is_identifier(&source.prefix) {
         faults.add_at("prefix", "must be letters, digits and _, not starting with a digit");
     } else if ["offer", "attributes", "context", "metric"].contains(&source.prefix.as_str()) {
@@ -165,7 +168,7 @@ fn check_source(tenant: &TenantCatalog, source: &mut EnrichSource, faults: &mut 
     text::check_count("fields", &source.fields, limits::SCHEMA_FIELDS_MAX, faults);
     faults.within("fields", |faults| {
         for (index, name) in source.fields.iter().enumerate() {
-            if !schema.body.fields.iter().any(|field| field.name == *name) {
+            if !lookups.has_column(schema.key, name) {
                 faults.add_at(&index.to_string(), format!("the schema has no field {:?}", shown(name)));
             }
         }
@@ -297,12 +300,11 @@ fn check_properties(tenant: &TenantCatalog, config: &SetProperties, faults: &mut
     });
 }
 
-fn check_compute(tenant: &TenantCatalog, fields: &[String], faults: &mut Faults) {
+fn check_compute(lookups: &Lookups<'_>, fields: &[String], faults: &mut Faults) {
     text::check_count("fields", fields, limits::CUSTOM_FIELDS_MAX, faults);
     faults.within("fields", |faults| {
         for (index, name) in fields.iter().enumerate() {
-            let mut known = tenant.categories().iter().flat_map(|category| &category.body.custom_fields);
-            if !known.any(|field| field.field_type == CustomFieldType::Computed && field.name == *name) {
+            if !lookups.is_computed(name) {
                 faults.add_at(&index.to_string(), format!("no category has a computed field {:?}", shown(name)));
             }
         }
