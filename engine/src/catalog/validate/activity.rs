@@ -46,7 +46,7 @@ impl Authored for Activity {
             } else if row.body.status != Status::Active {
                 faults.add("must be an active offer");
             }
-            if placement.is_some_and(|placement| !fallback::is_served(tenant, offer, placement, None)) {
+            if placement.is_some_and(|placement| !fallback::is_served(tenant, offer, placement)) {
                 faults.add("has no active creative for the placement");
             }
         });

@@ -1,43 +1,88 @@
 //! Fallback offers promise to fill the slots that name them: no write may take away what that needs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::catalog::command::EntityKind;
 use crate::catalog::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CreativeKey, OfferKey, PlacementKey};
-use crate::model::Status;
 use crate::model::activity::Activity;
 use crate::model::creative::Creative;
 use crate::model::placement::Placement;
+use crate::model::{Ref, Status};
 
-/// Returns true if a creative's content can be shown in a placement: made for it, or for any of its channel.
-pub(crate) fn serves(tenant: &TenantCatalog, creative: &Creative, placement: PlacementKey) -> bool {
-    tenant.placements.get(placement).is_some_and(|slot| fits(tenant, creative, placement, &slot.body))
+/// A placement, as it is or would be, prepared for many creatives to be tried in it.
+pub(crate) struct Slot<'a> {
+    key: PlacementKey,
+    channel: &'a Ref,
+    content_types: BTreeSet<&'a str>,
 }
 
-/// The same, were the placement's body this one.
-pub(crate) fn fits(tenant: &TenantCatalog, creative: &Creative, placement: PlacementKey, slot: &Placement) -> bool {
-    let is_for = match &creative.placement_id {
-        Some(own) => tenant.placements.key_of(&own.0) == Some(placement),
-        None => slot.channel_id == creative.channel_id,
-    };
-    is_for && creative.status == Status::Active && slot.admits(&creative.content_type)
+impl<'a> Slot<'a> {
+    pub(crate) fn new(key: PlacementKey, body: &'a Placement) -> Self {
+        Slot { key, channel: &body.channel_id, content_types: body.content_types.iter().map(String::as_str).collect() }
+    }
+
+    /// Returns the same as [`Placement::admits`], in O(log content types).
+    pub(crate) fn admits(&self, content_type: &str) -> bool {
+        self.content_types.is_empty() || self.content_types.contains(content_type)
+    }
+
+    /// Returns true if the offer has an active creative that fits. O(its creatives).
+    pub(crate) fn is_served_by(&self, tenant: &TenantCatalog, offer: OfferKey) -> bool {
+        let own = [Target::Placement(self.key), Target::Channel(self.channel)];
+        tenant.creatives_of(offer).any(|row| {
+            Target::of(tenant, &row.body).is_some_and(|target| own.contains(&target))
+                && self.admits(&row.body.content_type)
+        })
+    }
 }
 
-/// Returns true if the offer has an active creative for the placement, with `except` counted as `instead` (`None`: gone).
-pub(crate) fn is_served(
-    tenant: &TenantCatalog,
-    offer: OfferKey,
-    placement: PlacementKey,
-    except: Option<(CreativeKey, Option<&Creative>)>,
-) -> bool {
-    let stored = tenant
-        .creatives_of(offer)
-        .filter(|row| except.is_none_or(|(key, _)| key != row.key))
-        .any(|row| serves(tenant, &row.body, placement));
-    let changed = except.and_then(|(_, instead)| instead).is_some_and(|creative| {
-        tenant.offers.key_of(&creative.offer_id.0) == Some(offer) && serves(tenant, creative, placement)
-    });
-    stored || changed
+/// What a creative was made for: one placement, or any of a channel.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Target<'a> {
+    Placement(PlacementKey),
+    Channel(&'a Ref),
+}
+
+impl<'a> Target<'a> {
+    /// `None` if the creative is shown nowhere.
+    fn of(tenant: &TenantCatalog, creative: &'a Creative) -> Option<Self> {
+        match &creative.placement_id {
+            _ if creative.status != Status::Active => None,
+            Some(own) => tenant.placements.key_of(&own.0).map(Target::Placement),
+            None => Some(Target::Channel(&creative.channel_id)),
+        }
+    }
+}
+
+/// The content types that some creatives supply, prepared for many placements to be tried with them.
+struct Supply<'a>(BTreeMap<Target<'a>, BTreeSet<&'a str>>);
+
+impl<'a> Supply<'a> {
+    fn of(tenant: &TenantCatalog, creatives: impl IntoIterator<Item = &'a Creative>) -> Self {
+        let mut types: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+        for creative in creatives {
+            if let Some(target) = Target::of(tenant, creative) {
+                types.entry(target).or_default().insert(&creative.content_type);
+            }
+        }
+        Supply(types)
+    }
+
+    /// Returns true if one of the creatives fits the placement. O(its content types).
+    fn serves(&self, key: PlacementKey, body: &'a Placement) -> bool {
+        let wanted = &body.content_types;
+        [Target::Placement(key), Target::Channel(&body.channel_id)]
+            .iter()
+            .filter_map(|target| self.0.get(target))
+            .any(|types| wanted.is_empty() || wanted.iter().any(|one| types.contains(one.as_str())))
+    }
+}
+
+/// Returns true if the offer has an active creative for the placement. O(creatives + content types).
+pub(crate) fn is_served(tenant: &TenantCatalog, offer: OfferKey, placement: PlacementKey) -> bool {
+    tenant.placements.get(placement).is_some_and(|row| Slot::new(placement, &row.body).is_served_by(tenant, offer))
 }
 
 /// The activities that name an offer as their fallback.
@@ -50,6 +95,7 @@ pub(crate) fn activities_of(tenant: &TenantCatalog, offer: OfferKey) -> impl Ite
 }
 
 /// The first activity left without content for its fallback offer if the creative becomes `after` (`None`: deleted).
+/// O(activities + content types of their placements + creatives of the offer).
 pub(crate) fn activity_unserved<'a>(
     tenant: &'a TenantCatalog,
     key: CreativeKey,
@@ -57,10 +103,17 @@ pub(crate) fn activity_unserved<'a>(
     after: Option<&Creative>,
 ) -> Option<&'a str> {
     let offer = tenant.offers.key_of(&before.offer_id.0)?;
+    let after = after.filter(|creative| creative.offer_id == before.offer_id);
+    let (old, new) = (Supply::of(tenant, [before]), Supply::of(tenant, after));
+    let others = || tenant.creatives_of(offer).filter(|row| row.key != key).map(|row| &row.body);
+    let (mut rest, mut seen) = (None, BTreeSet::new());
     activities_of(tenant, offer).find_map(|(id, activity)| {
-        let placement = tenant.placements.key_of(&activity.placement_id.0)?;
+        let placement = tenant.placements.by_id(&activity.placement_id.0).filter(|row| seen.insert(row.key))?;
+        let (slot, body) = (placement.key, &placement.body);
         // Only what was served by this creative can be lost with it.
-        let lost = serves(tenant, before, placement) && !is_served(tenant, offer, placement, Some((key, after)));
+        let lost = old.serves(slot, body)
+            && !new.serves(slot, body)
+            && !rest.get_or_insert_with(|| Supply::of(tenant, others())).serves(slot, body);
         lost.then_some(id)
     })
 }

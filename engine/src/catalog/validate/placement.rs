@@ -1,12 +1,15 @@
 //! Placements.
 
+use std::collections::BTreeMap;
+
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
 use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{fallback, text};
+use crate::catalog::validate::fallback::Slot;
+use crate::catalog::validate::text;
 use crate::keys::PlacementKey;
 use crate::limits;
 use crate::model::Status;
@@ -73,7 +76,7 @@ impl Placement {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }
 
-    /// Checks that the contents of a placement still fit after it changes.
+    /// Checks that the contents of a placement still fit after it changes. O(content types + users + creatives of their fallback offers).
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let this = EntityRef::new(EntityKind::Placement, key);
@@ -83,16 +86,18 @@ impl Placement {
         if before.content_types == self.content_types {
             return;
         }
+        let (old, new) = (Slot::new(key, before), Slot::new(key, self));
         let misfits = tenant
             .index
             .users_of_kind(this, EntityKind::Creative)
             .filter_map(|user| tenant.creatives.get(user.key()))
-            .filter(|row| row.body.status != Status::Archived && !self.admits(&row.body.content_type));
+            .filter(|row| row.body.status != Status::Archived && !new.admits(&row.body.content_type));
         for creative in misfits {
             let content_type = shown(&creative.body.content_type);
             let message = format!("creative {} was made for it with content type {content_type:?}", creative.id);
             findings.conflicts.add_at("contentTypes", message);
         }
+        let mut is_lost = BTreeMap::new();
         let unserved = tenant
             .index
             .users_of_kind(this, EntityKind::Activity)
@@ -101,8 +106,9 @@ impl Placement {
                 let offer = tenant.offers.key_of(&row.body.fallback_offer_id.0);
                 // Content made for the placement is looked at above.
                 offer.is_some_and(|offer| {
-                    fallback::is_served(tenant, offer, key, None)
-                        && !tenant.creatives_of(offer).any(|row| fallback::fits(tenant, &row.body, key, self))
+                    *is_lost
+                        .entry(offer)
+                        .or_insert_with(|| old.is_served_by(tenant, offer) && !new.is_served_by(tenant, offer))
                 })
             });
         for activity in unserved {
