@@ -41,7 +41,7 @@ impl Faults {
 
     /// Adds a fault at the current place.
     pub fn add(&mut self, message: impl Into<String>) {
-        if self.found.len() < MAX_FAULTS {
+        if !self.is_full() {
             self.found.push(Fault { pointer: self.path.clone(), message: message.into() });
         }
     }
@@ -75,6 +75,11 @@ impl Faults {
     /// Returns the number of faults so far.
     pub fn count(&self) -> usize {
         self.found.len()
+    }
+
+    /// Returns true if further faults are dropped: a costly message need not be built.
+    pub(crate) fn is_full(&self) -> bool {
+        self.found.len() >= MAX_FAULTS
     }
 
     /// Returns true if none was found.

@@ -99,14 +99,15 @@ fn check_outcomes(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faul
     });
 }
 
-/// Outcomes that caps or policies count cannot go away. O(offers + policies), and only when one is removed.
+/// Outcomes that caps or policies count cannot go away. O(caps + words of policies), and only when one is removed.
 pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog, conflicts: &mut Faults) {
-    let removed: Vec<&str> = tenant
+    let kept: BTreeSet<&str> = settings.outcomes.iter().map(|outcome| outcome.key.as_str()).collect();
+    let removed: BTreeSet<&str> = tenant
         .settings()
         .outcomes
         .iter()
         .map(|outcome| outcome.key.as_str())
-        .filter(|word| !settings.outcomes.iter().any(|outcome| outcome.key == *word))
+        .filter(|word| !kept.contains(word))
         .collect();
     if removed.is_empty() {
         return;
@@ -115,7 +116,7 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
         let counted = offer.body.caps.iter().map(|cap| &cap.count_on).chain([&offer.body.budget.count_on]);
         for count_on in counted {
             if let CountOn::Outcome(word) = count_on
-                && removed.contains(&word.as_str())
+                && removed.contains(word.as_str())
             {
                 conflicts.add_at("outcomes", format!("offer {} counts {word:?}", offer.id));
             }
@@ -123,7 +124,7 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
     }
     for policy in tenant.policies().iter() {
         if let Some(PolicyConfig::OutcomeBased(config)) = tenant.policy_config(policy.key).map(AsRef::as_ref)
-            && let Some(word) = config.outcomes.iter().find(|word| removed.contains(&word.as_str()))
+            && let Some(word) = config.outcomes.iter().find(|word| removed.contains(word.as_str()))
         {
             conflicts.add_at("outcomes", format!("contact policy {} looks at {word:?}", policy.id));
         }
