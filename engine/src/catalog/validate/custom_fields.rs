@@ -1,6 +1,6 @@
 //! Custom fields: a category's schema of them, and an offer's values for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::entity::shown;
 use crate::catalog::tenant::TenantCatalog;
@@ -99,8 +99,9 @@ pub(crate) fn check_values<K>(
             }
             return;
         };
+        let by_name: BTreeMap<&String, &CustomField> = schema.iter().map(|field| (&field.name, field)).collect();
         for (name, value) in &offer.custom_fields {
-            match schema.iter().find(|field| field.name == *name) {
+            match by_name.get(name) {
                 None => faults.add_at(name, "is no custom field of the category"),
                 Some(field) => faults.within(name, |faults| check_value(field, value, faults)),
             }

@@ -1,5 +1,7 @@
 //! Schemas.
 
+use std::collections::BTreeSet;
+
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, Context, Findings, stored_in};
 use crate::catalog::index::EntityRef;
@@ -31,7 +33,7 @@ impl Authored for Schema {
         text::check_length("displayName", &self.display_name, limits::NAME_CHARS_MAX, faults);
         text::check_count("fields", &self.fields, limits::SCHEMA_FIELDS_MAX, faults);
         faults.within("fields", |faults| {
-            let mut seen = std::collections::BTreeSet::new();
+            let mut seen = BTreeSet::new();
             for (index, field) in self.fields.iter().enumerate() {
                 faults.within(&index.to_string(), |faults| {
                     if !text::is_column_name(&field.name) {
@@ -102,11 +104,13 @@ impl Schema {
         }
     }
 
-    /// Columns that a published flow loads cannot go away.
+    /// Columns that a published flow loads cannot go away. O(fields + size of the flows that load from the schema).
     fn check_enrichments(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         use crate::model::flow::Node;
         let Some(before) = context.before else { return };
         let tenant = context.tenant;
+        let names: BTreeSet<&String> = self.fields.iter().map(|field| &field.name).collect();
+        let unique_field = self.unique_field();
         for user in tenant.index.users_of_kind(EntityRef::new(Self::KIND, before.key), EntityKind::Flow) {
             let Some(version) = tenant.current_version(user.key()) else { continue };
             let sources = version.config.all_nodes().into_iter().filter_map(|node| match &node.node {
@@ -129,8 +133,8 @@ impl Schema {
             });
             for source in sources.flatten().filter(|source| source.schema_id.0 == before.id) {
                 let unique = before.body.entity_type == SchemaEntity::Reference
-                    || self.unique_field().is_some_and(|field| field.name == source.lookup_key);
-                let gone = source.fields.iter().find(|name| !self.fields.iter().any(|field| field.name == **name));
+                    || unique_field.is_some_and(|field| field.name == source.lookup_key);
+                let gone = source.fields.iter().find(|name| !names.contains(name));
                 if !unique {
                     let message = format!("a published flow looks rows up by {:?}", source.lookup_key);
                     findings.conflicts.add_at("fields", message);
