@@ -7,6 +7,8 @@ mod format;
 mod guardrails;
 mod history;
 mod invariants;
+mod lookups;
+mod mandatory;
 mod metrics;
 mod models;
 mod offers;
