@@ -36,6 +36,8 @@ pub struct ShardState {
     pub(super) numbers: BTreeMap<TenantId, u32>,
     pub(super) escrow: Arc<Escrow>,
     chunks: Box<[Arc<Chunk>]>,
+    /// The first due time of each chunk, or [`Timestamp::FOREVER`]. Every log entry scans these, so they lie side by side.
+    chunks_due: Box<[Timestamp]>,
     /// The first expiry in any key table.
     keys_due: Option<Timestamp>,
     profiles: u64,
@@ -103,6 +105,7 @@ impl Default for ShardState {
             numbers: BTreeMap::new(),
             escrow: Arc::default(),
             chunks: (0..CHUNKS).map(|_| Arc::default()).collect(),
+            chunks_due: [Timestamp::FOREVER; CHUNKS].into(),
             keys_due: None,
             profiles: 0,
             merging: BTreeSet::new(),
@@ -134,6 +137,7 @@ impl ShardState {
     pub fn excerpt(&self, id: &ProfileId) -> Self {
         let mut copy = self.clone();
         copy.chunks.fill(Arc::default());
+        copy.chunks_due.fill(Timestamp::FOREVER);
         if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
             let hash = hash_of(&id.tenant, &id.customer.0);
             let entry = Entry { tenant, customer: (*id.customer.0).into(), profile: profile.clone() };
@@ -162,14 +166,19 @@ impl ShardState {
 
     /// Returns the time when a `Tick` next has work to do. O(chunks).
     pub fn next_due(&self) -> Option<Timestamp> {
-        let profiles = self.chunks.iter().filter_map(|chunk| chunk.due.first_key_value()).map(|((at, _), _)| *at);
+        let profiles = self.chunks_due.iter().copied().min().filter(|at| *at < Timestamp::FOREVER).into_iter();
         profiles.chain(self.escrow.due.first_key_value().map(|((at, _), ())| *at)).chain(self.keys_due).min()
+    }
+
+    /// Returns the chunks that have a profile due at `now`. O(chunks), without reading the others.
+    fn chunks_due_at(&self, now: Timestamp) -> impl Iterator<Item = &Chunk> {
+        self.chunks_due.iter().zip(&self.chunks).filter(move |(due, _)| **due <= now).map(|(_, chunk)| &**chunk)
     }
 
     /// The instant by which `most` profiles and accounts have fallen due (or a few more, at that same instant); `None` if no
     /// more than so many are due at `now`. O(chunks + most · log chunks).
     pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
-        let profiles = self.chunks.iter().map(|chunk| {
+        let profiles = self.chunks_due_at(now).map(|chunk| {
             let due = chunk.due.range(..=(now, u64::MAX)).map(|((at, _), _)| *at);
             Box::new(due) as Box<dyn Iterator<Item = Timestamp>>
         });
@@ -340,6 +349,7 @@ impl ShardState {
         if let Some(at) = due {
             *chunk.due.entry((at, hash)).or_default() += 1;
         }
+        self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
     }
 
     /// Changes what every profile holds. Nothing of it may fall due at another instant than before. O(profiles).
@@ -459,7 +469,7 @@ impl StateReader for ShardState {
 
     fn due(&self, now: Timestamp) -> Due {
         let mut profiles = Vec::new();
-        for chunk in &self.chunks {
+        for chunk in self.chunks_due_at(now) {
             for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
                 let lapsing = chunk
                     .table
