@@ -118,6 +118,25 @@ async fn a_name_that_was_taken_back_leaves_no_trace_in_decisions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reservations_that_expire_one_after_another_share_a_tick() {
+    let (mut bench, step) = (capped(), Duration::from_millis(1));
+    for customer in 0..200 {
+        drop(bench.decide(customer, Call::until(soon())));
+        bench.run_until_idle();
+        tokio::time::advance(step).await;
+    }
+    tokio::time::advance(Duration::from_secs(900) - 200 * step).await;
+    let before = bench.index;
+    for _ in 0..=200 {
+        bench.wake();
+        bench.run_until_idle();
+        tokio::time::advance(step).await;
+    }
+    assert_eq!(bench.index - before, 5, "one at once, and one every 50 ms");
+    assert!(bench.leader.state().next_due().is_none_or(|due| due.0 > NOON + 901_000));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tick_that_the_log_did_not_take_waits_a_second() {
     for refusal in [full(), moved(Some(LED))] {
         let mut bench = capped();

@@ -40,7 +40,7 @@ use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
-use crate::types::limits::{QUEUED_BYTES_MAX, TICK_DUE_MAX};
+use crate::types::limits::{QUEUED_BYTES_MAX, TICK_DUE_MAX, TICK_INTERVAL};
 use crate::types::memory::Memory;
 use crate::types::metrics::Stage;
 use crate::types::shard_command::Command;
@@ -123,7 +123,7 @@ pub(crate) struct ShardLeader {
     pub(super) caches: Caches,
     pub(super) escrow_client: EscrowClient,
     tick_pending: bool,
-    /// No tick is proposed before this time, because the log did not take one of the leader's own commands.
+    /// No tick is proposed before this time: the last was recent, or the log did not take one of the leader's own commands.
     quiet_until: Instant,
     /// The last time that it proposed to drop evidence.
     evidence_trimmed: Option<Instant>,
@@ -346,6 +346,9 @@ impl ShardLeader {
             self.tick_pending = true;
             // After a downtime much is due at once. It lapses in parts.
             let part = self.state.due_in_part(TICK_DUE_MAX, self.log_time());
+            if part.is_none() {
+                self.quiet_until = now + TICK_INTERVAL;
+            }
             self.queue_own(part.map_or(ShardOp::Tick, ShardOp::Lapse));
         }
         if let Some(reports) = self.escrow_client.round(&self.state, now) {
