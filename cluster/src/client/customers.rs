@@ -246,12 +246,13 @@ impl Handle {
         customer: &CustomerId,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone() };
         let ids = Mutex::new(BTreeSet::from([customer.clone()]));
-        // A merge may begin between these steps. The shard then refuses the last one, and the first has to find the new id.
+        // A merge may begin or end between these steps. The shard then refuses the last one, and the first has to find the new id.
         let erase = || async {
             let merged = self.forget_merged(tenant, customer, deadline).await?;
-            ids.lock().expect("no holder panics").extend(merged);
+            let unlinked = merged.iter().map(|arrival| arrival.merge).collect();
+            let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
+            ids.lock().expect("no holder panics").extend(merged.into_iter().map(|arrival| arrival.from));
             self.list_erasures(tenant, customer, [customer], deadline).await?;
             let request = |_: &CustomerId| write_request(tenant, op.clone());
             self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)

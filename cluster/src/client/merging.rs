@@ -228,7 +228,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Makes the ids of profiles that were merged into this one lead nowhere; says which.
+    /// Makes the ids of profiles that were merged into this one lead nowhere. Returns those merges.
     ///
     /// # Errors
     /// See [`Error`]: some may still lead here.
@@ -237,7 +237,7 @@ impl Handle {
         tenant: &TenantId,
         customer: &CustomerId,
         deadline: Instant,
-    ) -> Result<Vec<CustomerId>, Error> {
+    ) -> Result<Vec<Arrival>, Error> {
         let known = match self.get_profile(tenant, customer, deadline).await {
             // Only the way to another profile is left of it.
             Err(Error::Moved { .. }) => return Ok(Vec::new()),
@@ -254,7 +254,7 @@ impl Handle {
         let merging = &self.inner.merging();
         let forgotten = arrivals.iter().map(|arrival| {
             let of = Pair { tenant, source: &arrival.from, target: customer, merge: arrival.merge };
-            async move { merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| of.source.clone()) }
+            async move { merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| arrival.clone()) }
         });
         join_all(forgotten).await.into_iter().collect()
     }

@@ -78,7 +78,7 @@ impl EscrowClient {
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::PutRow(put) => self.note_held(state, &put.tenant, &put.customer),
-            ShardOp::DeleteProfile { tenant, customer }
+            ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. } => {
                 self.note_held(state, tenant, customer);

@@ -169,9 +169,13 @@ fn run<L: StateReader>(
     match &command.op {
         ShardOp::PutProfile(put) => put_profile(draft, put),
         ShardOp::PutRow(put) => put_row(draft, put),
-        ShardOp::DeleteProfile { tenant, customer } => {
+        ShardOp::DeleteProfile { tenant, customer, unlinked } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-            if draft.reader().profile(&id).is_some_and(Profile::is_merging) {
+            let is_linked = |profile: &Profile| {
+                let mut arrivals = profile.interactions.iter().flat_map(|history| history.merges.arrivals());
+                profile.is_merging() || arrivals.any(|arrival| !unlinked.contains(&arrival.merge))
+            };
+            if draft.reader().profile(&id).is_some_and(is_linked) {
                 return Err(Refusal::Moving);
             }
             draft.erase(id);

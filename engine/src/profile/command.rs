@@ -19,7 +19,7 @@ use crate::profile::decision::{Decision, Ghost};
 use crate::profile::evidence::Deleted;
 use crate::profile::experiments::Enrolment;
 use crate::profile::measured::{Enrolled, Measured, MeasuredOp};
-use crate::profile::merging::Merge;
+use crate::profile::merging::{Merge, MergeId};
 use crate::profile::metrics::Series;
 use crate::profile::orders::Order;
 use crate::profile::pages::PageKey;
@@ -79,6 +79,8 @@ pub enum ShardOp {
         tenant: TenantId,
         /// The customer.
         customer: CustomerId,
+        /// The merges into it whose old ids no longer lead here. If it has another, the deletion is refused: that id would outlive it.
+        unlinked: Vec<MergeId>,
     },
     /// Take what a decision proposed.
     Take(Box<Take>),

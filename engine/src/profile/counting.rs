@@ -275,7 +275,7 @@ fn a_deleted_profile_forgets_what_was_counted_and_not_which_events_were() {
     let command = event(START, 1, feeds(START, 0, 5));
     run(&mut state, &command);
     let ProfileId { tenant, customer } = ann();
-    let op = ShardOp::DeleteProfile { tenant, customer };
+    let op = ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() };
     run(&mut state, &ShardCommand::V1(ShardCommandV1 { now: START, leader: LEADER, revision: Revision(1), op }));
     assert_eq!(tally(&state, 0, 0, START), None);
     assert_eq!(run(&mut state, &command), Outcome::Responded(Responded { duplicate: true, ..Responded::default() }));

@@ -298,7 +298,7 @@ proptest! {
                 }
                 Step::Delete(customer) => {
                     let ProfileId { tenant, customer: name } = id(customer);
-                    let op = ShardOp::DeleteProfile { tenant, customer: name };
+                    let op = ShardOp::DeleteProfile { tenant, customer: name, unlinked: Vec::new() };
                     apply(&mut shards[usize::from(customer) % SHARDS], at(), &command(now, op));
                     calls.push((now, customer, Called::Deleted));
                 }

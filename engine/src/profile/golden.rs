@@ -209,7 +209,10 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
                 }),
             },
         ),
-        ("DeleteProfile", ShardOp::DeleteProfile { tenant, customer: CustomerId::new("bob") }),
+        (
+            "DeleteProfile",
+            ShardOp::DeleteProfile { tenant, customer: CustomerId::new("bob"), unlinked: vec![MergeId(7)] },
+        ),
     ]
 }
 

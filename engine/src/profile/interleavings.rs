@@ -342,7 +342,7 @@ impl Fixture {
                 }
                 let id = profile_id(customer);
                 let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
-                self.propose(shard, ShardOp::DeleteProfile { tenant, customer });
+                self.propose(shard, ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() });
                 assert!(self.shards[shard].overlay.view(&self.shards[shard].base).profile(&id).is_none());
             }
         }

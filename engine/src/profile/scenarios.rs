@@ -391,7 +391,7 @@ fn a_deleted_profile_returns_what_it_held() {
     fixture.grant(1, Span::ALWAYS, false);
     took(fixture.taking(fixture.take(1, vec![proposition(1, vec![fixture.global(CountEvent::Impression)])])));
     let (tenant, customer) = (ann().tenant, ann().customer);
-    fixture.run(ShardOp::DeleteProfile { tenant, customer });
+    fixture.run(ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() });
     assert!(fixture.state.profile(&ann()).is_none());
     assert_eq!((fixture.state.account(ACCOUNT).unwrap().free(), fixture.state.profile_count()), (1, 0));
     assert_eq!(fixture.state.next_due(), None);
@@ -519,7 +519,8 @@ fn a_deleted_profile_leaves_nothing_but_keys_of_outcomes_and_a_retry_counts_once
     let click = fixture.outcome(Some((1, 1)), CLICK, Vec::new());
     fixture.responding(click.clone());
     let id = ann();
-    let delete = ShardOp::DeleteProfile { tenant: id.tenant.clone(), customer: id.customer.clone() };
+    let delete =
+        ShardOp::DeleteProfile { tenant: id.tenant.clone(), customer: id.customer.clone(), unlinked: Vec::new() };
     assert_eq!(fixture.run(delete.clone()), Outcome::Done);
     assert!(fixture.state.profile(&id).is_none());
     let again = fixture.responding(click.clone());

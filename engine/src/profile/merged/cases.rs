@@ -64,7 +64,7 @@ fn a_retry_counts_once_also_when_the_merged_profile_was_deleted_and_the_old_id_l
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
     run(&mut state, START, step("anonymous", MergeId(1), MergeStep::Forget));
     let ProfileId { tenant, customer } = id("ann");
-    run(&mut state, START, ShardOp::DeleteProfile { tenant, customer });
+    run(&mut state, START, ShardOp::DeleteProfile { tenant, customer, unlinked: vec![MergeId(1)] });
     assert!(state.profile(&id("anonymous")).is_none());
     assert_eq!(run(&mut state, START, respond(5)), duplicate);
     assert_eq!(run(&mut state, START, respond(6)), Outcome::Responded(Responded::default()));
@@ -165,11 +165,22 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
 }
 
 #[test]
+fn a_deletion_that_missed_a_finished_merge_is_refused() {
+    let mut state = ShardState::new();
+    merge_within(&mut state, START, 1, "first", "ann").unwrap();
+    merge_within(&mut state, START, 2, "second", "ann").unwrap();
+    for (known, outcome) in [(1, Outcome::Refused(Refusal::Moving)), (2, Outcome::Done)] {
+        let (ProfileId { tenant, customer }, unlinked) = (id("ann"), (1..=known).map(MergeId).collect());
+        assert_eq!(run(&mut state, START, ShardOp::DeleteProfile { tenant, customer, unlinked }), outcome);
+    }
+}
+
+#[test]
 fn a_profile_is_not_deleted_while_it_takes_part_in_a_merge() {
     let mut state = ShardState::new();
     let delete = |who: &str| {
         let ProfileId { tenant, customer } = id(who);
-        ShardOp::DeleteProfile { tenant, customer }
+        ShardOp::DeleteProfile { tenant, customer, unlinked: vec![MERGE] }
     };
     run(&mut state, START, put("a", &[("age", 1.0)], &[]));
     run(&mut state, START, step("b", MERGE, expect("a")));
