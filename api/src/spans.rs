@@ -9,5 +9,6 @@ use proffer_cluster::ports::spans::SpanPropagator;
 /// Has calls followed.
 pub trait Spans: SpanPropagator + std::fmt::Debug {
     /// Returns the router of this node, with a span around each call that it answers.
+    /// A server error carries that span in its extensions, so that its log line names the trace.
     fn instrument(&self, node: u64, router: Router) -> Router;
 }

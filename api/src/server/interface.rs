@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tower::Service;
+use tracing::Span;
 
 use crate::admission::rates::Counted;
 use crate::auth::access::Route;
@@ -60,7 +61,8 @@ impl Interface {
             Problem::Internal.into_response()
         });
         if response.status().is_server_error() {
-            tracing::warn!(request_id = shown(), status = response.status().as_u16(), "failed");
+            let span = response.extensions_mut().remove().unwrap_or_else(Span::none);
+            span.in_scope(|| tracing::warn!(request_id = shown(), status = response.status().as_u16(), "failed"));
         }
         add_common_headers(&mut response, id);
         response

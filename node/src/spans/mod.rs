@@ -119,10 +119,11 @@ impl Spans for Following {
         let following = *self;
         router.layer(from_fn(move |request: Request, next: Next| async move {
             let Some(span) = following.span(node, &request) else { return next.run(request).await };
-            let response: Response = next.run(request).instrument(span.clone()).await;
+            let mut response: Response = next.run(request).instrument(span.clone()).await;
             span.set_attribute("http.response.status_code", i64::from(response.status().as_u16()));
             if response.status().is_server_error() {
                 span.set_status(Status::error(""));
+                response.extensions_mut().insert(span);
             }
             response
         }))
