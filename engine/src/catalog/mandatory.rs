@@ -103,7 +103,7 @@ fn read<T: Field>(bodies: &[Option<Value>; 2]) -> [Option<T>; 2] {
     bodies.each_ref().map(|body| T::read(body.as_ref()?, &mut Faults::new()))
 }
 
-/// What a command reaches, gathered before the offers are looked at. An offer is reached if any one of the sets of ids names it.
+/// The ids of the entities that a command affects. It reaches an offer if any one of these sets names it.
 struct Reach<'a> {
     tenant: &'a TenantCatalog,
     /// By key: a refusal names the first that is reached.

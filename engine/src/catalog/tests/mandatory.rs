@@ -1,4 +1,4 @@
-//! What an editor may write beside a mandatory offer.
+//! Tests of the writes that an editor may make beside a mandatory offer.
 
 use super::{Fixture, json};
 use crate::catalog::EntityKind::{

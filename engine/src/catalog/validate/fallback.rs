@@ -38,7 +38,7 @@ impl<'a> Slot<'a> {
     }
 }
 
-/// What a creative was made for: one placement, or any of a channel.
+/// The place of a creative: one placement, or any placement of a channel.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Target<'a> {
     Placement(PlacementKey),
