@@ -1,5 +1,6 @@
 //! One connection between nodes that know each other: frames both ways until it ends.
 
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::Lane;
@@ -55,6 +56,8 @@ async fn speak(writer: &mut FrameWriter, silence: std::time::Duration, outbox: &
             frame = outbox.next() => frame,
             () = sleep(silence / ALIVE_DIVISOR) => pack(&Frame::V1(Message::Alive), &[]),
         };
+        // Tasks that are ready run first. Their frames then share one write, and wake the peer once.
+        yield_now().await;
         loop {
             while let Some(room) = PEER_TOGETHER_BYTES_MAX.checked_sub(frames.len())
                 && let Some(frame) = outbox.next_within(room)
@@ -72,5 +75,32 @@ async fn speak(writer: &mut FrameWriter, silence: std::time::Duration, outbox: &
         if let Err(ended) = writer.flush().await {
             return ended;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, duplex, split};
+
+    use super::super::Class;
+    use super::super::outbox::Outgoing;
+    use super::*;
+    use crate::ports::network::Stream;
+
+    #[tokio::test(start_paused = true)]
+    async fn frames_of_tasks_that_are_ready_together_share_a_write() {
+        let ((near, mut far), silence) = (duplex(1_000), Duration::from_secs(1));
+        let (mut writer, outbox) = (FrameWriter::new(split(Box::new(near) as Stream).1, silence), Outbox::default());
+        let mut speaking = pin!(speak(&mut writer, silence, &outbox));
+        let written = [1, 2].map(|id| {
+            outbox.push(id, Class::Call, Outgoing::Cancel);
+            assert!(speaking.as_mut().now_or_never().is_none());
+            far.read(&mut [0; 1_000]).now_or_never().map(Result::unwrap)
+        });
+        assert_eq!(written, [None, Some(2 * pack(&Frame::V1(Message::Cancel { id: 1 }), &[]).len())]);
     }
 }
