@@ -393,8 +393,7 @@ impl Groups for RaftGroups {
     }
 
     fn is_snapshot_due(&self, group: Group) -> bool {
-        let Some(replica) = self.replica(group) else { return false };
-        self.ports.log.snapshot_due(GroupId(replica.id()), replica.snapshot_index())
+        self.replica(group).is_some_and(|replica| replica.is_snapshot_due())
     }
 
     fn keep(&self, group: Group) -> BoxFuture<'_, Result<(), String>> {

@@ -2,6 +2,7 @@
 //! awaited; the actor awaits nothing of openraft.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::{Stream, StreamExt};
@@ -95,9 +96,20 @@ pub(super) struct SnapshotStore {
     pub(super) building: Arc<tokio::sync::Mutex<()>>,
     /// The error of the last snapshot write, if it failed.
     pub(super) failed: Arc<Mutex<Option<String>>>,
+    /// The size of the newest snapshot, or 0.
+    pub(super) bytes: Arc<AtomicU64>,
+}
+
+/// Returns the bytes of a snapshot's pieces.
+pub(super) fn size_of_pieces(pieces: &[Vec<u8>]) -> u64 {
+    pieces.iter().map(|piece| piece.len() as u64).sum()
 }
 
 impl SnapshotStore {
+    pub(super) fn newest_bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
     fn kept(&self, meta: &SnapshotMeta) -> openraft::type_config::alias::SnapshotOf<Types, SnapshotFile> {
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let kept = SnapshotFile { group: self.group, index, snapshots: self.snapshots.clone() };
@@ -143,7 +155,9 @@ impl SnapshotStore {
             }
             Ok(pieces)
         };
-        offload::call(&*self.offload, Pool::Bulk, read).await.map_err(io::Error::other)?
+        let pieces = offload::call(&*self.offload, Pool::Bulk, read).await.map_err(io::Error::other)??;
+        self.bytes.store(size_of_pieces(&pieces), Ordering::Relaxed);
+        Ok(pieces)
     }
 
     async fn keep_only(&self, meta: &SnapshotMeta) -> io::Result<()> {
@@ -158,7 +172,8 @@ impl SnapshotStore {
         let (snapshots, group, bytes) = (self.snapshots.clone(), self.group, encode_meta(meta));
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let write = move || snapshots.write(group, index, &bytes, pieces()).map_err(io::Error::other);
-        offload::call(&*self.offload, Pool::Bulk, write).await.map_err(io::Error::other)??;
+        let written = offload::call(&*self.offload, Pool::Bulk, write).await.map_err(io::Error::other)??;
+        self.bytes.store(written.bytes, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -349,6 +364,7 @@ mod tests {
             offload: Arc::<Counted>::clone(&counted),
             building: Arc::clone(&building),
             failed: Arc::default(),
+            bytes: Arc::default(),
         };
         let stores: Vec<SnapshotStore> = (1..=3).map(snapshot_store).collect();
         let meta = SnapshotMeta::default();

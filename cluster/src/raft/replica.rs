@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::force_recover::ReplicaSurvey;
-use super::machine::{AnyStateMachine, RaftMachine, SnapshotStore};
+use super::machine::{AnyStateMachine, RaftMachine, SnapshotStore, size_of_pieces};
 use super::marks::Marks;
 use super::network::{Carrier, Network};
 use super::pace::Pace;
@@ -74,6 +74,8 @@ pub(crate) struct Found {
     pub(crate) position: Position,
     /// The snapshot's pieces.
     pub(crate) pieces: Option<Vec<Vec<u8>>>,
+    /// The size of those pieces.
+    snapshot_bytes: u64,
 }
 
 /// A running replica. Dropped, it goes on until it is [ended](Replica::end).
@@ -94,6 +96,8 @@ pub(crate) struct Replica {
     pub(super) receiving: AsyncMutex<Option<Receiving>>,
     /// It hands its leadership over: from here on others may lead although the lease has not run out.
     pub(super) is_leaving: AtomicBool,
+    /// The index through which the log was last asked to be purged.
+    purge_asked: AtomicU64,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -139,7 +143,8 @@ impl Replica {
             }
         }
         let position = last.as_ref().map(position_of).unwrap_or_default();
-        Ok(Found { replica: id, snapshot, position, pieces })
+        let snapshot_bytes = pieces.as_deref().map_or(0, size_of_pieces);
+        Ok(Found { replica: id, snapshot, position, pieces, snapshot_bytes })
     }
 
     /// Starts a replica over a machine that stands where `found` says. `first_members`: the group is new, and begins with these.
@@ -150,7 +155,8 @@ impl Replica {
         first_members: Option<BTreeMap<u64, ReplicaNode>>,
         ports: ReplicaPorts,
     ) -> Arc<Replica> {
-        let snapshot_store = snapshot_store(id, &ports);
+        let snapshot_store =
+            SnapshotStore { bytes: Arc::new(found.snapshot_bytes.into()), ..snapshot_store(id, &ports) };
         let replica = Arc::new(Replica {
             id,
             began: Instant::now(),
@@ -164,6 +170,7 @@ impl Replica {
             leader: watch::Sender::new(None),
             receiving: AsyncMutex::default(),
             is_leaving: AtomicBool::new(false),
+            purge_asked: AtomicU64::new(0),
             tasks: Mutex::default(),
         });
         let task = task::spawn(Arc::clone(&replica).run(machine, found.snapshot, first_members));
@@ -513,6 +520,7 @@ pub(super) fn snapshot_store(id: u64, ports: &ReplicaPorts) -> SnapshotStore {
         offload: Arc::clone(&ports.offload),
         building: Arc::clone(&ports.building),
         failed: Arc::default(),
+        bytes: Arc::default(),
     }
 }
 

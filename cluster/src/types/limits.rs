@@ -28,7 +28,13 @@ pub const LOG_PROBE_BYTES: usize = ENTRY_BYTES_MAX;
 pub const LOG_STATE_BYTES_MAX: usize = 16 * 1024;
 /// Groups of one node's log: the shards (≤ 256), the meta group, and as many again that are being destroyed.
 pub const LOG_GROUPS_MAX: usize = 1_024;
-/// A group's log bytes since its last snapshot that make the next snapshot due.
+/// A snapshot is due when the log after the last one is so many times as large as that one (Ongaro's thesis, section 5.1.2).
+pub const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 2;
+/// That rule applies from this part of [`LOG_BYTES_BEFORE_SNAPSHOT`] on: 2 MiB.
+pub const SNAPSHOT_EARLIEST_DIVISOR: u64 = 32;
+/// Purged log bytes that are worth one byte of a snapshot which lets the node delete them.
+pub const PURGED_BYTES_PER_SNAPSHOT_BYTE: u64 = 8;
+/// A group's log bytes since its last snapshot that make the next snapshot due, however large that is.
 pub const LOG_BYTES_BEFORE_SNAPSHOT: u64 = 64 * 1024 * 1024;
 /// Log bytes of the whole node above which the group that holds the oldest segment is due for a snapshot too.
 pub const LOG_BYTES_BEFORE_UNPINNING: u64 = 2 * 1024 * 1024 * 1024;

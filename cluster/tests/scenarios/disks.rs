@@ -324,6 +324,29 @@ async fn a_snapshot_ahead_of_its_log_is_gone_on_from_in_memory_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_larger_state_takes_its_next_snapshot_later_also_after_a_restart() {
+    let (disk, shard) = (Arc::new(MemoryDisk::new()), Group::Shard(ShardId(0)));
+    // The earliest snapshot is due after 2,000 bytes.
+    let options = LogOptions { sizes: LogSizes { snapshot: 64_000, ..LogSizes::default() }, ..LogOptions::default() };
+    let node = Kept::on(&disk, options).await;
+    let (_, propose) = node.shard(0).await.unwrap();
+    for number in 0..400 {
+        put(&propose, number).await;
+        assert!(number != 40 || node.groups.is_snapshot_due(shard), "a small state is due early");
+    }
+    node.keep(0).await.unwrap();
+    for number in 0..=40 {
+        put(&propose, number).await;
+    }
+    assert!(!node.groups.is_snapshot_due(shard));
+    node.log.close().await.unwrap();
+    let node = Kept::on(&disk, options).await;
+    let (_, propose) = node.shard(0).await.unwrap();
+    put(&propose, 0).await;
+    assert!(!node.groups.is_snapshot_due(shard));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_group_that_nobody_writes_to_does_not_keep_the_log_for_ever() {
     let disk = Arc::new(MemoryDisk::new());
     let small = LogOptions {

@@ -1,15 +1,30 @@
 //! Writes snapshots of a replica and purges its log.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Replica, Running};
 use crate::ports::offload::{self, Pool};
+use crate::raft::store::Store;
 use crate::raft::types::LogId;
 use crate::types::limits::SNAPSHOT_WORTH_BYTES;
 
 impl Replica {
+    /// Returns true if the group's log has grown enough for the next snapshot, or keeps too much of the node's log.
+    pub(crate) fn is_snapshot_due(&self) -> bool {
+        let store = &self.snapshot_store;
+        self.ports.log.has_outgrown(store.group, self.snapshot_index(), store.newest_bytes()) || self.pins_log()
+    }
+
+    /// Returns true if the group pins the node's log, and a snapshot would help. It would not while a purge waits for a slow follower.
+    fn pins_log(&self) -> bool {
+        let store = &self.snapshot_store;
+        let purged = self.store.get().and_then(Store::purged).map_or(0, |purged| purged.index);
+        purged >= self.purge_asked.load(Ordering::Relaxed) && self.ports.log.pins(store.group, store.newest_bytes())
+    }
+
     /// Writes a snapshot, unless nearly everything is in the newest one, and purges the log through the older of the two kept.
     ///
     /// # Errors
@@ -44,7 +59,7 @@ impl Replica {
             }
         };
         if let Some(newest) = newest.filter(is_current) {
-            if scrubs || log.pins(group) {
+            if scrubs || self.pins_log() {
                 // Nothing happens in this group, and yet it keeps the log's oldest segment. Its newest snapshot holds all there
                 // is: once that is known to be sound, the older one need not be reached any more.
                 let verify = move || {
@@ -94,6 +109,7 @@ impl Replica {
     /// Purges through an entry. Openraft puts that off while a member is being sent entries before it.
     async fn purge(&self, raft: &Running, through: u64) -> Result<(), String> {
         raft.trigger().purge_log(through).await.map_err(|error| error.to_string())?;
+        self.purge_asked.store(through, Ordering::Relaxed);
         let mut metrics = raft.metrics();
         let patience = Duration::from_millis(self.ports.timing.heartbeat_ms());
         let purged = async {

@@ -30,6 +30,7 @@ pub(super) async fn build(marks: &Marks) -> (Store, RaftMachine, Arc<Applied>) {
         offload: ports.offload,
         building: Arc::default(),
         failed: Arc::default(),
+        bytes: Arc::default(),
     };
     let machine = RaftMachine::new(
         AnyStateMachine::Shard(Arc::new(marks.clone())),

@@ -47,8 +47,8 @@ use crate::ports::offload::{self, Offload, Pool};
 use crate::storage::log::gauges::LogGauges;
 use crate::types::config::{Durability, LogSizes};
 use crate::types::limits::{
-    LOG_BATCH_BYTES_MAX, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_READ_BYTES_MAX, LOG_RECORD_BYTES_MAX,
-    LOG_STATE_BYTES_MAX,
+    LOG_BATCH_BYTES_MAX, LOG_BYTES_PER_SNAPSHOT_BYTE, LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_READ_BYTES_MAX,
+    LOG_RECORD_BYTES_MAX, LOG_STATE_BYTES_MAX, PURGED_BYTES_PER_SNAPSHOT_BYTE, SNAPSHOT_EARLIEST_DIVISOR,
 };
 use crate::types::metrics::Histogram;
 use crate::types::task;
@@ -400,18 +400,25 @@ impl Log {
         self.lock().index.groups.get(&group).map_or(0, |known| known.bytes_after(index))
     }
 
-    /// Returns true if the group should be snapshotted: [`LogSizes::snapshot`] was appended after its newest snapshot (at index
-    /// `newest`), or it [pins](Log::pins) a log that has grown too long. O(groups).
-    pub fn snapshot_due(&self, group: GroupId, newest: Option<u64>) -> bool {
-        self.bytes_after(group, newest) >= self.options.sizes.snapshot || self.pins(group)
+    /// Returns true if the group's log has outgrown its newest snapshot, which ends at index `newest` and has `snapshot_bytes`. O(1).
+    ///
+    /// A start replays that log. So a small state gets its next snapshot early, and any state after [`LogSizes::snapshot`].
+    pub fn has_outgrown(&self, group: GroupId, newest: Option<u64>, snapshot_bytes: u64) -> bool {
+        let most = self.options.sizes.snapshot;
+        let enough = (snapshot_bytes * LOG_BYTES_PER_SNAPSHOT_BYTE).clamp(most / SNAPSHOT_EARLIEST_DIVISOR, most);
+        self.bytes_after(group, newest) >= enough
     }
 
-    /// Returns true if the group's old entries keep the oldest segment of a log that has grown past
-    /// [`LogSizes::unpinning`]. O(groups).
-    pub fn pins(&self, group: GroupId) -> bool {
-        let shared = self.lock();
+    /// Returns true if the group's old entries keep the oldest segment of a log that is too long. O(groups).
+    ///
+    /// A log is too long beyond [`LogSizes::unpinning`]. A start also reads purged entries, so it is too long as well
+    /// when these outweigh both the live entries and the cost of the group's snapshot.
+    pub fn pins(&self, group: GroupId, snapshot_bytes: u64) -> bool {
+        let (shared, sizes) = (self.lock(), self.options.sizes);
         let oldest = shared.index.groups.get(&group).and_then(|known| known.oldest_segment());
-        shared.segments.values().sum::<u64>() > self.options.sizes.unpinning
+        let live: u64 = shared.index.groups.values().map(|known| known.bytes_after(None)).sum();
+        let tolerated = 2 * (live + sizes.segment) + snapshot_bytes * PURGED_BYTES_PER_SNAPSHOT_BYTE;
+        shared.segments.values().sum::<u64>() > tolerated.min(sizes.unpinning)
             && oldest.is_some()
             && oldest == shared.index.oldest_segment()
     }

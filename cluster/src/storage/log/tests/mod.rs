@@ -332,10 +332,13 @@ async fn segments_go_when_every_group_is_purged_past_them() {
     for index in 1..40 {
         log.append(A, index, vec![1; 100]).await.unwrap();
     }
+    assert!(!log.pins(B, 0), "all entries are live");
     let before = host.files().len();
     log.purge(A, 38).await.unwrap();
     log.append(A, 40, vec![1; 10]).await.unwrap();
     assert_eq!(host.files().first().unwrap(), "wal-00000000000000000001.log", "B still needs it");
+    assert!(log.pins(B, 100) && !log.pins(A, 100), "the log is mostly purged entries");
+    assert!(!log.pins(B, 1_000), "a large snapshot costs more than it frees");
     log.purge(B, 1).await.unwrap();
     log.append(A, 41, vec![1; 10]).await.unwrap();
     assert!(before > 8 && host.files().len() <= 3, "{} of {before} left", host.files().len());
@@ -382,17 +385,17 @@ async fn refusals_write_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_is_due_for_a_snapshot_after_so_many_bytes() {
+async fn a_log_outgrows_a_snapshot_at_twice_its_size_but_between_2_and_64_mib() {
+    const MIB: u64 = 1024 * 1024;
     let host = Host::new();
     let log = host.open().await;
-    let megabyte = vec![3; LOG_RECORD_BYTES_MAX];
-    for index in 1..=63 {
-        log.append(A, index, megabyte.clone()).await.unwrap();
+    for index in 1..=64 {
+        log.append(A, index, vec![3; LOG_RECORD_BYTES_MAX]).await.unwrap();
+        for (snapshot_bytes, due_at) in [(0, 2), (5 * MIB, 10), (500 * MIB, 64)] {
+            assert_eq!(log.has_outgrown(A, None, snapshot_bytes), index >= due_at, "{index} MiB, {snapshot_bytes}");
+        }
     }
-    assert!(!log.snapshot_due(A, None));
-    log.append(A, 64, megabyte).await.unwrap();
-    assert!(log.snapshot_due(A, None));
-    assert!(!log.snapshot_due(A, Some(1)) && !log.snapshot_due(B, None));
+    assert!(!log.has_outgrown(A, Some(63), 0) && !log.has_outgrown(B, None, 0));
     let largest_read = log.read(A, 1, 65).await.unwrap().len();
     assert!(largest_read < 5, "{largest_read} entries read at once");
 }
