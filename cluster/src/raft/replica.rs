@@ -528,6 +528,8 @@ fn config(timing: Timing) -> Result<Config, openraft::ConfigError> {
     Config {
         cluster_name: "proffer".to_owned(),
         heartbeat_interval: timing.heartbeat_ms(),
+        // An entry that a follower has just acknowledged makes a heartbeat needless.
+        heartbeat_min_interval: Some(timing.heartbeat_ms() / 3),
         election_timeout_min: timing.election_min_ms(),
         election_timeout_max: timing.election_max_ms(),
         install_snapshot_timeout: SNAPSHOT_INSTALL_MS,
