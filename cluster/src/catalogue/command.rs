@@ -171,7 +171,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
             patch.as_map().and_then(|members| members.get("emergencyExcluded")) == Some(&Value::Bool(true))
         }
         // A new one is to work at every node when it is told of.
-        Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => true,
+        Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => true,
         Op::CreateTenant
         | Op::Create { .. }
         | Op::Update { .. }

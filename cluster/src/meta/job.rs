@@ -47,7 +47,8 @@ impl Space {
             | Op::DeleteRows { .. }
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }
-            | Op::RevokeApiKey { .. } => return true,
+            | Op::RevokeApiKey { .. }
+            | Op::RevokeAdminKeys => return true,
         };
         *self.written.entry((tenant.clone(), written)).or_insert(job) == job
     }

@@ -53,6 +53,12 @@ impl ApiKey {
     pub fn lets_an_admin_in(&self, at: Timestamp) -> bool {
         self.roles.contains(&Role::Admin) && self.secret.until > at
     }
+
+    /// Returns true if the key has the role admin and no role in the cluster. Only operators make keys with such a role, so a thief has made none.
+    pub(crate) fn is_tenant_admin(&self) -> bool {
+        self.roles.contains(&Role::Admin)
+            && !self.roles.iter().any(|role| [Role::Operator, Role::Monitor].contains(role))
+    }
 }
 
 /// The keys of a tenant.
@@ -140,6 +146,12 @@ impl ApiKeys {
         }
         self.by_id.remove(id);
         Ok(plain(id, Vec::new()))
+    }
+
+    /// Removes every key for which [`ApiKey::is_tenant_admin`] holds.
+    pub(crate) fn revoke_admins(&mut self) -> Changed {
+        self.by_id.retain(|_, key| !key.is_tenant_admin());
+        plain("admin-keys", Vec::new())
     }
 }
 

@@ -145,6 +145,8 @@ pub enum Op {
         /// A JSON Merge Patch.
         patch: Value,
     },
+    /// Removes the admin keys of a tenant, also the last. It is one command, so a thief cannot make new keys faster than they are revoked.
+    RevokeAdminKeys,
 }
 
 /// An API key to be made.

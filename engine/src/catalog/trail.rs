@@ -143,7 +143,9 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
         Op::PublishFlow { id } | Op::RollbackFlow { id, .. } => {
             tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| shown(tenant, op, &id))
         }
-        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } => shown(tenant, op, ""),
+        Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::UpdateSettingsOf { .. } | Op::RevokeAdminKeys => {
+            shown(tenant, op, "")
+        }
         Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => shown(tenant, op, schema),
     }
 }
@@ -154,6 +156,10 @@ fn shown(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
         Op::PublishFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
         Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. } => Some(tenant.settings_value()),
         Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_shown),
+        Op::RevokeAdminKeys => {
+            let keys = tenant.api_keys().filter(|key| key.is_tenant_admin());
+            Some(Value::map(keys.map(|key| (key.id.as_str(), key_shown(key)))))
+        }
         Op::PutRows { .. } | Op::DeleteRows { .. } => {
             let schema = tenant.schemas().by_id(id);
             let rows = schema.map_or(0, |schema| tenant.reference.get(&schema.key).map_or(0, ReferenceTable::len));
@@ -199,7 +205,7 @@ impl TenantCatalog {
             Op::DeleteRows { .. } => (Action::Delete, "rows"),
             Op::CreateApiKey(_) => (Action::Create, "api-keys"),
             Op::RotateApiKey { .. } => (Action::Rotate, "api-keys"),
-            Op::RevokeApiKey { .. } => (Action::Delete, "api-keys"),
+            Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => (Action::Delete, "api-keys"),
         };
         let after = shown(self, op, &changed.id);
         let (before, after) = differing(before, after);

@@ -61,6 +61,12 @@ enum KeysCommand {
         /// Key id, as `list` shows it.
         id: String,
     },
+    /// Revoke all admin keys of a tenant, after a theft. For operators only. Keys with the role operator or monitor stay.
+    RevokeAdmins {
+        /// Tenant whose admin keys are revoked.
+        #[arg(long, value_name = "TENANT")]
+        of: String,
+    },
 }
 
 fn roles() -> PossibleValuesParser {
@@ -83,6 +89,9 @@ impl KeysCommand {
                 (Method::POST, format!("{all}/{id}/rotate"), body)
             }
             KeysCommand::Revoke { id } => (Method::DELETE, format!("{all}/{id}"), Value::Null),
+            KeysCommand::RevokeAdmins { of } => {
+                (Method::DELETE, format!("/cluster/tenants/{of}/admin-keys"), Value::Null)
+            }
         })
     }
 }
@@ -99,6 +108,10 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
             match args.command {
                 KeysCommand::List => list(&answer),
                 KeysCommand::Revoke { id } => format!("{id} lets nobody in any more"),
+                KeysCommand::RevokeAdmins { of } => format!(
+                    "revoked the admin keys of {of}, except those with the role operator or monitor\n\
+                     next: proffer keys create NAME --role admin --of {of}, and check the other keys with it (docs/operations/keys.md)"
+                ),
                 KeysCommand::Draw | KeysCommand::Create { .. } | KeysCommand::Rotate { .. } => {
                     table::text(&answer["key"])
                 }
@@ -166,10 +179,11 @@ mod tests {
                 json!({"overlapSeconds": 0, "expiresAt": null}),
             ),
             ("revoke 01k", Method::DELETE, "/api/v1/api-keys/01k", Value::Null),
+            ("revoke-admins --of acme", Method::DELETE, "/cluster/tenants/acme/admin-keys", Value::Null),
         ] {
             assert_eq!(call(line).unwrap(), Some((method, path.to_owned(), body)), "{line}");
         }
-        for line in ["create shop", "create shop --role king", "rotate", "revoke"] {
+        for line in ["create shop", "create shop --role king", "rotate", "revoke", "revoke-admins"] {
             assert!(call(line).is_err(), "{line}");
         }
     }

@@ -144,6 +144,11 @@ pub(crate) fn cluster_routes(routes: Routes) -> Routes {
                 .takes(Takes::Whole(api_keys::Create::shape))
                 .answers(&[201], Content::Json(schema_of::<api_keys::IssuedKey<'_>>)),
             tenants::create_key,
+        )
+        .on(
+            write("DELETE", "/cluster/tenants/{tenant}/admin-keys", OPERATE)
+                .says("Revokes a tenant's admin keys at once, except those with the role operator or monitor"),
+            tenants::revoke_admin_keys,
         );
     quotas::serve(routes)
 }

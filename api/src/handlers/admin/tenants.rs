@@ -1,4 +1,4 @@
-//! `/cluster/tenants`: operators make tenants, and let the first administrator of each in.
+//! `/cluster/tenants`: operators make tenants, let the first administrator of each in, and shut out a thief.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use proffer_engine::record;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::admin::api_keys::{authored, create_for};
-use crate::response::{at_revision, json};
+use crate::handlers::admin::cluster::caller;
+use crate::response::{at_revision, json, no_content};
 
 record! {
     /// Body of a new tenant.
@@ -65,4 +66,13 @@ pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
     let now = ctx.handle().time()?;
     let is_administered = authored(&ctx, &tenant)?.api_keys().any(|key| key.lets_an_admin_in(now));
     create_for(&ctx, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
+}
+
+/// `DELETE /cluster/tenants/{tenant}/admin-keys`: the remedy for a stolen admin key. [`create_key`] then lets a new administrator in.
+pub async fn revoke_admin_keys(ctx: Arc<RequestContext>) -> HandlerResult {
+    let tenant = TenantId::new(ctx.param("tenant"));
+    authored(&ctx, &tenant)?;
+    tracing::warn!(by = caller(&ctx), %tenant, "an operator revokes the admin keys of a tenant");
+    let changed = ctx.handle().change(ctx.command_for(&tenant, Op::RevokeAdminKeys), ctx.deadline).await?;
+    Ok(at_revision(no_content(), changed.revision))
 }

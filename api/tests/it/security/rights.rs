@@ -23,6 +23,33 @@ async fn an_operator_hides_no_key_of_the_cluster_in_another_tenant() {
 }
 
 #[tokio::test]
+async fn an_operator_takes_a_tenant_back_from_a_thief_and_the_audit_trail_shows_it() {
+    let shop = Shop::open().await;
+    let stolen = shop.neighbour().await;
+    let make = async |role: &str| {
+        let made = shop.attempt(&stolen, "POST", "api-keys", json!({"name": role, "roles": [role]})).await.json();
+        ["id", "key"].map(|member| made[member].as_str().unwrap().to_owned())
+    };
+    let ([spare_id, spare], [_, viewer]) = (make("admin").await, make("viewer").await);
+
+    let revoked = shop.node.call_as(Role::Operator, "DELETE", "/cluster/tenants/other/admin-keys", "").await;
+    assert_eq!(revoked.status, 204);
+    for (key, status) in [(&*stolen, 401), (&*spare, 401), (&*viewer, 200), (ADMIN, 200)] {
+        assert_eq!(shop.attempt(key, "GET", "offers", Value::Null).await.status, status);
+    }
+
+    let made = shop.operate("POST", "tenants/other/api-keys", json!({"name": "new", "roles": ["admin"]})).await;
+    let trail = shop.attempt(made["key"].as_str().unwrap(), "GET", "audit", Value::Null).await.json();
+    let [.., revocation, creation] = &trail["items"].as_array().unwrap()[..] else { panic!("{trail}") };
+    assert_eq!(
+        [&revocation["action"], &revocation["keyId"], &creation["keyId"]],
+        ["delete", "key_operator", "key_operator"]
+    );
+    assert_eq!(revocation["before"].as_object().unwrap().len(), 2);
+    assert_eq!(revocation["before"][&spare_id]["name"], "admin");
+}
+
+#[tokio::test]
 async fn only_a_customer_reader_gets_answers_that_depend_on_a_profile() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"age": 41}})).await;

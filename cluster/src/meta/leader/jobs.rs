@@ -110,7 +110,7 @@ impl MetaLeader {
                     let catalog::Command::V1(CommandV1 { tenant, op, .. }) = &command;
                     job.duties.fence |= is_exclusion(&command);
                     // A revocation holds without a compile, and must not wait for the culprit's.
-                    if !matches!(op, Op::RevokeApiKey { .. }) {
+                    if !matches!(op, Op::RevokeApiKey { .. } | Op::RevokeAdminKeys) {
                         job.duties.tenants.insert(tenant.clone());
                     }
                     let open = self.accounts_of(&command, &changed.effect, now);

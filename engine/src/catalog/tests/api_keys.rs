@@ -89,6 +89,22 @@ fn the_last_key_that_lets_an_administrator_in_stays() {
 }
 
 #[test]
+fn revoking_the_admin_keys_spares_other_roles_and_the_keys_of_the_cluster() {
+    let mut fixture = Fixture::empty();
+    for (id, roles) in [
+        ("admin", vec![Role::Viewer, Role::Admin]),
+        ("channel", vec![Role::Channel]),
+        ("monitor", vec![Role::Admin, Role::Monitor]),
+        ("operator", vec![Role::Admin, Role::Operator]),
+    ] {
+        fixture.apply(Op::CreateApiKey(NewApiKey { roles, ..new(id, Role::Admin, Timestamp::FOREVER) })).unwrap();
+    }
+    fixture.apply(Op::RevokeAdminKeys).unwrap();
+    let left: Vec<&str> = fixture.tenant().api_keys().map(|key| key.id.as_str()).collect();
+    assert_eq!(left, ["channel", "monitor", "operator"]);
+}
+
+#[test]
 fn a_revoked_key_from_a_file_never_comes_back() {
     let mut fixture = Fixture::empty();
     let brought = || Op::CreateApiKey(NewApiKey { is_from_file: true, ..new("k", Role::Channel, Timestamp::FOREVER) });

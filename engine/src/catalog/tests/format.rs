@@ -26,6 +26,7 @@ fn commands_are_written_as_they_always_were() {
         "000174016101000a0402016f0502087072696f7269747902000000000000f03f047461677304030301780001010107"
     );
     assert_eq!(hex(&codec::encode(&delete)), "000174016101000a050b01660100");
+    assert_eq!(hex(&codec::encode(&command(Op::RevokeAdminKeys))), "000174016101000a0e");
     let read: Command = codec::decode("command", &codec::encode(&update)).unwrap();
     assert_eq!(read, update);
 }
