@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
 use axum::http::request::Parts;
@@ -28,7 +28,7 @@ use crate::context::request::{HandlerResult, QueryParams, RequestContext, discar
 use crate::context::request_meters::RouteIndex;
 use crate::limits::{
     AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
-    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX,
+    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOGUE_BYTES_MAX, SMALL_ANSWER_BYTES,
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, Pause};
@@ -79,11 +79,12 @@ impl Routes {
                 let begun = Instant::now();
                 let deadline = begun + time_limit(&app, &route);
                 let expects = waits_to_be_asked(&parts);
+                let mut caller = None;
                 let answering = async {
                     let mut ctx = pass(Arc::clone(&app), &route, deadline, params, parts, &mut body).await?;
                     let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
                     ctx.query.only(route.contract.query)?;
-                    let identity = Arc::clone(&ctx.identity);
+                    let identity = &*caller.insert(Arc::clone(&ctx.identity));
                     let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
                     let mut answer = match app.config.background.as_ref().filter(|_| is_background) {
                         Some(runtime) => {
@@ -106,7 +107,12 @@ impl Routes {
                 };
                 let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
                 discard(&app, expects, &mut body).await;
-                let response = finish(&route, answered);
+                let mut response = finish(&route, answered);
+                // A stream has no exact size, and bounds itself.
+                let is_large = response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64);
+                if let Some(caller) = caller.filter(|_| is_large && route.is_of_tenant()) {
+                    response = Box::pin(app.fairness.count_unread(&caller.tenant, response)).await;
+                }
                 app.meters.requests.note(place, response.status(), begun.elapsed());
                 response
             }
@@ -445,7 +451,7 @@ pub(crate) mod tests {
     use crate::auth::access::{READ, bulk, route};
     use crate::auth::key::Pepper;
     use crate::context::config::Config;
-    use crate::limits::UPLOADS_PER_TENANT;
+    use crate::limits::{UNREAD_BYTES_PER_TENANT, UPLOADS_PER_TENANT};
     use crate::server::interface::Interface;
     use crate::tokens::recommendation::{TokenKey, TokenKeys};
 
@@ -512,6 +518,26 @@ pub(crate) mod tests {
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()["content-type"], "application/problem+json");
         assert_eq!(response.headers()["retry-after"], "1");
+    }
+
+    #[tokio::test]
+    async fn unread_answers_fill_only_their_tenants_share_and_small_ones_still_pass() {
+        let app = app(Duration::from_secs(10)).await;
+        let ask = async |bytes: usize| {
+            let handler = move |_| async move { Ok(vec![0_u8; bytes].into_response()) };
+            call(&app, Routes::new().on(route("GET", "/api/v1/tags", READ), handler)).await
+        };
+        let large = UNREAD_BYTES_PER_TENANT / 2;
+        let (first, second) = (ask(large).await, ask(large).await);
+        assert_eq!([first.status(), second.status()], [StatusCode::OK; 2]);
+        // A connection keeps the bytes and drops the body.
+        let unwritten = axum::body::to_bytes(second.into_body(), usize::MAX).await.unwrap();
+        assert_eq!(ask(large).await.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(ask(SMALL_ANSWER_BYTES).await.status(), StatusCode::OK);
+        let other = app.fairness.count_unread(&TenantId::new("other"), vec![0_u8; large].into_response()).await;
+        assert_eq!(other.status(), StatusCode::OK);
+        drop(unwritten);
+        assert_eq!(ask(large).await.status(), StatusCode::OK);
     }
 
     #[tokio::test]

@@ -41,6 +41,10 @@ pub const UPLOADS_PER_TENANT: usize = 4;
 pub const OPEN_CALLS_PER_TENANT: usize = 4_096;
 /// A larger body is parsed and answered at low priority, and throttled beside busy tenants.
 pub const SMALL_BODY_BYTES: usize = 16 * 1024;
+/// Bytes of one tenant's large answers that wait for their clients on a node. The answer that reaches it may overshoot it.
+pub const UNREAD_BYTES_PER_TENANT: usize = 256 * 1024 * 1024;
+/// A larger answer counts towards that. A larger line of a stream waits for its client alone.
+pub const SMALL_ANSWER_BYTES: usize = 64 * 1024;
 /// Calls of a tenant that work at full priority while another tenant is active. Most of them wait for a commit.
 pub const FOREGROUND_CALLS_PER_PROCESSOR: usize = 16;
 /// Further ones that work at low priority.

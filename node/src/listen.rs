@@ -150,6 +150,8 @@ fn serve_within(
     let ended = tokio::spawn(async move {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(patience).max_buf_size(HEAD_BYTES_MAX);
+        // Never copy an answer into the connection's buffer: its tenant is charged only while the original lives.
+        http.writev(true);
         let conversations = GracefulShutdown::new();
         // Who is still shaking hands when the server ends has asked for nothing yet.
         let (serving, _) = watch::channel(());

@@ -8,7 +8,10 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use proffer_cluster::Outcome;
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::limits::TURN_WAIT;
 use proffer_cluster::types::metrics::Counter;
@@ -26,6 +29,7 @@ use crate::admission::load;
 use crate::auth::access::{ADMIN, Route, Weight};
 use crate::context::app::App;
 use crate::context::request::RequestContext;
+use crate::context::unread::Unread;
 use crate::limits::{
     BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, DISCARD_TIME_PER_MIB,
     EDIT_PAUSE, FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT,
@@ -78,6 +82,7 @@ struct Share {
     heavy: Pool,
     /// Paces catalogue writes. Admins have their own, so that they can revoke the key of a flooding editor.
     edits: [Pool; 2],
+    unread: Unread,
     throttle: OnceLock<Arc<Throttle>>,
     /// The calls so far fit into `callsPerSecond` at this time (the generic cell rate algorithm).
     rate_fits_at: Mutex<Instant>,
@@ -193,6 +198,7 @@ impl Fairness {
             throttle: OnceLock::new(),
             rate_fits_at: Mutex::new(Instant::now()),
             edits: [1, 1].map(Pool::new),
+            unread: Unread::default(),
         };
         Arc::clone(
             self.shares.write().unwrap_or_else(PoisonError::into_inner).entry(tenant.clone()).or_insert(share.into()),
@@ -200,10 +206,29 @@ impl Fairness {
     }
 
     /// Returns a tenant's use of the places that refuse when they are full.
-    pub fn usage(&self, tenant: &TenantId) -> [TableUse; 3] {
+    pub fn usage(&self, tenant: &TenantId) -> [TableUse; 4] {
         let share = self.share(tenant);
-        [("openCalls", &share.open), ("uploads", &share.uploads), ("batches", &share.batches)]
-            .map(|(table, pool)| TableUse { table, used: pool.used() as u64, limit: pool.size as u64 })
+        let [open, uploads, batches] =
+            [("openCalls", &share.open), ("uploads", &share.uploads), ("batches", &share.batches)]
+                .map(|(table, pool)| TableUse { table, used: pool.used() as u64, limit: pool.size as u64 });
+        [open, uploads, batches, share.unread.usage()]
+    }
+
+    /// Counts an answer that is wholly in memory until its client has read it. If the tenant has too much unread, a problem replaces the answer.
+    ///
+    /// A check before the call would bound nothing: many calls pass it before the first has an answer.
+    pub async fn count_unread(&self, tenant: &TenantId, answer: Response) -> Response {
+        let (parts, body) = answer.into_parts();
+        let Ok(bytes) = to_bytes(body, usize::MAX).await else { return Problem::Internal.into_response() };
+        let Some(held) = self.share(tenant).unread.hold(bytes) else {
+            self.tenant_shed.add(1);
+            let message =
+                "the answer was dropped: this tenant's clients leave too many large answers unread (unreadBytes)"
+                    .to_owned();
+            return Problem::Unavailable { message, retry_after_ms: BULK_RETRY_AFTER_MS, outcome: Outcome::Unknown }
+                .into_response();
+        };
+        Response::from_parts(parts, Body::from(held))
     }
 
     /// Admits a call before its body is read. A slow client holds only places of its own tenant.

@@ -5,3 +5,4 @@ pub mod config;
 pub(crate) mod fairness;
 pub(crate) mod request;
 pub(crate) mod request_meters;
+mod unread;

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::limits::{BATCH_LINES_WAITING, BATCH_STALLED};
+use crate::limits::{BATCH_LINES_WAITING, BATCH_STALLED, SMALL_ANSWER_BYTES};
 use crate::problem::Document;
 
 /// A source of lines.
@@ -23,7 +23,7 @@ pub(super) trait Lines: Send + 'static {
     fn next(&mut self) -> impl Future<Output = Option<Bytes>> + Send;
 }
 
-/// Answers with `lines`, to their end or until nobody takes them. `place` is held as long.
+/// Answers with `lines`, to their end or until nobody takes them. `place` is held until the last line is taken or the client is gone.
 pub(super) fn stream(lines: impl Lines, place: impl Send + 'static) -> Response {
     stream_as("application/x-ndjson", lines, place)
 }
@@ -31,13 +31,10 @@ pub(super) fn stream(lines: impl Lines, place: impl Send + 'static) -> Response 
 /// The same, of another type than lines of JSON.
 pub(super) fn stream_as(content_type: &'static str, lines: impl Lines, place: impl Send + 'static) -> Response {
     let (sender, receiver) = mpsc::channel(BATCH_LINES_WAITING);
-    tokio::spawn(async move {
-        drive(lines, sender).await;
-        drop(place);
-    });
-    let received = unfold(receiver, async |mut receiver| {
+    tokio::spawn(drive(lines, sender));
+    let received = unfold((receiver, place), async |(mut receiver, place)| {
         let line = receiver.recv().await?;
-        Some((Ok::<_, Infallible>(line), receiver))
+        Some((Ok::<_, Infallible>(line), (receiver, place)))
     });
     let mut response = Response::new(Body::from_stream(Box::pin(received)));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -52,8 +49,11 @@ async fn drive(mut lines: impl Lines, sender: mpsc::Sender<Bytes>) {
             line = lines.next() => line,
         };
         let Some(line) = line else { return };
-        if !matches!(timeout(BATCH_STALLED, sender.send(line)).await, Ok(Ok(()))) {
-            return;
+        // A large line waits until the queue is empty, so the queue holds at most one.
+        let room = if line.len() > SMALL_ANSWER_BYTES { BATCH_LINES_WAITING } else { 1 };
+        let Ok(Ok(mut permits)) = timeout(BATCH_STALLED, sender.reserve_many(room)).await else { return };
+        if let Some(permit) = permits.next() {
+            permit.send(line);
         }
     }
 }
@@ -93,4 +93,35 @@ pub(super) fn line_schema(own: &[Schema], generator: &mut SchemaGenerator) -> Sc
 /// Returns the body of a node's response, which is entirely in memory.
 pub(super) async fn body_of(written: Response) -> Bytes {
     written.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    /// Large lines without end, and their number so far.
+    struct Large(Arc<AtomicUsize>);
+
+    impl Lines for Large {
+        async fn next(&mut self) -> Option<Bytes> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Some(vec![0; SMALL_ANSWER_BYTES + 1].into())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unread_stream_holds_few_large_lines_and_keeps_its_place() {
+        let (made, place) = (Arc::new(AtomicUsize::new(0)), Arc::new(()));
+        let mut body = stream(Large(Arc::clone(&made)), Arc::clone(&place)).into_body();
+        for _ in 0..3 {
+            body.frame().await.unwrap().unwrap();
+        }
+        tokio::time::sleep(2 * BATCH_STALLED).await;
+        assert_eq!((made.load(Ordering::Relaxed), Arc::strong_count(&place)), (3 + 2, 2));
+        drop(body);
+        assert_eq!(Arc::strong_count(&place), 1);
+    }
 }
