@@ -23,6 +23,7 @@ use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::memory_network::MemoryNetwork;
 use proffer_cluster::ports::network::Network;
 use proffer_cluster::types::config::{Begin, Durability, Reads};
+use proffer_cluster::types::error::StartError;
 use proffer_cluster::types::limits::ERASE_WITHIN_S;
 use proffer_cluster::{Handle, Timing};
 use proffer_engine::level::Level;
@@ -154,7 +155,7 @@ pub enum Storage {
 /// When it is refused, or the disk cannot be read.
 pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Result<String> {
     anyhow::ensure!(directory.is_dir(), "{} is no directory", directory.display());
-    Ok(cluster::begin_alone(ports_alone(&directory)?, accept_loss, "recover-meta".to_owned()).await?)
+    cluster::begin_alone(ports_alone(&directory)?, accept_loss, "recover-meta".to_owned()).await.map_err(offline_error)
 }
 
 /// Makes the first node's directory of another cluster out of a backup; says what that holds.
@@ -162,12 +163,19 @@ pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Resul
 /// # Errors
 /// The backup is not sound, or the directory is not empty or cannot be written.
 pub async fn restore(backup: File, directory: &Path, erased: Option<ErasureList>) -> anyhow::Result<(Contents, usize)> {
-    Ok(cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased).await?)
+    cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased)
+        .await
+        .map_err(offline_error)
+}
+
+/// Drops the word "configuration" from a refusal: a command that starts no node has none.
+fn offline_error(error: StartError) -> anyhow::Error {
+    if let StartError::Config(reason) = error { anyhow::Error::msg(reason) } else { error.into() }
 }
 
 /// The ports of a directory on which no node runs.
 fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
-    let disk = FileDisk::open(directory).with_context(|| format!("cannot use {}", directory.display()))?;
+    let disk = FileDisk::open(directory)?;
     Ok(cluster::Ports {
         disk: Arc::new(disk),
         clock: Arc::new(SystemClock),
@@ -314,9 +322,7 @@ async fn recover(
     } = composition;
     let issuer = jwks.map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
     let disk: Arc<dyn Disk> = match storage {
-        Storage::Directory(path) => {
-            Arc::new(FileDisk::open(&path).with_context(|| format!("cannot use {}", path.display()))?)
-        }
+        Storage::Directory(path) => Arc::new(FileDisk::open(path)?),
         Storage::Ephemeral => Arc::new(MemoryDisk::default()),
     };
     let unbound = |error| bind::explain(&error, peer, "--peer HOST:PORT");

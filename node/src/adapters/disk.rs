@@ -29,7 +29,7 @@ pub struct FileDisk {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenDiskError {
     /// Another process has it.
-    #[error("{} is in use by another process", .0.display())]
+    #[error("{} is in use by another process: stop the node that runs on it, or give another directory", .0.display())]
     InUse(PathBuf),
     /// The file system said no.
     #[error("cannot use {} as a data directory: {error}", .path.display())]
@@ -230,7 +230,7 @@ mod tests {
         let path = directory.path().join("deep/er");
         let first = FileDisk::open(&path).unwrap();
         let error = FileDisk::open(&path).unwrap_err();
-        assert_eq!(error.to_string(), format!("{} is in use by another process", path.display()));
+        assert!(error.to_string().starts_with(&format!("{} is in use by another process", path.display())));
         first.create("a").unwrap();
         drop(first);
         let again = FileDisk::open(&path).unwrap();

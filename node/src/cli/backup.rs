@@ -79,16 +79,31 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{said}")?)
 }
 
+/// A download beside the file that it is to become. Dropping it removes what a failure has left.
+struct Part(PathBuf);
+
+impl Part {
+    fn of(file: &Path) -> Self {
+        Part(file.with_added_extension("part"))
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        // After a success it has another name.
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
 /// It gets its name once it is known to be whole. One that leaders changed under is taken again.
 async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     ensure!(!file.exists(), "{} is there already", file.display());
-    let mut name = file.file_name().with_context(|| format!("{} names no file", file.display()))?.to_owned();
-    name.push(".part");
-    let part = file.with_file_name(name);
+    ensure!(file.file_name().is_some(), "{} names no file", file.display());
+    let part = Part::of(file);
     let mut tries = 1;
     let contents = loop {
-        download(client, "/cluster/backup", &part).await?;
-        match verified(&part) {
+        download(client, "/cluster/backup", &part.0).await?;
+        match verified(&part.0) {
             Err(ArchiveError::Torn(why)) if tries < BACKUP_TRIES => {
                 tracing::warn!(why, "the backup is inconsistent; retrying");
                 tries += 1;
@@ -97,7 +112,7 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
             checked => break checked?,
         }
     };
-    fs::rename(&part, file)?;
+    fs::rename(&part.0, file)?;
     Ok(contents)
 }
 
@@ -110,16 +125,16 @@ async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()
 
 /// Adds the cluster's erasures to a file. A restored cluster does not know all that older backups need.
 async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
-    let (earlier, part) = (file.exists().then(|| read_erasures(file)).transpose()?, file.with_added_extension("part"));
-    download(client, "/cluster/erasures", &part).await?;
-    let (list, mut document) = read_erasures(&part)?;
+    let (earlier, part) = (file.exists().then(|| read_erasures(file)).transpose()?, Part::of(file));
+    download(client, "/cluster/erasures", &part.0).await?;
+    let (list, mut document) = read_erasures(&part.0)?;
     if let Some((_, earlier)) = earlier {
         ensure!(earlier.key_id == document.key_id, "{} is the list of another cluster", file.display());
         document.include(earlier);
-        fs::write(&part, serde_json::to_vec(&document)?)?;
-        File::open(&part)?.sync_all()?;
+        fs::write(&part.0, serde_json::to_vec(&document)?)?;
+        File::open(&part.0)?.sync_all()?;
     }
-    fs::rename(&part, file)?;
+    fs::rename(&part.0, file)?;
     Ok(format!("{} erasures up to {}", list.erasures.len(), document.listed_at))
 }
 
@@ -133,7 +148,9 @@ fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
 async fn restore(file: &Path, data: &Path, erasures: Option<&Path>) -> anyhow::Result<String> {
     let backup = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
     let (list, document) = erasures.map(read_erasures).transpose()?.unzip();
-    let (contents, left_out) = compose::restore(backup, data, list).await?;
+    let (contents, left_out) = compose::restore(backup, data, list)
+        .await
+        .with_context(|| format!("cannot restore into {}", data.display()))?;
     let erased = match document {
         Some(Erasures { listed_at, .. }) => {
             format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}.")
@@ -145,6 +162,8 @@ async fn restore(file: &Path, data: &Path, erasures: Option<&Path>) -> anyhow::R
     let data = data.display();
     Ok(format!(
         "{}\n{erased}\nOpt-outs since this backup are lost: import them again.\n\
+         WARNING: keys that were revoked or rotated since this backup work again with their old secrets. Revoke or rotate them again.\n\
+         WARNING: emergency exclusions since this backup are undone. Repeat them before you let channels in.\n\
          restored to {data}: start a node with --data {data}, and let others join with empty directories",
         summary(&contents)
     ))

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::nodes::{Nodes, insist, retry};
-use crate::process::BINARY;
+use crate::process::{BINARY, Node};
 use crate::shoppers::{LIMIT, Shoppers};
 
 fn backup(nodes: &Nodes, arguments: &[&str]) -> Output {
@@ -20,6 +20,37 @@ fn backup(nodes: &Nodes, arguments: &[&str]) -> Output {
 
 fn said(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+/// Runs `proffer backup` with the words of `line` in `directory`, and returns all that it said.
+fn run_in(directory: &Path, node: &Node, line: &str) -> String {
+    let mut command = Command::new(BINARY);
+    command.arg("backup").args(line.split(' ')).current_dir(directory).env("PROFFER_URL", &node.url);
+    said(&command.output().expect("the binary runs"))
+}
+
+#[test]
+fn a_failed_download_leaves_no_file() {
+    let (root, node) = (tempfile::tempdir().unwrap(), Node::start(None));
+    for line in ["create backup --key wrong", "erasures list --key wrong"] {
+        assert!(run_in(root.path(), &node, line).contains("401"));
+        assert_eq!(std::fs::read_dir(&root).unwrap().count(), 0, "{line}");
+    }
+}
+
+#[test]
+fn a_restore_says_what_it_undoes_and_why_it_refuses_a_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(Some(&root.path().join("live")));
+    run_in(root.path(), &node, "create backup");
+    for (directory, words) in [
+        ("new", &["WARNING: keys that were revoked", "WARNING: emergency exclusions"][..]),
+        ("new", &["cannot restore into new: the directory is not empty"]),
+        ("live", &["cannot restore into live: live is in use", "stop the node"]),
+    ] {
+        let said = run_in(root.path(), &node, &format!("restore backup --data {directory}"));
+        assert!(words.iter().all(|words| said.contains(words)), "{said}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -98,7 +98,7 @@ async fn a_restore_leaves_out_the_customers_who_were_erased_since() {
     proffer("backup create backup");
     node.client().post("/profiles/ann/merge", &json!({"from": "visitor"})).await.unwrap();
     erase(&node, "ann").await;
-    assert!(proffer("backup restore backup --data careless").contains("WARNING"));
+    assert!(proffer("backup restore backup --data careless").contains("WARNING: customers"));
     assert!(proffer("backup erasures list").starts_with("2 erasures"));
     // Neither a wrong file name nor the restored cluster, which knows no erasure, loses anything.
     assert!(proffer("backup erasures backup").contains("is no list"));

@@ -36,7 +36,7 @@ pub async fn restore(
     let there = offload::call(&*ports.offload, Pool::Bulk, move || disk.list()).await.map_err(unread)?;
     if let Some(name) = there.map_err(unread)?.first() {
         return Err(StartError::Config(format!(
-            "{name} lies there already: a backup is restored into an empty directory"
+            "the directory is not empty (it holds {name:?}): give a new or empty directory"
         )));
     }
     let unsound = |error: ArchiveError| StartError::Config(error.to_string());
