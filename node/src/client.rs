@@ -1,6 +1,7 @@
 //! A small HTTP client for the command line: JSON in, JSON out, problem documents as errors.
 
-use std::io::Write;
+use std::error::Error;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use proffer_api::wire::value;
+use rustls::CertificateError;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -151,6 +153,34 @@ fn listed(errors: &Value) -> Vec<String> {
     errors.as_array().into_iter().flatten().map(one).collect()
 }
 
+/// Adds the likely remedy to the error of a call that got no answer.
+fn unreached(url: &str, error: legacy::Error) -> anyhow::Error {
+    let hint = tls_hint(&error).unwrap_or("is a node running there? --url names another");
+    anyhow::Error::new(error).context(format!("cannot reach {url} ({hint})"))
+}
+
+/// Returns the remedy if a mistake about TLS is among the causes of `error`.
+fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
+    if let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() {
+        return Some(if matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
+            "no trusted authority signed its certificate: give the right one with --ca or PROFFER_CA"
+        } else {
+            "its certificate must be valid now, and name the host in --url"
+        });
+    }
+    if let Some(rustls::Error::InvalidMessage(_)) = error.downcast_ref() {
+        return Some("the port does not speak TLS: try http:// in --url");
+    }
+    if error.downcast_ref().is_some_and(hyper::Error::is_parse) {
+        return Some("the answer is not HTTP: if the port speaks TLS, use https:// in --url");
+    }
+    // The `source` of an I/O error skips the error that it wraps.
+    match error.downcast_ref::<io::Error>() {
+        Some(error) => tls_hint(error.get_ref()?),
+        None => tls_hint(error.source()?),
+    }
+}
+
 impl Client {
     /// A client for `target`; connects lazily.
     ///
@@ -225,8 +255,7 @@ impl Client {
         let request = request.body(Full::default()).with_context(|| format!("{url} cannot be asked for"))?;
         let late = || format!("{url} has not answered within {ANSWER_MAX:?}");
         let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(late)?;
-        let response =
-            answered.with_context(|| format!("cannot reach {url} (is a node running there? --url names another)"))?;
+        let response = answered.map_err(|error| unreached(&url, error))?;
         let (status, mut body) = (response.status(), response.into_body());
         if !status.is_success() {
             let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
@@ -267,11 +296,7 @@ impl Client {
         }
         let request = request.body(Full::from(body)).with_context(|| format!("{url} cannot be asked for"))?;
         let answering = async {
-            let response = self
-                .http
-                .request(request)
-                .await
-                .with_context(|| format!("cannot reach {url} (is a node running there? --url names another)"))?;
+            let response = self.http.request(request).await.map_err(|error| unreached(&url, error))?;
             let status = response.status();
             let bytes = response.into_body().collect().await.with_context(|| format!("connection to {url} broke"))?;
             anyhow::Ok((status, bytes.to_bytes()))

@@ -41,9 +41,16 @@ async fn nodes_with_certificates_find_each_other_and_clients_that_trust_them() {
     let target = Target { key, ca: Some(directory.join("certs/ca.pem")), ..Target::dev(second.url.clone()) };
     wait_whole(&Client::new(target.clone()).expect("a client"), 2, PATIENCE).await.expect("both are up");
 
-    let distrusting = Client::new(Target { ca: None, ..target.clone() }).expect("a client");
-    let error = format!("{:#}", distrusting.get("/offers").await.expect_err("nobody has signed for it"));
-    assert!(error.contains("certificate"), "{error}");
-    let plain = Client::new(Target { url: target.url.replace("https", "http"), ..target }).expect("a client");
-    plain.get("/offers").await.expect_err("it speaks TLS only");
+    run(directory, &["certs", "init", "--out", "other", "node-1"]);
+    let (plain, nobody) = (Node::start(None), ReservedPort::new().expect("there are free ports"));
+    for (mistaken, hint) in [
+        (Target { ca: None, ..target.clone() }, "--ca"),
+        (Target { ca: Some(directory.join("other/ca.pem")), ..target.clone() }, "--ca"),
+        (Target { url: target.url.replace("https", "http"), ..target.clone() }, "use https://"),
+        (Target { url: plain.url.replace("http", "https"), ..target.clone() }, "try http://"),
+        (Target { url: format!("https://{}", nobody.address), ..target.clone() }, "is a node running there?"),
+    ] {
+        let error = Client::new(mistaken).expect("a client").get("/offers").await.expect_err("it is a mistake");
+        assert!(error.to_string().contains(hint), "{hint}: {error:#}");
+    }
 }
