@@ -6,11 +6,15 @@ use std::io::Write as _;
 use anyhow::Context;
 use clap::{Subcommand, ValueEnum};
 use form_urlencoded::Serializer;
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::cli::table;
-use crate::client::{Client, Target};
+use crate::client::{Client, Problem, Target};
+
+/// The pages for an operator whose cluster lacks a leader.
+const RUNBOOKS: &str =
+    "see docs/operations/runbooks.md, and docs/operations/recovery.md if a majority of nodes is lost";
 
 /// Arguments of `proffer cluster`.
 #[derive(Debug, clap::Args)]
@@ -170,7 +174,7 @@ impl ClusterCommand {
 pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     let (method, path, body) = args.command.call()?;
-    let answer = client.call(method, &path, &body).await?;
+    let answer = client.call(method, &path, &body).await.map_err(with_runbooks)?;
     let mut out = std::io::stdout().lock();
     match args.output {
         Output::Table => write!(out, "{}", args.command.render(&answer)),
@@ -179,9 +183,17 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     .context("cannot write the answer")?;
     anyhow::ensure!(
         answer["findings"].as_array().is_none_or(Vec::is_empty),
-        "the doctor found problems; see docs/operations/monitoring.md"
+        "the doctor found problems, which docs/operations/monitoring.md explains; {RUNBOOKS}"
     );
     Ok(())
+}
+
+/// Adds the next steps to a 503, which is the answer of a node without a majority.
+fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
+    if error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == StatusCode::SERVICE_UNAVAILABLE) {
+        return anyhow::anyhow!("{error}\nGET /readyz?verbose says what the node lacks; {RUNBOOKS}");
+    }
+    error
 }
 
 /// The nodes of an answer to `status`.
@@ -219,6 +231,9 @@ pub fn status(answer: &Value) -> String {
     let _ = writeln!(out, "{nodes}");
     for reason in answer["reasons"].as_array().into_iter().flatten() {
         let _ = writeln!(out, "{} says: {}", table::text(&answer["node"]), table::text(reason));
+    }
+    if !answer["reasons"][0].is_null() {
+        let _ = writeln!(out, "{RUNBOOKS}");
     }
     out
 }
@@ -373,13 +388,21 @@ mod tests {
     }
 
     #[test]
+    fn only_an_unavailable_node_names_the_runbooks() {
+        for (status, names) in [(StatusCode::SERVICE_UNAVAILABLE, true), (StatusCode::FORBIDDEN, false)] {
+            let said = with_runbooks(Problem { status, problem: json!({"detail": "why"}) }.into()).to_string();
+            assert!(said.contains("why") && said.contains("recovery.md") == names, "{said}");
+        }
+    }
+
+    #[test]
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
             "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
             {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "leads": 3, "replicas": 5},
             {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "leads": 0, "replicas": 2}]});
         let said = status(&answer);
-        for part in ["one node", "led by n2", "draining, down", "h:1", "no leader for shard 3"] {
+        for part in ["one node", "led by n2", "draining, down", "h:1", "no leader for shard 3", "recovery.md"] {
             assert!(said.contains(part), "{part}: {said}");
         }
         let said = shards(&json!({"shards": [{"shard": "meta", "leader": null, "term": 4, "voters": ["n1"],
