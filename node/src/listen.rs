@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Version, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::{BoxError, Router};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -121,11 +121,14 @@ pub(crate) struct ListenerService<N> {
 
 impl<N: Responder> Responder for ListenerService<N> {
     async fn respond(&self, request: Request) -> Response {
-        let path = request.uri().path();
+        let (path, starting) = (request.uri().path(), &self.switch.starting);
+        if let Some(problem) = ambiguity(&request) {
+            return starting.finish(&request, ([(header::CONNECTION, "close")], *problem));
+        }
         match self.switch.node.get() {
-            _ if !self.role.shows(path) => Problem::not_found(path).into_response(),
+            _ if !self.role.shows(path) => starting.finish(&request, Problem::not_found(path)),
             Some(node) => node.respond(request).await,
-            None => self.switch.starting.answer(&request),
+            None => starting.answer(&request),
         }
     }
 }
@@ -207,9 +210,6 @@ where
     let service = service_fn(move |request: hyper::Request<Incoming>| async move {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(client);
-        if let Some(problem) = ambiguity(&request) {
-            return Ok(([(header::CONNECTION, "close")], *problem).into_response());
-        }
         let until = paused.load(Ordering::Relaxed);
         if until > 0 {
             sleep_until(begun + Duration::from_nanos(until)).await;
@@ -452,10 +452,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn refusals_of_the_listener_have_a_request_id() {
+        let service =
+            StartupSwitch::<Router>::new(Starting::new(Arc::new(SystemEntropy))).behind(ListenerRole::Clients);
+        for (request, status) in [(Request::get("/livez"), 400), (Request::get("/metrics").header("Host", "x"), 404)] {
+            let response = service.respond(request.body(Body::empty()).unwrap()).await;
+            assert_eq!(response.status(), status);
+            assert!(["x-request-id", "cache-control"].iter().all(|name| response.headers().contains_key(*name)));
+        }
+    }
+
+    #[tokio::test]
     async fn probes_answer_before_the_node_and_the_node_from_then_on() {
         let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let ask = async |path: &str| {
-            let request = Request::builder().uri(path).body(Body::empty()).unwrap();
+            let request = Request::builder().uri(path).header("Host", "x").body(Body::empty()).unwrap();
             switch.behind(ListenerRole::Whole).respond(request).await.status()
         };
         assert_eq!((ask("/livez").await, ask("/readyz").await), (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));

@@ -47,11 +47,17 @@ impl Starting {
     /// `/livez` with 200, `/readyz` with 503 and why, everything else with a problem.
     pub fn answer(&self, request: &Request) -> Response {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let mut response = match request.uri().path() {
+        let response = match request.uri().path() {
             "/livez" if is_read => probes::alive(),
             "/readyz" if is_read => self.not_ready(request).unwrap_or_else(Problem::into_response),
             _ => recovering().into_response(),
         };
+        self.finish(request, response)
+    }
+
+    /// Adds the request id and the other common headers to a response that the node's interface did not make.
+    pub fn finish(&self, request: &Request, response: impl IntoResponse) -> Response {
+        let mut response = response.into_response();
         add_common_headers(&mut response, request_id(request.headers(), &*self.entropy));
         response
     }
