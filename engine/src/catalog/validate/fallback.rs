@@ -11,33 +11,6 @@ use crate::model::creative::Creative;
 use crate::model::placement::Placement;
 use crate::model::{Ref, Status};
 
-/// A placement, as it is or would be, prepared for many creatives to be tried in it.
-pub(crate) struct Slot<'a> {
-    key: PlacementKey,
-    channel: &'a Ref,
-    content_types: BTreeSet<&'a str>,
-}
-
-impl<'a> Slot<'a> {
-    pub(crate) fn new(key: PlacementKey, body: &'a Placement) -> Self {
-        Slot { key, channel: &body.channel_id, content_types: body.content_types.iter().map(String::as_str).collect() }
-    }
-
-    /// Returns the same as [`Placement::admits`], in O(log content types).
-    pub(crate) fn admits(&self, content_type: &str) -> bool {
-        self.content_types.is_empty() || self.content_types.contains(content_type)
-    }
-
-    /// Returns true if the offer has an active creative that fits. O(its creatives).
-    pub(crate) fn is_served_by(&self, tenant: &TenantCatalog, offer: OfferKey) -> bool {
-        let own = [Target::Placement(self.key), Target::Channel(self.channel)];
-        tenant.creatives_of(offer).any(|row| {
-            Target::of(tenant, &row.body).is_some_and(|target| own.contains(&target))
-                && self.admits(&row.body.content_type)
-        })
-    }
-}
-
 /// The place of a creative: one placement, or any placement of a channel.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Target<'a> {
@@ -57,7 +30,7 @@ impl<'a> Target<'a> {
 }
 
 /// The content types that some creatives supply, prepared for many placements to be tried with them.
-struct Supply<'a>(BTreeMap<Target<'a>, BTreeSet<&'a str>>);
+pub(crate) struct Supply<'a>(BTreeMap<Target<'a>, BTreeSet<&'a str>>);
 
 impl<'a> Supply<'a> {
     fn of(tenant: &TenantCatalog, creatives: impl IntoIterator<Item = &'a Creative>) -> Self {
@@ -70,8 +43,13 @@ impl<'a> Supply<'a> {
         Supply(types)
     }
 
+    /// Returns the supply of all creatives of an offer. O(its creatives).
+    pub(crate) fn of_offer(tenant: &'a TenantCatalog, offer: OfferKey) -> Self {
+        Supply::of(tenant, tenant.creatives_of(offer).map(|row| &row.body))
+    }
+
     /// Returns true if one of the creatives fits the placement. O(its content types).
-    fn serves(&self, key: PlacementKey, body: &'a Placement) -> bool {
+    pub(crate) fn serves(&self, key: PlacementKey, body: &'a Placement) -> bool {
         let wanted = &body.content_types;
         [Target::Placement(key), Target::Channel(&body.channel_id)]
             .iter()
@@ -82,7 +60,7 @@ impl<'a> Supply<'a> {
 
 /// Returns true if the offer has an active creative for the placement. O(creatives + content types).
 pub(crate) fn is_served(tenant: &TenantCatalog, offer: OfferKey, placement: PlacementKey) -> bool {
-    tenant.placements.get(placement).is_some_and(|row| Slot::new(placement, &row.body).is_served_by(tenant, offer))
+    tenant.placements.get(placement).is_some_and(|row| Supply::of_offer(tenant, offer).serves(placement, &row.body))
 }
 
 /// The activities that name an offer as their fallback.
@@ -109,11 +87,11 @@ pub(crate) fn activity_unserved<'a>(
     let (mut rest, mut seen) = (None, BTreeSet::new());
     activities_of(tenant, offer).find_map(|(id, activity)| {
         let placement = tenant.placements.by_id(&activity.placement_id.0).filter(|row| seen.insert(row.key))?;
-        let (slot, body) = (placement.key, &placement.body);
+        let (place, body) = (placement.key, &placement.body);
         // Only what was served by this creative can be lost with it.
-        let lost = old.serves(slot, body)
-            && !new.serves(slot, body)
-            && !rest.get_or_insert_with(|| Supply::of(tenant, others())).serves(slot, body);
+        let lost = old.serves(place, body)
+            && !new.serves(place, body)
+            && !rest.get_or_insert_with(|| Supply::of(tenant, others())).serves(place, body);
         lost.then_some(id)
     })
 }

@@ -8,8 +8,9 @@ use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::fallback::Slot;
+use crate::catalog::validate::fallback::Supply;
 use crate::catalog::validate::text;
+use crate::fields::fault::MAX_FAULTS;
 use crate::keys::PlacementKey;
 use crate::limits;
 use crate::model::Status;
@@ -76,7 +77,8 @@ impl Placement {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }
 
-    /// Checks that the contents of a placement still fit after it changes. O(content types + users + creatives of their fallback offers).
+    /// Checks that the contents of a placement still fit after it changes. O(users + creatives of their fallback offers),
+    /// and O(content types) for each different content type and fallback offer.
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let this = EntityRef::new(EntityKind::Placement, key);
@@ -86,13 +88,16 @@ impl Placement {
         if before.content_types == self.content_types {
             return;
         }
-        let (old, new) = (Slot::new(key, before), Slot::new(key, self));
+        let mut fits = BTreeMap::new();
         let misfits = tenant
             .index
             .users_of_kind(this, EntityKind::Creative)
             .filter_map(|user| tenant.creatives.get(user.key()))
-            .filter(|row| row.body.status != Status::Archived && !new.admits(&row.body.content_type));
-        for creative in misfits {
+            .filter(|row| row.body.status != Status::Archived)
+            .filter(|row| {
+                !*fits.entry(row.body.content_type.clone()).or_insert_with(|| self.admits(&row.body.content_type))
+            });
+        for creative in misfits.take(MAX_FAULTS) {
             let content_type = shown(&creative.body.content_type);
             let message = format!("creative {} was made for it with content type {content_type:?}", creative.id);
             findings.conflicts.add_at("contentTypes", message);
@@ -106,9 +111,10 @@ impl Placement {
                 let offer = tenant.offers.key_of(&row.body.fallback_offer_id.0);
                 // Content made for the placement is looked at above.
                 offer.is_some_and(|offer| {
-                    *is_lost
-                        .entry(offer)
-                        .or_insert_with(|| old.is_served_by(tenant, offer) && !new.is_served_by(tenant, offer))
+                    *is_lost.entry(offer).or_insert_with(|| {
+                        let supply = Supply::of_offer(tenant, offer);
+                        supply.serves(key, before) && !supply.serves(key, self)
+                    })
                 })
             });
         for activity in unserved {
