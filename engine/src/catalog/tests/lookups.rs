@@ -1,7 +1,7 @@
 //! Checks that ask sets, gathered once for a command.
 
 use super::{Fixture, json, summary};
-use crate::catalog::validate::condition::{self, Kind};
+use crate::catalog::validate::condition::Kind;
 use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::{EntityKind, Op};
 use crate::fields::fault::MAX_FAULTS;
@@ -15,11 +15,7 @@ fn columns_of_one_name_give_a_kind_only_if_they_agree() {
     for (name, kind) in
         [("customer.tier", Kind::Text), ("age", Kind::Any), ("context.tier", Kind::Any), ("x", Kind::Any)]
     {
-        assert_eq!(
-            [lookups.kind_of_attribute(name), condition::kind_of_attribute(fixture.tenant(), name)],
-            [kind; 2],
-            "{name}"
-        );
+        assert_eq!(lookups.kind_of_attribute(name), kind, "{name}");
     }
     let more = fixture.tenant().schemas().key_of("more").unwrap();
     assert!(lookups.has_column(more, "age") && !lookups.has_column(more, "member"));

@@ -3,7 +3,6 @@
 use crate::calendar::IsoDate;
 use crate::catalog::tenant::TenantCatalog;
 use crate::expr::operator::Operator;
-use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
@@ -88,20 +87,6 @@ fn is_moment(value: &Value) -> bool {
     value.as_text().and_then(IsoDate::parse).is_some()
 }
 
-/// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are `customer.x`. The kind stays open
-/// if columns of that name differ in type. It also stays open if a reference schema has such a column, because that schema may be loaded under any
-/// prefix. O(columns): a command that asks more than once uses `Lookups`.
-pub(crate) fn kind_of_attribute(tenant: &TenantCatalog, attribute: &str) -> Kind {
-    let Some(column) = column_of(attribute) else { return Kind::Any };
-    common(columns(tenant).filter(|(name, _)| *name == column).map(|(_, kind)| kind))
-}
-
-/// Returns the column that an attribute of the customer names.
-pub(crate) fn column_of(attribute: &str) -> Option<String> {
-    let Name { namespace, path } = Name::from(attribute);
-    matches!(namespace, Namespace::Bare | Namespace::Customer).then_some(path)
-}
-
 /// The columns of all schemas, each with the kind that it gives the attribute of its name.
 pub(crate) fn columns(tenant: &TenantCatalog) -> impl Iterator<Item = (&str, Kind)> {
     tenant.schemas().iter().flat_map(|schema| {
@@ -128,13 +113,7 @@ pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str) -> Option
     if built_in.is_some() {
         return built_in;
     }
-    let mut kinds = tenant.index.kinds_of_field(field).peekable();
-    kinds.peek()?;
-    Some(common(kinds))
-}
-
-fn common(kinds: impl Iterator<Item = Kind>) -> Kind {
-    kinds.reduce(Kind::join).unwrap_or(Kind::Any)
+    tenant.index.kinds_of_field(field).reduce(Kind::join)
 }
 
 /// Checks that `value` is what `operator` takes, and of the attribute's kind: nothing is coerced when deciding.

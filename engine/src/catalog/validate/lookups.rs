@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::condition::{self, Kind};
+use crate::expr::{Name, Namespace};
 use crate::keys::SchemaKey;
 use crate::model::category::CustomFieldType;
 use crate::model::flow::Node;
@@ -50,9 +51,13 @@ impl<'a> Lookups<'a> {
         columns.contains(&(schema, name))
     }
 
-    /// Returns the same as [`condition::kind_of_attribute`].
+    /// Returns the kind that the tenant's customer schemas give an attribute, named as in a condition; bare names are `customer.x`.
+    /// The kind stays open if columns of that name differ in type. It also stays open if a reference schema has such a column,
+    /// because that schema may be loaded under any prefix.
     pub(crate) fn kind_of_attribute(&self, attribute: &str) -> Kind {
-        let Some(column) = condition::column_of(attribute) else { return Kind::Any };
+        let Name { namespace: Namespace::Bare | Namespace::Customer, path: column } = Name::from(attribute) else {
+            return Kind::Any;
+        };
         let kinds = self.column_kinds.get_or_init(|| {
             let mut kinds = BTreeMap::new();
             for (name, kind) in condition::columns(self.tenant) {

@@ -9,6 +9,7 @@ use crate::catalog::entity::{Authored, Context, Findings, shown, stored_in};
 use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::lookups::Lookups;
 use crate::catalog::validate::{condition, formula, metric, scope, text};
 use crate::expr::Name;
 use crate::fields::fault::Faults;
@@ -143,7 +144,7 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
             {
                 faults.add_at("attribute", why);
             }
-            let kind = condition::kind_of_attribute(tenant, &config.attribute);
+            let kind = Lookups::new(tenant).kind_of_attribute(&config.attribute);
             condition::check(config.operator, &config.value, kind, faults);
             check_factors(config.multiplier, config.boost, faults);
         }
