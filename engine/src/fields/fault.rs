@@ -51,6 +51,13 @@ impl Faults {
         self.within(name, |faults| faults.add(message));
     }
 
+    /// Adds a fault at member `name`, and builds its costly message only if the fault is kept.
+    pub(crate) fn add_at_with(&mut self, name: &str, message: impl FnOnce() -> String) {
+        if !self.is_full() {
+            self.add_at(name, message());
+        }
+    }
+
     /// Runs `read` with the place moved to member (or index) `name`.
     pub fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
@@ -77,8 +84,8 @@ impl Faults {
         self.found.len()
     }
 
-    /// Returns true if further faults are dropped: a costly message need not be built.
-    pub(crate) fn is_full(&self) -> bool {
+    /// Returns true if further faults are dropped.
+    fn is_full(&self) -> bool {
         self.found.len() >= MAX_FAULTS
     }
 

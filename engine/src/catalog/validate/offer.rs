@@ -389,9 +389,8 @@ fn check_cap(cap: &mut Cap, tenant: &TenantCatalog, faults: &mut Faults) {
 fn check_counted(count_on: &CountOn, tenant: &TenantCatalog, faults: &mut Faults) {
     if let CountOn::Outcome(word) = count_on
         && tenant.outcomes().get(word).is_none()
-        && !faults.is_full()
     {
-        let message = format!("must be decision or an outcome: {}", tenant.outcomes().unknown(word));
-        faults.add_at("countOn", message);
+        let message = || format!("must be decision or an outcome: {}", tenant.outcomes().unknown(word));
+        faults.add_at_with("countOn", message);
     }
 }

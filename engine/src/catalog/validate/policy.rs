@@ -120,8 +120,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                 }
                 for (index, word) in config.outcomes.iter().enumerate() {
                     match tenant.outcomes().get(word) {
-                        None if faults.is_full() => break,
-                        None => faults.add_at(&index.to_string(), tenant.outcomes().unknown(word)),
+                        None => faults.add_at_with(&index.to_string(), || tenant.outcomes().unknown(word)),
                         Some(outcome) if outcome.key == IMPRESSION => {
                             faults.add_at(&index.to_string(), "impressions are counted by other types of policy");
                         }
