@@ -4,6 +4,7 @@ mod backup;
 mod bench;
 mod chaos;
 mod cluster;
+mod command_lines;
 mod commands;
 mod cross_sell;
 mod demo_cluster;

@@ -1,4 +1,4 @@
-//! Runs the examples of the guides and of the reference.
+//! Runs the examples of the guides, the reference and the pages for operators.
 //!
 //! All `sh` blocks of a page run in order in one `bash -euo pipefail`, in an empty folder, against a fresh node.
 //! An `output` block checks the `sh` block before it: its lines must appear in that order, and `…` matches anything.
@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use proffer_launcher::single_node;
+use proffer_node::first_key::DEV_KEY;
 
 use crate::process::{BINARY, Node};
 
@@ -16,6 +17,14 @@ use crate::process::{BINARY, Node};
 const DOCUMENTED_URL: &str = "http://127.0.0.1:7070";
 /// The line that the script prints after each block.
 const END_OF_BLOCK: &str = "@@@@\n";
+/// Commands that make what the reader of a page for operators already has.
+const PREPARATIONS: [(&str, &str); 5] = [
+    ("operations/backups.md", "proffer backup create last.backup; proffer backup erasures erased.json"),
+    ("operations/keys.md", "echo $PROFFER_KEY > admin.key; ID=$(proffer keys create old --role channel | cut -d_ -f2)"),
+    ("operations/node.md", "echo 'dev = true' > node.toml"),
+    ("operations/runbooks.md", "TENANT=default"),
+    ("operations/tls.md", "proffer certs init node-1.internal"),
+];
 
 /// An `sh` block and the output that its page shows.
 struct Example {
@@ -50,6 +59,11 @@ fn first_missing<'a>(expected: &'a str, mut printed: &str) -> Option<&'a str> {
 
 /// Runs the examples of `page`, a Markdown text. The error describes the first block that fails.
 pub fn run_examples(page: &str) -> Result<(), String> {
+    run_prepared(page, "")
+}
+
+/// Runs the commands of `preparation`, and then the examples of `page`.
+fn run_prepared(page: &str, preparation: &str) -> Result<(), String> {
     let examples = parse_examples(page);
     if examples.is_empty() {
         return Ok(());
@@ -58,7 +72,7 @@ pub fn run_examples(page: &str) -> Result<(), String> {
     serve.args(["--shards", "2"]);
     let node = Node::spawn(serve);
 
-    let mut script = String::from("exec 2>&1\n");
+    let mut script = format!("exec 2>&1\nexport PROFFER_KEY={DEV_KEY}\n{preparation}\n");
     for example in &examples {
         script.push_str(&example.commands.replace(DOCUMENTED_URL, &node.url));
         script.push_str("\necho; echo ");
@@ -98,12 +112,14 @@ fn list_pages(folder: &str) -> Vec<PathBuf> {
 
 #[test]
 fn examples_in_the_docs_print_what_their_pages_show() {
-    let pages = [list_pages("guide"), list_pages("reference")].concat();
+    let pages = [list_pages("guide"), list_pages("reference"), list_pages("operations")].concat();
     let next = AtomicUsize::new(0);
     let run_remaining = || {
         let mut failures: Vec<String> = Vec::new();
         while let Some(page) = pages.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Err(failure) = run_examples(&std::fs::read_to_string(page).unwrap()) {
+            let preparation =
+                PREPARATIONS.iter().find(|(name, _)| page.ends_with(name)).map_or("", |(_, commands)| commands);
+            if let Err(failure) = run_prepared(&std::fs::read_to_string(page).unwrap(), preparation) {
                 failures.push(format!("{}: {failure}", page.display()));
             }
         }

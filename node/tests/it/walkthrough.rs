@@ -19,7 +19,7 @@ until PROFFER_URL=https://localhost:7072 proffer catalog export > catalogue.json
 /// The first block of commands under a heading.
 fn commands(document: &str, heading: &str) -> String {
     let (_, section) = document.split_once(&format!("## {heading}\n")).expect("there is such a section");
-    let (_, block) = section.split_once("```sh\n").expect("it has commands");
+    let (_, block) = section.split_once("```shell\n").expect("it has commands");
     block.split_once("```").expect("they end").0.to_owned()
 }
 
