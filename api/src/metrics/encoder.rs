@@ -1,6 +1,7 @@
 //! Families of metrics, written one after the other.
 
 use std::fmt::Error;
+use std::time::Duration;
 
 use proffer_cluster::types::metrics::Spread;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, MetricEncoder, NoLabelSet};
@@ -43,6 +44,12 @@ impl<'a> MetricsEncoder<'a> {
         rows: impl IntoIterator<Item = (L, u64)>,
     ) -> Result<(), Error> {
         self.family(name, help, MetricType::Counter, rows, count)
+    }
+
+    /// Writes a counter of seconds.
+    pub fn seconds(&mut self, name: &str, help: &str, spent: Duration) -> Result<(), Error> {
+        let mut row = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        row.encode_counter::<NoLabelSet, f64, u64>(&spent.as_secs_f64(), None)
     }
 
     /// Writes a histogram of durations.

@@ -26,6 +26,7 @@ pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Re
     queues(encoder, app, gauges)?;
     tables(encoder, app, gauges)?;
     replicas(encoder, &gauges.replicas)?;
+    entries(encoder, app)?;
     log(encoder, gauges)?;
     escrow(encoder, gauges.holdings.as_ref())
 }
@@ -48,6 +49,9 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     encoder.gauge("proffer_groups_leaderless", help, gauges.unled as u64)?;
     let help = "Number of arbitrary nodes that the cluster can lose now and stay available.";
     encoder.gauge("proffer_spare_nodes", help, spare_nodes(&report) as u64)?;
+    let help = "Processor time of the process, in user and kernel mode.";
+    encoder.seconds("process_cpu_seconds", help, app.config.clock.process_time())?;
+    encoder.counter("proffer_peer_frames_received", "Frames received from other nodes.", gauges.frames_received)?;
     let others = report.nodes.iter().filter(|node| node.node != report.node);
     let rows = others.map(|node| ([("node", NodeName(node.node).to_string())], u64::from(node.is_up)));
     encoder.gauges("proffer_peer_up", "1 while the node has a connection to that other node.", rows)
@@ -207,6 +211,17 @@ fn group_name(group: Group) -> String {
         Group::Meta => META.to_owned(),
         Group::Shard(shard) => shard.0.to_string(),
     }
+}
+
+fn entries(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
+    let entries = app.handle.meters().map(|shard| shard.entries.get()).sum();
+    encoder.counter(
+        "proffer_shard_entries",
+        "Log entries that this node has proposed as the leader of a shard.",
+        entries,
+    )?;
+    let commands = app.handle.meters().map(|shard| shard.commands.get()).sum();
+    encoder.counter("proffer_shard_commands", "Commands in the entries that this node has proposed.", commands)
 }
 
 fn log(encoder: &mut MetricsEncoder<'_>, gauges: &Gauges) -> Result<(), Error> {

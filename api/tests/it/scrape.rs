@@ -139,6 +139,21 @@ async fn calls_are_counted_by_what_came_of_them_and_where_their_time_went() {
 }
 
 #[tokio::test]
+async fn commands_that_wait_together_are_counted_in_one_entry() {
+    let node = Node::start().await;
+    let counts = async || {
+        let scrape = Scrape::of(&node).await;
+        ["proffer_shard_commands_total", "proffer_shard_entries_total"].map(|name| scrape.sum(name, &[]))
+    };
+    let paths: Vec<String> = (0..20).map(|number| format!("/api/v1/profiles/{number}")).collect();
+    let before = counts().await;
+    futures_util::future::join_all(paths.iter().map(|path| node.ok("PUT", path, r#"{"segments": ["s"]}"#))).await;
+    let after = counts().await;
+    let (commands, entries) = (after[0] - before[0], after[1] - before[1]);
+    assert!(commands >= 20.0 && (1.0..20.0).contains(&entries), "{commands} commands in {entries} entries");
+}
+
+#[tokio::test]
 async fn violations_are_counted_by_invariant() {
     let node = Node::start().await;
     node.handle.violations().record(Violation {
@@ -168,7 +183,7 @@ async fn the_page_names_every_metric_with_its_type_and_labels_and_no_other() {
     let page = read("docs/reference/metrics.md");
     let code = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     let mut documented = BTreeMap::new();
-    for row in page.lines().filter(|line| line.starts_with("| `proffer_")) {
+    for row in page.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         let labels: BTreeSet<String> = code(cells[3]).into_iter().collect();
         if let Some(known) = scrape.labels(&code(cells[1])[0]) {
@@ -187,7 +202,7 @@ fn check(query: &str, scrape: &Scrape) {
     let is_label =
         |label: &str| ["instance", "job", "node"].contains(&label) || values.iter().any(|(known, _)| *known == label);
     let mut names = 0;
-    for (at, _) in query.match_indices("proffer_") {
+    for (at, _) in query.match_indices("proffer_").chain(query.match_indices("process_")) {
         let name = query[at..].split(|letter| !is_word(letter)).next().unwrap();
         assert!(scrape.family(name).is_some(), "there is no {name}: {query}");
         names += 1;

@@ -318,6 +318,7 @@ impl ShardBody {
             self.leader.refuse_queued(&reason);
         }
         if let Some((commands, leader)) = self.leader.next_entry() {
+            self.context.inbox.meter.note_entry(commands.len());
             while self.proposals.try_join_next().is_some() {}
             let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
             task::spawn_in(&mut self.proposals, async move {

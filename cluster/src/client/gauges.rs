@@ -38,6 +38,8 @@ pub struct Gauges {
     pub replicas: Vec<ReplicaGauges>,
     /// Its log, if it has one.
     pub log: Option<LogGauges>,
+    /// Frames that it has received from other nodes since it started.
+    pub frames_received: u64,
     /// The global accounts, if it leads the catalogue.
     pub holdings: Option<Holdings>,
     /// Each tenant's use of its tables.
@@ -72,6 +74,7 @@ impl Handle {
             catalogue_shed: inner.meta.shed.get(),
             replicas: inner.groups.replicas(),
             log: inner.groups.log(),
+            frames_received: inner.leader_client.peers.load().as_ref().map_or(0, |peers| peers.frames_received()),
             over_budget: inner.background.over_budget(),
             usage,
             holdings,

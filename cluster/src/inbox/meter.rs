@@ -62,6 +62,10 @@ pub struct ShardMeter {
     pub outcomes_late: Counter,
     /// Calls refused because too much waited.
     pub shed: Counter,
+    /// Log entries proposed.
+    pub entries: Counter,
+    /// Commands in those entries.
+    pub commands: Counter,
 }
 
 impl ShardMeter {
@@ -102,6 +106,12 @@ impl ShardMeter {
         if decision.remarks.budget_limited {
             self.without_unit.add(1);
         }
+    }
+
+    /// An entry of so many commands is proposed.
+    pub(crate) fn note_entry(&self, commands: usize) {
+        self.entries.add(1);
+        self.commands.add(commands as u64);
     }
 
     /// `apply` found no unit for what a decision takes: of these caps, or else of a policy.

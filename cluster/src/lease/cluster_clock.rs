@@ -86,6 +86,10 @@ impl Clock for ClusterClock {
     fn thread_time(&self) -> Duration {
         self.own.thread_time()
     }
+
+    fn process_time(&self) -> Duration {
+        self.own.process_time()
+    }
 }
 
 fn millis(time: Duration) -> i64 {

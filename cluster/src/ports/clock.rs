@@ -20,6 +20,11 @@ pub trait Clock: Send + Sync + 'static {
     fn thread_time(&self) -> Duration {
         Duration::ZERO
     }
+
+    /// Processor time that all threads of the process have used, in user and kernel mode.
+    fn process_time(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// A clock that moves only when told to.

@@ -18,9 +18,13 @@ pub(super) async fn converse(
     met: Met,
     silence: std::time::Duration,
     outbox: &Outbox,
-    hear: impl FnMut(Message, Vec<u8>) -> Result<(), Ended>,
+    mut hear: impl FnMut(Message, Vec<u8>) -> Result<(), Ended>,
 ) -> Ended {
-    let Met { hello, mut reader, mut writer, ticket } = met;
+    let Met { hello, mut reader, mut writer, ticket, frames_received } = met;
+    let hear = |message, body| {
+        frames_received.add(1);
+        hear(message, body)
+    };
     tokio::select! {
         biased;
         () = ticket.replaced() => Ended::Replaced,

@@ -1,5 +1,7 @@
 //! The handshake between two nodes: each identifies itself and checks the other.
 
+use std::sync::Arc;
+
 use tokio::time::timeout;
 
 use super::framing::{Ended, FrameReader, FrameWriter};
@@ -11,6 +13,7 @@ use crate::types::format::MIGRATION;
 use crate::types::limits::{
     PEER_ABOUT_BYTES_MAX, PEER_ADDRESS_BYTES_MAX, PEER_HELLO_BYTES_MAX, PEER_STRANGER_BYTES_MAX, PEER_STRANGER_MS,
 };
+use crate::types::metrics::Counter;
 
 /// The response sent to a browser.
 const NOT_HTTP: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
@@ -22,6 +25,8 @@ pub(super) struct Met {
     pub(super) reader: FrameReader,
     pub(super) writer: FrameWriter,
     pub(super) ticket: Ticket,
+    /// The node's count, which all its connections share.
+    pub(super) frames_received: Arc<Counter>,
 }
 
 /// Says who we are to the node that was dialled, which must be `expected` if that is known.
@@ -49,7 +54,7 @@ pub(super) async fn introduce(
         Ok(ticket) => {
             writer.write(&pack(&Greeting::Accepted, &[])).await?;
             writer.flush().await?;
-            Ok(Met { hello, reader, writer, ticket })
+            Ok(Met { hello, reader, writer, ticket, frames_received: Arc::clone(&common.frames_received) })
         }
         Err(reason) => Err(refuse(&mut writer, &refusal(&reason), reason).await),
     }
@@ -59,7 +64,9 @@ pub(super) async fn introduce(
 pub(super) async fn receive(common: &Common, stream: Stream, proof: Option<Proof>) -> Result<Met, Ended> {
     let (mut reader, mut writer) = split(common, stream);
     match timeout(common.config.dial_within, meet(common, &mut reader, &mut writer, proof)).await {
-        Ok(Ok((hello, ticket))) => Ok(Met { hello, reader, writer, ticket }),
+        Ok(Ok((hello, ticket))) => {
+            Ok(Met { hello, reader, writer, ticket, frames_received: Arc::clone(&common.frames_received) })
+        }
         Ok(Err(ended)) => {
             if matches!(ended, Ended::Refused(_) | Ended::Breach(_)) {
                 // A connection closed with bytes unread is reset, and the reason would be lost.

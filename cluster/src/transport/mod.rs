@@ -43,6 +43,7 @@ use crate::types::limits::{
     PEER_ABOUT_BYTES_MAX, PEER_ADDRESS_BYTES_MAX, PEER_BULK_FRAME_BYTES_MAX, PEER_CONTROL_FRAME_BYTES_MAX,
     PEER_FRAME_OVERHEAD_BYTES,
 };
+use crate::types::metrics::Counter;
 use crate::types::task;
 use crate::types::timing::Timing;
 use link::Node;
@@ -249,6 +250,7 @@ struct Common {
     entropy: Arc<dyn Entropy>,
     peer_admission: Arc<dyn PeerAdmission>,
     registry: Arc<Registry>,
+    frames_received: Arc<Counter>,
 }
 
 impl Common {
@@ -259,7 +261,15 @@ impl Common {
         peer_admission: Arc<dyn PeerAdmission>,
     ) -> Self {
         let nonce = entropy.u64();
-        Common { config, nonce, network, entropy, peer_admission, registry: Arc::default() }
+        Common {
+            config,
+            nonce,
+            network,
+            entropy,
+            peer_admission,
+            registry: Arc::default(),
+            frames_received: Arc::default(),
+        }
     }
 
     fn hello(&self, lane: Lane) -> Hello {
@@ -333,6 +343,11 @@ impl Peers {
     /// The nodes that there are ways to.
     pub fn nodes(&self) -> Vec<u64> {
         self.nodes.lock().expect("no holder panics").keys().copied().collect()
+    }
+
+    /// Returns the number of frames that other nodes have sent to this one, without handshakes.
+    pub fn frames_received(&self) -> u64 {
+        self.common.frames_received.get()
     }
 
     /// Ends the links to a node.

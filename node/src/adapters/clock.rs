@@ -6,7 +6,7 @@ use proffer_cluster::ports::clock::Clock;
 use proffer_engine::time::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
 
-/// `CLOCK_REALTIME`, `CLOCK_BOOTTIME` and `CLOCK_THREAD_CPUTIME_ID`.
+/// `CLOCK_REALTIME`, `CLOCK_BOOTTIME`, `CLOCK_THREAD_CPUTIME_ID` and `CLOCK_PROCESS_CPUTIME_ID`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -22,6 +22,10 @@ impl Clock for SystemClock {
 
     fn thread_time(&self) -> Duration {
         elapsed(ClockId::ThreadCPUTime)
+    }
+
+    fn process_time(&self) -> Duration {
+        elapsed(ClockId::ProcessCPUTime)
     }
 }
 
