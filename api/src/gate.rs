@@ -2,7 +2,7 @@
 //! and a time limit.
 
 use std::future::{Future, poll_fn};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -189,11 +189,14 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
         return Box::pin(answer_until_revoked(ctx, route, handler)).await;
     }
     let meter = ctx.ticket.as_ref().and_then(|ticket| ticket.meter(&ctx.app));
-    let mut answer = handler(Arc::new(ctx));
-    match meter {
-        Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await,
-        None => answer.await,
-    }
+    let ctx = Arc::new(ctx);
+    let mut answer = handler(Arc::clone(&ctx));
+    let mut response = match meter {
+        Some(meter) => poll_fn(|context| meter.charge(|| answer.as_mut().poll(context))).await?,
+        None => answer.await?,
+    };
+    ctx.name_leader(response.headers_mut());
+    Ok(response)
 }
 
 /// Answers a bulk call. It can take minutes, so it ends when its caller loses the right to it.
@@ -313,8 +316,18 @@ async fn pass(
     {
         *reference = resolve::id_of(&view.catalog, kind, reference)?;
     }
-    let mut ctx =
-        RequestContext { app, identity, view, deadline, path, query, headers: parts.headers, body, ticket: None };
+    let mut ctx = RequestContext {
+        app,
+        identity,
+        view,
+        deadline,
+        path,
+        query,
+        headers: parts.headers,
+        body,
+        ticket: None,
+        customer: OnceLock::new(),
+    };
     ctx.app.fairness.schedule(&mut ticket, route, &ctx).await?;
     if ticket.may_have_waited() {
         // Its key and its catalogue have to be those of now.

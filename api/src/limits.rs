@@ -167,3 +167,5 @@ pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
 pub const COMPARED_BYTES_MAX: usize = 512;
 /// Entities of one write that are tried on the largest input.
 pub const STRESSED_MAX: usize = 100;
+/// Node ids whose names are rendered once, for headers. The name of a higher id is rendered for each answer.
+pub const NODE_NAMES_KEPT: u64 = 1_024;

@@ -44,6 +44,12 @@ pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Respons
 /// The catalogue revision in force when the request was answered, or the one that a write made.
 pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
 
+/// The node that leads the shard of the call's customer. A call at that node saves a hop.
+pub const LEADER: HeaderName = HeaderName::from_static("proffer-leader");
+
+/// The node that answers. With it, a client learns which of its URLs reaches a [`LEADER`].
+pub const NODE: HeaderName = HeaderName::from_static("proffer-node");
+
 /// A response extension for the owner of the client's connection: the next call on that connection must wait this long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pause(pub Duration);

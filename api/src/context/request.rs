@@ -1,7 +1,7 @@
 //! A request that has passed the gate: its caller is known and allowed, its catalogue is new enough, its time is limited.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Query;
@@ -11,7 +11,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use proffer_cluster::Handle;
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::view::TenantView;
-use proffer_cluster::requests::CallKey;
+use proffer_cluster::requests::{CallKey, LeaderLocation};
 use proffer_engine::catalog::{Actor, Command, CommandV1, Op, Role};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
@@ -25,6 +25,8 @@ use crate::context::app::App;
 use crate::context::fairness::Ticket;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT, PACED_DISCARD_TIMEOUT};
 use crate::problem::Problem;
+use crate::response::{LEADER, NODE};
+use crate::wire::node::NodeName;
 use crate::wire::value;
 
 /// The result of a handler.
@@ -51,6 +53,8 @@ pub struct RequestContext {
     pub body: Bytes,
     /// The places that the call holds, left when the last of it is dropped.
     pub ticket: Option<Arc<Ticket>>,
+    /// The customer that the call names, once its handler has read the id.
+    pub customer: OnceLock<CustomerId>,
 }
 
 /// Parameters of a query.
@@ -132,6 +136,24 @@ impl RequestContext {
     /// The caller's tenant.
     pub fn tenant(&self) -> &TenantId {
         &self.identity.tenant
+    }
+
+    /// Notes the customer that the call names, for [`RequestContext::name_leader`].
+    pub fn note_customer(&self, customer: &CustomerId) {
+        self.customer.get_or_init(|| customer.clone());
+    }
+
+    /// Names this node and the leader of the noted customer in an answer's headers. It follows no merge, so it tells nothing of a profile.
+    pub fn name_leader(&self, headers: &mut HeaderMap) {
+        let Some(customer) = self.customer.get() else { return };
+        let own = self.handle().node();
+        let leader = match self.handle().place(self.tenant(), customer) {
+            LeaderLocation::Here => own,
+            LeaderLocation::At(node) => node,
+            LeaderLocation::Nowhere => return,
+        };
+        headers.insert(NODE, NodeName(own).header_value());
+        headers.insert(LEADER, NodeName(leader).header_value());
     }
 
     /// Returns the key of an outcome, event or patch. Its hash is keyed, so nobody can aim at another call's entry in the shard's table.

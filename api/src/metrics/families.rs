@@ -15,8 +15,9 @@ use proffer_engine::model::quotas::TableUse;
 use super::MetricsEncoder;
 use crate::context::app::App;
 use crate::context::request_meters::Meters;
-use crate::handlers::admin::cluster::{META, NodeName, spare_nodes};
+use crate::handlers::admin::cluster::{META, spare_nodes};
 use crate::wire::answer::empty_reason;
+use crate::wire::node::NodeName;
 
 /// Writes all there are.
 pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {

@@ -133,6 +133,13 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
                     "description": "A token of the identity provider whose keys the node was started with (`--jwks`).",
                 },
             },
+            "headers": {
+                "leader": {
+                    "description": "The node that leads the customer's shard. A call at that node saves a hop. Absent while no leader is known.",
+                    "schema": named_by("node"),
+                },
+                "node": {"description": "The node that answers. It comes with `Proffer-Leader`.", "schema": named_by("node")},
+            },
             "responses": {"problem": {
                 "description": "Why not (RFC 9457). `outcome` says whether the call took effect, `retryable` whether the same one may succeed later.",
                 "content": {"application/problem+json": {"schema": problem}},
@@ -199,6 +206,12 @@ fn operation(route: &Route, answer: Option<Value>, shapes: &mut Shapes) -> Value
         let mut response = json!({"description": reason.unwrap_or("Done")});
         if let Some(content) = &answer {
             response["content"] = content.clone();
+        }
+        if route.is_of_customer {
+            response["headers"] = json!({
+                "Proffer-Leader": {"$ref": "#/components/headers/leader"},
+                "Proffer-Node": {"$ref": "#/components/headers/node"},
+            });
         }
         operation["responses"][status.to_string()] = response;
     }

@@ -9,6 +9,7 @@ pub mod erasures;
 pub mod event;
 pub mod field;
 pub mod lines;
+pub mod node;
 pub mod profile;
 pub mod recommend;
 pub mod resolve;

@@ -92,6 +92,11 @@ pub fn check(method: &str, path: &str, reply: &Reply) {
             &document()["components"]["responses"]["problem"]
         }
     };
+    // Only an election takes these headers away, and no successful call of these tests ends in one.
+    for header in ["Proffer-Leader", "Proffer-Node"] {
+        let is_documented = response["headers"].get(header).is_some();
+        assert_eq!(reply.headers.contains_key(header), is_documented, "{header} of {name}: {reply:?}");
+    }
     let Some(content) = response.get("content").and_then(Value::as_object) else {
         assert!(reply.bytes.is_empty(), "{name}: {reply:?}");
         return;

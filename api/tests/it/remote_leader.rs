@@ -114,6 +114,24 @@ async fn every_node_gives_the_answers_of_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_answer_about_a_customer_names_the_leader_and_the_asked_node() {
+    let Pair { asked, leader, .. } = &Pair::start().await;
+    let name = |node: &Node| format!("n{}", node.handle.report().node);
+    for node in [asked, leader] {
+        for (method, path, body) in [
+            ("POST", "/api/v1/recommend", ANN),
+            ("POST", "/api/v1/simulate?anonymous", ANN),
+            ("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#),
+            ("GET", "/api/v1/why-not?customerId=ann&offerId=A", ""),
+        ] {
+            let reply = node.call(method, path, body).await;
+            let named = [reply.header("proffer-leader"), reply.header("proffer-node")];
+            assert_eq!(named, [name(leader), name(node)], "{path}: {reply:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn explanations_metrics_merges_and_traces_arrive_whole() {
     let pair = Pair::start().await;
     let Pair { asked, leader, .. } = &pair;

@@ -15,6 +15,11 @@ use crate::types::error::Error;
 use crate::types::group::Group;
 
 impl Handle {
+    /// Returns the id of this node.
+    pub fn node(&self) -> u64 {
+        self.inner.leader_client.directory.own()
+    }
+
     /// Returns the roster as far as this node has applied it.
     pub fn roster(&self) -> Arc<Roster> {
         Arc::clone(&self.inner.roster.borrow())

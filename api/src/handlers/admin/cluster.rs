@@ -3,71 +3,18 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use bincode::{Decode, Encode};
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::roster::NodeStanding;
 use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, RecoveryReport};
 use proffer_cluster::types::group::Group;
 use proffer_engine::calendar::iso;
-use proffer_engine::fields::fault::Faults;
-use proffer_engine::fields::record::Field;
-use proffer_engine::fields::shape::Shape;
 use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::record;
-use proffer_engine::value::Value;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::problem::Problem;
 use crate::response::json;
-use crate::wire::value::looks_like;
-
-/// A node as clients write it: `n3`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct NodeName(pub u64);
-
-impl NodeName {
-    fn parse(text: &str) -> Option<NodeName> {
-        let number = text.strip_prefix('n')?;
-        let is_plain = !number.starts_with('0') && number.bytes().all(|digit| digit.is_ascii_digit());
-        if is_plain { number.parse().ok().map(NodeName) } else { None }
-    }
-}
-
-impl std::fmt::Display for NodeName {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "n{}", self.0)
-    }
-}
-
-looks_like! {
-    NodeName => {"type": "string", "pattern": "^n[1-9][0-9]*$"},
-}
-
-impl serde::Serialize for NodeName {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl Field for NodeName {
-    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let name = value.as_text().and_then(NodeName::parse);
-        if name.is_none() {
-            faults.add(NO_NODE);
-        }
-        name
-    }
-
-    fn write(&self) -> Value {
-        Value::text(self.to_string())
-    }
-
-    fn shape() -> Shape {
-        Shape::matching(r"^n[1-9]\d*$")
-    }
-}
-
-const NO_NODE: &str = "must be a node's id, like n3";
+use crate::wire::node::{NO_NODE, NodeName};
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]

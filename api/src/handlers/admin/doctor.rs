@@ -8,9 +8,10 @@ use proffer_cluster::routing::message::Condition;
 use proffer_cluster::types::group::Group;
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::admin::cluster::{NodeName, ShardName};
+use crate::handlers::admin::cluster::ShardName;
 use crate::limits::LAST_WORD;
 use crate::response::json;
+use crate::wire::node::NodeName;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Diagnosis {

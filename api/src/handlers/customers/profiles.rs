@@ -38,7 +38,9 @@ pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
         let message = format!("must be 1 to {CUSTOMER_ID_BYTES_MAX} bytes long");
         return Err(Problem::invalid("/path/customerId", message));
     }
-    Ok(CustomerId::new(id))
+    let customer = CustomerId::new(id);
+    ctx.note_customer(&customer);
+    Ok(customer)
 }
 
 /// `PUT`: the parts given are replaced whole.

@@ -36,6 +36,7 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
     let [profile] = &body.profiles[..] else { unreachable!("one profile was checked for") };
     let customer = profile.customer().expect("an identity was checked for");
     let customer = CustomerId(Arc::clone(&customer.0));
+    ctx.note_customer(&customer);
     let named = idempotency::header(&ctx.headers)?.or(profile.decision_request_id.as_ref().map(|id| &*id.0));
     let idempotency = named.filter(|_| !body.dry_run).map(|key| {
         // The id names the request, it is not a part of it.

@@ -28,6 +28,7 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Event = typed(&value)?;
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
     let request = read(&ctx, body)?;
+    ctx.note_customer(&request.customer);
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let duplicate = ctx.handle().event(request, call).await?;

@@ -67,6 +67,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     body.debug |= ctx.query.flag("debug")?;
     body.trace |= ctx.query.flag("trace")?;
     let named = CustomerId(body.customer_id.0.clone());
+    ctx.note_customer(&named);
     let customer = if ctx.query.flag("anonymous")? {
         // No call can store a profile under the empty id.
         CustomerId::new("")

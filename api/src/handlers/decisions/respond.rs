@@ -42,6 +42,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Respond = typed(&value)?;
     let customer = CustomerId(body.customer_id.0.clone());
+    ctx.note_customer(&customer);
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
     let token = match &body.recommendation_id {
         Some(id) => Some(open(&ctx, "/recommendationId", id, (&customer, &customer)).await?),
@@ -349,6 +350,7 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
 pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Release = typed(&ctx.json()?)?;
     let customer = CustomerId(body.customer_id.0.clone());
+    ctx.note_customer(&customer);
     let token = open(&ctx, "/recommendationId", &body.recommendation_id, (&customer, &customer)).await?;
     let most = token.propositions.len();
     let mut faults = Faults::new();

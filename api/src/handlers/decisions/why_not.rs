@@ -69,6 +69,7 @@ pub async fn why_not(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = body(&ctx).and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view).map_err(of_query)?, body)));
     let (offer, (request, body)) = both(offer(&ctx), request)?;
     let request = Request { explain: Explain::Full { limit: u32::MAX }, ..request };
+    ctx.note_customer(&request.customer);
     let at = instant(&body, &ctx.view, ctx.now());
     let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(ctx.deadline) };
     let decided = ctx.handle().decide(request, call).await?;

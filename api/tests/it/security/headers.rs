@@ -51,3 +51,19 @@ async fn strangers_learn_neither_reasons_nor_the_revision() {
     }
     assert_eq!(get(&shop, "/readyz?verbose", &[("X-API-Key", "operator-key")]).await.json()["details"]["shards"], 2);
 }
+
+#[tokio::test]
+async fn only_a_caller_who_may_ask_about_a_customer_learns_the_names_of_nodes() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ann", json!({"segments": ["s"]})).await;
+    let names = async |path: &str, headers: &[(&str, &str)]| {
+        get(&shop, path, headers).await.headers.keys().filter(|name| name.as_str().starts_with("proffer-")).count()
+    };
+    assert_eq!(names("/api/v1/profiles/ann", &[("X-API-Key", ADMIN)]).await, 2);
+    for headers in [&[][..], &[("X-API-Key", "wrong")], &[("X-API-Key", "viewer-key")]] {
+        assert_eq!(names("/api/v1/profiles/ann", headers).await, 0, "{headers:?}");
+    }
+    for path in ["/livez", "/readyz", "/api/v1/docs", "/nowhere"] {
+        assert_eq!((names(path, &[]).await, names(path, &[("X-API-Key", ADMIN)]).await), (0, 0), "{path}");
+    }
+}
