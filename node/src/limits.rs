@@ -63,6 +63,8 @@ pub const BENCH_OFFERS_MAX: u64 = 1_000_000;
 pub const BENCH_SECONDS_MAX: u64 = 3_600;
 /// Its connections at full load; there are four times as many at half load.
 pub const BENCH_CLIENTS_MAX: u64 = 1_000;
+/// Customers whose leader a bench remembers.
+pub const BENCH_LEADERS_MAX: u64 = 1_000_000;
 /// Spans that wait to be sent to a collector; more are lost.
 pub const SPANS_WAITING_MAX: usize = 4_096;
 /// Pause between two batches of them.

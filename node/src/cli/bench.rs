@@ -4,7 +4,7 @@
 //! would have sent meanwhile. Half load: requests start on a fixed schedule, whether or not earlier ones are back, and latency
 //! counts from the scheduled start. In both a stall shows in every request it delayed (no coordinated omission). The ceiling
 //! is an axum handler in a process of its own that parses the same request and serialises an answer of the same size; both
-//! are asked by the same bare HTTP/1.1 connections, one per client.
+//! are asked by the same bare HTTP/1.1 connections, one per client and node.
 
 use std::fmt;
 use std::io::Write;
@@ -15,14 +15,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use axum::Router;
-use axum::body::Bytes;
 use axum::routing::post;
 use clap::builder::RangedU64ValueParser;
 use hdrhistogram::Histogram;
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::SendRequest;
-use hyper::{Method, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::Method;
 use proffer_api::admission::connections::Connections;
 use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_launcher::{Process, single_node};
@@ -30,9 +26,10 @@ use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use crate::cli::bench_client::{Asking, Caller, Nodes};
+use crate::cli::bench_costs::Scrape;
 use crate::cli::config::without_variables;
 use crate::cli::serve::stop_signal;
 use crate::cli::{bench_cluster, bench_overload};
@@ -51,7 +48,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "NUMBER", value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_OFFERS_MAX))]
     offers: Option<usize>,
     /// Benchmark a new three-node cluster on loopback instead: writes, decisions that take units, and catalogue changes.
-    #[arg(long, conflicts_with_all = ["rate", "clients", "body", "customers", "path"])]
+    #[arg(long, conflicts_with_all = ["rate", "body", "customers", "path"])]
     cluster: bool,
     /// Load an in-memory node with two and ten times its capacity, and report how much it still serves.
     #[arg(long, conflicts_with_all = ["cluster", "rate", "clients", "body", "customers", "path"])]
@@ -65,8 +62,8 @@ pub struct BenchArgs {
     /// Duration of each run in seconds.
     #[arg(long, default_value_t = 5, value_parser = RangedU64ValueParser::<u64>::new().range(1..=BENCH_SECONDS_MAX))]
     seconds: u64,
-    /// Number of concurrent connections.
-    #[arg(long, default_value_t = 16, value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
+    /// Number of concurrent clients. With --cluster, the default is 64.
+    #[arg(long, default_value_t = 16, default_value_if("cluster", "true", "64"), value_parser = RangedU64ValueParser::<usize>::new().range(1..=BENCH_CLIENTS_MAX))]
     clients: usize,
     /// Body template. An `n` in braces becomes a number below `--customers`.
     #[arg(long, default_value = r#"{"customerId":"member-{n}","channel":"web","limit":5}"#)]
@@ -77,6 +74,9 @@ pub struct BenchArgs {
     /// Path under /api/v1.
     #[arg(long, default_value = "/recommend")]
     path: String,
+    /// Base URL of another node of the cluster at --url; repeat it for each. Calls go to the customer's leader, and costs count all these nodes.
+    #[arg(long = "node", value_name = "URL", conflicts_with_all = ["offers", "cluster", "overload"])]
+    nodes: Vec<String>,
     #[command(flatten)]
     target: Target,
 }
@@ -123,7 +123,8 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<()> {
 
 async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     if args.cluster {
-        return bench_cluster::run(args.offers.unwrap_or(CLUSTER_OFFERS), args.shards, args.seconds).await;
+        return bench_cluster::run(args.offers.unwrap_or(CLUSTER_OFFERS), args.shards, args.clients, args.seconds)
+            .await;
     }
     if args.overload {
         return bench_overload::run(args.offers.unwrap_or(OVERLOAD_OFFERS), args.seconds).await;
@@ -147,14 +148,18 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     let stdout = ceiling_process.stdout.take().context("stdout is piped")?;
     let ceiling_url = BufReader::new(stdout).lines().next_line().await?.context("the ceiling did not start")?;
 
-    let ceiling_target = Target { url: ceiling_url, ..args.target.clone() };
-    closed_loop(&ceiling_target, &args, 1).await?;
-    closed_loop(&args.target, &args, 1).await?;
-    let full_ceiling = closed_loop(&ceiling_target, &args, args.seconds).await?;
-    let full_node = closed_loop(&args.target, &args, args.seconds).await?;
+    let at = |url: &String| Target { url: url.clone(), ..args.target.clone() };
+    let ceiling = Nodes::new(vec![at(&ceiling_url)], args.customers);
+    let nodes = Nodes::new([&args.target.url].into_iter().chain(&args.nodes).map(at).collect(), args.customers);
+    closed_loop(&ceiling, &args, 1).await?;
+    closed_loop(&nodes, &args, 1).await?;
+    let full_ceiling = closed_loop(&ceiling, &args, args.seconds).await?;
+    let before = Scrape::of(nodes.targets()).await;
+    let full_node = closed_loop(&nodes, &args, args.seconds).await?;
+    let costs = Scrape::of(nodes.targets()).await.costs_since(&before, full_node.latency_us.len());
     let rate = args.rate.unwrap_or((full_node.rate / 2.0) as u64).max(1);
-    let half_ceiling = open_loop(&ceiling_target, &args, rate).await?;
-    let half_node = open_loop(&args.target, &args, rate).await?;
+    let half_ceiling = open_loop(&ceiling, &args, rate).await?;
+    let half_node = open_loop(&nodes, &args, rate).await?;
     ceiling_process.kill().await?;
     let runs = Runs {
         full: [full_ceiling.corrected(args.clients), full_node.corrected(args.clients)],
@@ -170,7 +175,7 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
         args.body.len(),
         answer.len()
     )?;
-    write!(out, "{runs}")?;
+    writeln!(out, "{runs}full load: {costs}")?;
     if let Some(own) = own {
         own.stop().await?;
     }
@@ -294,63 +299,14 @@ pub async fn serve_ceiling(args: CeilingArgs) -> anyhow::Result<()> {
     Ok(ended.await?)
 }
 
-/// One keep-alive connection.
-pub(super) struct Connection {
-    sender: SendRequest<Full<Bytes>>,
-    authority: String,
-}
-
-impl Connection {
-    /// Connects.
-    pub(super) async fn open(target: &Target) -> anyhow::Result<Self> {
-        let authority = target.url.strip_prefix("http://").context("bench speaks plain http://")?;
-        let authority = authority.trim_end_matches('/').to_owned();
-        let stream = TcpStream::connect(&authority).await.with_context(|| format!("cannot reach {authority}"))?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        Ok(Connection { sender, authority })
-    }
-
-    /// Sends request `number`; whether it was answered 2xx.
-    async fn call(&mut self, args: &BenchArgs, number: u64) -> anyhow::Result<bool> {
-        let (status, _) = self.send(&args.target, Method::POST, &args.path, body(args, number)).await?;
-        Ok(status.is_success())
-    }
-
-    /// Sends a JSON body under `/api/v1`, and gives status and body of the answer.
-    pub(super) async fn send(
-        &mut self,
-        target: &Target,
-        method: Method,
-        path: &str,
-        body: Vec<u8>,
-    ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let mut request = hyper::Request::builder()
-            .method(method)
-            .uri(format!("/api/v1{path}"))
-            .header("Host", &self.authority)
-            .header("X-API-Key", &target.key)
-            .header("Content-Type", "application/json");
-        if let Some(tenant) = &target.tenant {
-            request = request.header("X-Tenant-Id", tenant);
-        }
-        let request = request.body(Full::new(Bytes::from(body)))?;
-        self.sender.ready().await?;
-        let answer = self.sender.send_request(request).await?;
-        let status = answer.status();
-        Ok((status, answer.into_body().collect().await?.to_bytes()))
-    }
-}
-
 fn body(args: &BenchArgs, number: u64) -> Vec<u8> {
     args.body.replace("{n}", &(number % args.customers.max(1)).to_string()).into_bytes()
 }
 
 /// Every client asks again as soon as it is answered: finds the highest rate.
-async fn closed_loop(target: &Target, args: &BenchArgs, seconds: u64) -> anyhow::Result<Measured> {
+async fn closed_loop(nodes: &Arc<Nodes>, args: &BenchArgs, seconds: u64) -> anyhow::Result<Measured> {
     let numbers = Arc::new(AtomicU64::new(0));
-    run_workers(target, args, args.clients, move |begin| {
+    run_workers(nodes, args, args.clients, move |begin| {
         let number = numbers.fetch_add(1, Ordering::Relaxed);
         (begin.elapsed() < Duration::from_secs(seconds)).then(|| (number, Instant::now()))
     })
@@ -358,11 +314,11 @@ async fn closed_loop(target: &Target, args: &BenchArgs, seconds: u64) -> anyhow:
 }
 
 /// Requests start on schedule; latency counts from the schedule.
-async fn open_loop(target: &Target, args: &BenchArgs, rate: u64) -> anyhow::Result<Measured> {
+async fn open_loop(nodes: &Arc<Nodes>, args: &BenchArgs, rate: u64) -> anyhow::Result<Measured> {
     let total = rate * args.seconds;
     let next = Arc::new(AtomicU64::new(0));
     // More workers than clients, so that the schedule is kept while some wait.
-    run_workers(target, args, args.clients * 4, move |begin| {
+    run_workers(nodes, args, args.clients * 4, move |begin| {
         let number = next.fetch_add(1, Ordering::Relaxed);
         (number < total).then(|| (number, begin + Duration::from_nanos(number * 1_000_000_000 / rate)))
     })
@@ -371,25 +327,30 @@ async fn open_loop(target: &Target, args: &BenchArgs, rate: u64) -> anyhow::Resu
 
 /// `workers` connections that each ask `schedule` for their next request (number and start) until it gives none.
 async fn run_workers(
-    target: &Target,
+    nodes: &Arc<Nodes>,
     args: &BenchArgs,
     workers: usize,
     schedule: impl Fn(Instant) -> Option<(u64, Instant)> + Clone + Send + 'static,
 ) -> anyhow::Result<Measured> {
     ensure!(workers > 0, "at least one client is needed");
-    let mut connections = Vec::with_capacity(workers);
+    let mut callers = Vec::with_capacity(workers);
     for _ in 0..workers {
-        connections.push(Connection::open(target).await?);
+        callers.push(Caller::open(nodes, Asking::Leader).await?);
     }
     let begin = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
-    for mut connection in connections {
+    for mut caller in callers {
         let (args, schedule) = (args.clone(), schedule.clone());
         tasks.spawn(async move {
             let (mut latency, mut errors) = (histogram(), 0);
             while let Some((number, start)) = schedule(begin) {
-                tokio::time::sleep_until(start).await;
-                errors += u64::from(!connection.call(&args, number).await?);
+                // A timer rounds up to the next millisecond, which would hold a client at full load to 1,000 calls a second.
+                if start > Instant::now() {
+                    tokio::time::sleep_until(start).await;
+                }
+                let answer =
+                    caller.send(number % args.customers, Method::POST, &args.path, body(&args, number)).await?;
+                errors += u64::from(answer.is_none());
                 latency.saturating_record(start.elapsed().as_micros() as u64);
             }
             anyhow::Ok((latency, errors))
@@ -414,6 +375,7 @@ fn collect(parts: Vec<(Histogram<u64>, u64)>, begin: Instant) -> anyhow::Result<
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
     use serde_json::json;
 
     use super::*;
@@ -438,14 +400,20 @@ mod tests {
         }
     }
 
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: BenchArgs,
+    }
+
+    #[test]
+    fn a_cluster_has_more_clients_by_default() {
+        let clients = |words: &str| Line::parse_from(words.split(' ')).args.clients;
+        assert_eq!(["bench", "bench --cluster", "bench --cluster --clients 256"].map(clients), [16, 64, 256]);
+    }
+
     #[test]
     fn the_template_numbers_customers_within_bounds() {
-        use clap::Parser;
-        #[derive(Parser)]
-        struct Line {
-            #[command(flatten)]
-            args: BenchArgs,
-        }
         let args = Line::parse_from(["bench", "--body", r#"{"customerId":"c{n}"}"#, "--customers", "10"]).args;
         assert_eq!(body(&args, 23), br#"{"customerId":"c3"}"#);
         assert_eq!(serde_json::from_slice::<Value>(&body(&args, 5)).unwrap(), json!({"customerId": "c5"}));

@@ -1,4 +1,4 @@
-//! `proffer bench --cluster`: three real nodes on loopback with synced logs, 64 clients that ask all of them.
+//! `proffer bench --cluster`: three real nodes on loopback with synced logs, and clients that ask all of them.
 //!
 //! The ceiling is the smallest write that takes the same road (a profile of one attribute: HTTP, perhaps another node, the shard's log on
 //! two disks); what a decision that takes costs more is the ratio. How long this machine's disk takes to sync stands beside it.
@@ -20,15 +20,16 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::bench::{Connection, histogram};
+use crate::cli::bench::histogram;
+use crate::cli::bench_client::{Asking, Caller, Nodes};
+use crate::cli::bench_costs::Scrape;
 use crate::cli::demo_cluster::Directory;
-use crate::client::{Client, Target};
+use crate::client::Client;
 use crate::demo::generated;
 use crate::limits::CLUSTER_READY_MAX;
 use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
 
 const NODES: u16 = 3;
-const CLIENTS: usize = 64;
 const CUSTOMERS: u64 = 20_000;
 /// Number of those customers that are read. They have been written beforehand, however slow the machine is.
 const READ: u64 = 500;
@@ -56,19 +57,28 @@ enum Operation {
     TakeAndRespond,
 }
 
+/// The clients of all runs.
+struct Load {
+    nodes: Arc<Nodes>,
+    clients: usize,
+}
+
 /// One row of the table.
 struct Row {
     what: String,
     per_second: f64,
     latency_us: Histogram<u64>,
     errors: u64,
+    /// Lines below the row.
+    notes: Vec<String>,
 }
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = |quantile| self.latency_us.value_at_quantile(quantile) as f64 / 1e3;
         let (p50, p99, worst) = (at(0.5), at(0.99), self.latency_us.max() as f64 / 1e3);
-        write!(f, "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}", self.what, self.per_second, self.errors)
+        write!(f, "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}", self.what, self.per_second, self.errors)?;
+        self.notes.iter().try_for_each(|note| write!(f, "\n    {note}"))
     }
 }
 
@@ -76,7 +86,7 @@ impl fmt::Display for Row {
 ///
 /// # Errors
 /// When a node does not start or refuses what it is given.
-pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Result<()> {
+pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64) -> anyhow::Result<()> {
     let directory = Directory::new()?;
     let synced = syncs(directory.path())?;
     let mut nodes = Vec::new();
@@ -86,7 +96,8 @@ pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Res
         nodes.push(NodeProcess::start(number, *pair, &entrance, directory.path()).await?);
         entrance = Entrance::Joins(addresses[0][1].to_string());
     }
-    let targets: Arc<[Target]> = nodes.iter().map(|node| node.client.target().clone()).collect();
+    let targets = nodes.iter().map(|node| node.client.target().clone()).collect();
+    let load = Load { nodes: Nodes::new(targets, CUSTOMERS), clients };
     let client = nodes.first().context("there are three")?.client.clone();
     wait_whole(&client, usize::from(NODES), CLUSTER_READY_MAX).await?;
     let begun = Instant::now();
@@ -101,22 +112,24 @@ pub(super) async fn run(offers: usize, shards: u16, seconds: u64) -> anyhow::Res
     let sync = |quantile| synced.value_at_quantile(quantile) as f64 / 1e3;
     writeln!(
         out,
-        "{NODES} nodes, {shards} shards, {CLIENTS} clients, {offers} offers, {seconds} s each; fdatasync of 4 KiB here: p50 {:.2} ms, p99 {:.2} ms",
+        "{NODES} nodes, {shards} shards, {clients} clients, {offers} offers, {seconds} s each; fdatasync of 4 KiB here: p50 {:.2} ms, p99 {:.2} ms",
         sync(0.5),
         sync(0.99)
     )?;
     writeln!(out, "{:52} {:>9} {:>8} {:>8} {:>8} {:>7}", "run", "per s", "p50 ms", "p99 ms", "max ms", "errors")?;
-    drive(&targets, Operation::Put, 1).await?;
-    let put = drive(&targets, Operation::Put, seconds).await?;
-    writeln!(out, "{put}\n{}", drive(&targets, Operation::Get, seconds).await?)?;
+    drive(&load, Operation::Put, Asking::AnyNode, 1).await?;
+    let put = drive(&load, Operation::Put, Asking::AnyNode, seconds).await?;
+    writeln!(out, "{put}\n{}", drive(&load, Operation::Get, Asking::AnyNode, seconds).await?)?;
     for operation in [Operation::Take, Operation::TakeAndRespond] {
-        let row = drive(&targets, operation, seconds).await?;
-        writeln!(out, "{row}\n    = {:.0} % of the smallest write", 100.0 * row.per_second / put.per_second)?;
+        for asking in [Asking::AnyNode, Asking::Leader] {
+            let row = drive(&load, operation, asking, seconds).await?;
+            writeln!(out, "{row}\n    = {:.0} % of the smallest write", 100.0 * row.per_second / put.per_second)?;
+        }
     }
     let id = taken["id"].as_str().context("an offer has an id")?;
     writeln!(out, "{}", catalogue_writes(&client, id).await?)?;
     client.put(&format!("/offers/{id}"), &json!({"name": "taken", "status": "archived"})).await?;
-    writeln!(out, "{}", last_units(&client, &targets).await?)?;
+    writeln!(out, "{}", last_units(&client, &load).await?)?;
     writeln!(out, "{}", failovers(&mut nodes, &addresses, directory.path()).await?)?;
     out.flush()?;
     stop_all(nodes).await
@@ -135,78 +148,77 @@ fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
     Ok(latency)
 }
 
-/// All clients do the same for some seconds, each at one node, spread over all.
-async fn drive(targets: &Arc<[Target]>, operation: Operation, seconds: u64) -> anyhow::Result<Row> {
+/// All clients do the same for some seconds. They are spread over the nodes.
+async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) -> anyhow::Result<Row> {
     let numbers = Arc::new(AtomicU64::new(0));
+    let before = Scrape::of(load.nodes.targets()).await;
     let until = Instant::now() + Duration::from_secs(seconds);
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
-    for client in 0..CLIENTS {
-        let (target, numbers) = (targets[client % targets.len()].clone(), Arc::clone(&numbers));
-        let mut connection = Connection::open(&target).await?;
+    for _ in 0..load.clients {
+        let (mut caller, numbers) = (Caller::open(&load.nodes, asking).await?, Arc::clone(&numbers));
         tasks.spawn(async move {
             let (mut latency, mut errors) = (histogram(), 0_u64);
             while Instant::now() < until {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
                 let begun = Instant::now();
-                errors += u64::from(!perform(&mut connection, &target, operation, number).await?);
+                errors += u64::from(!perform(&mut caller, operation, number).await?);
                 latency.saturating_record(begun.elapsed().as_micros() as u64);
             }
-            anyhow::Ok((latency, errors))
+            anyhow::Ok((latency, errors, caller.at_leader))
         });
     }
-    let (mut latency_us, mut errors) = (histogram(), 0);
+    let (mut latency_us, mut errors, mut at_leader) = (histogram(), 0, 0);
     while let Some(part) = tasks.join_next().await {
-        let (latency, failed) = part??;
+        let (latency, failed, direct) = part??;
         latency_us.add(latency).context("histograms share bounds")?;
         errors += failed;
+        at_leader += direct;
     }
-    let what = match operation {
-        Operation::Put => "smallest write: a profile of one attribute",
-        Operation::Get => "its read, which no log has a part in",
-        Operation::Take => "recommend that reserves",
-        Operation::TakeAndRespond => "recommend that reserves + respond (pairs)",
+    let what = match (operation, asking) {
+        (Operation::Put, _) => "smallest write: a profile of one attribute",
+        (Operation::Get, _) => "its read, which no log has a part in",
+        (Operation::Take, Asking::AnyNode) => "recommend that reserves",
+        (Operation::TakeAndRespond, Asking::AnyNode) => "recommend that reserves + respond (pairs)",
+        (Operation::Take | Operation::TakeAndRespond, Asking::Leader) => "the same, following Proffer-Leader",
     };
     let per_second = latency_us.len() as f64 / begun.elapsed().as_secs_f64();
-    Ok(Row { what: what.to_owned(), per_second, latency_us, errors })
+    let calls = latency_us.len() * if operation == Operation::TakeAndRespond { 2 } else { 1 };
+    let notes = vec![
+        Scrape::of(load.nodes.targets()).await.costs_since(&before, calls),
+        format!("{} % of the calls were asked at their leader", 100 * at_leader / calls.max(1)),
+    ];
+    Ok(Row { what: what.to_owned(), per_second, latency_us, errors, notes })
 }
 
-async fn perform(
-    connection: &mut Connection,
-    target: &Target,
-    operation: Operation,
-    number: u64,
-) -> anyhow::Result<bool> {
-    let customer = format!("taker-{}", number % if operation == Operation::Get { READ } else { CUSTOMERS });
+fn customer_id(customer: u64) -> String {
+    format!("taker-{customer}")
+}
+
+async fn perform(caller: &mut Caller, operation: Operation, number: u64) -> anyhow::Result<bool> {
+    let customer = number % if operation == Operation::Get { READ } else { CUSTOMERS };
+    let profile = || format!("/profiles/{}", customer_id(customer));
     if operation == Operation::Put {
         let body = json!({"attributes": {"age": number % 90}}).to_string().into_bytes();
-        let (status, _) = connection.send(target, Method::PUT, &format!("/profiles/{customer}"), body).await?;
-        return Ok(status.is_success());
+        return Ok(caller.send(customer, Method::PUT, &profile(), body).await?.is_some());
     }
     if operation == Operation::Get {
-        let (status, _) = connection.send(target, Method::GET, &format!("/profiles/{customer}"), Vec::new()).await?;
-        return Ok(status.is_success());
+        return Ok(caller.send(customer, Method::GET, &profile(), Vec::new()).await?.is_some());
     }
-    let Some(answer) = take(connection, target, &customer, "taking").await? else { return Ok(false) };
+    let Some(answer) = take(caller, customer).await? else { return Ok(false) };
     if operation == Operation::Take {
         return Ok(is_of(&answer, "taken"));
     }
-    let body = json!({"customerId": customer, "recommendationId": answer["recommendationId"], "rank": 1,
-        "outcome": "impression", "idempotencyKey": format!("i-{number}")});
-    let (status, _) = connection.send(target, Method::POST, "/respond", body.to_string().into_bytes()).await?;
-    Ok(status.is_success())
+    let body = json!({"customerId": customer_id(customer), "recommendationId": answer["recommendationId"], "rank": 1,
+        "outcome": "impression", "idempotencyKey": format!("{:?}-{number}", caller.asking)});
+    Ok(caller.send(customer, Method::POST, "/respond", body.to_string().into_bytes()).await?.is_some())
 }
 
 /// A decision of one offer, if it was made.
-async fn take(
-    connection: &mut Connection,
-    target: &Target,
-    customer: &str,
-    channel: &str,
-) -> anyhow::Result<Option<Value>> {
-    let body = json!({"customerId": customer, "channel": channel, "limit": 1}).to_string().into_bytes();
-    let (status, answer) = connection.send(target, Method::POST, "/recommend", body).await?;
-    Ok(if status.is_success() { Some(serde_json::from_slice(&answer)?) } else { None })
+async fn take(caller: &mut Caller, customer: u64) -> anyhow::Result<Option<Value>> {
+    let body = json!({"customerId": customer_id(customer), "channel": "taking", "limit": 1}).to_string().into_bytes();
+    let answer = caller.send(customer, Method::POST, "/recommend", body).await?;
+    Ok(answer.map(|answer| serde_json::from_slice(&answer)).transpose()?)
 }
 
 /// Returns true if an answer proposes the offer of this name.
@@ -224,25 +236,29 @@ async fn catalogue_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);
     }
     let per_second = CATALOGUE_WRITES as f64 / begun.elapsed().as_secs_f64();
-    Ok(Row { what: "catalogue write in force on all nodes (one by one)".to_owned(), per_second, latency_us, errors: 0 })
+    Ok(Row {
+        what: "catalogue write in force on all nodes (one by one)".to_owned(),
+        per_second,
+        latency_us,
+        errors: 0,
+        notes: Vec::new(),
+    })
 }
 
 /// All clients want the units of one small pool, in all shards, until every one is taken.
-async fn last_units(client: &Client, targets: &Arc<[Target]>) -> anyhow::Result<String> {
+async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     let cap = json!({"scope": "global", "limit": POOL, "reservationSeconds": 2 * RACE_MAX.as_secs()});
     let body = json!({"name": "scarce", "status": "active", "priority": 100, "businessValue": 100, "caps": [cap]});
     let scarce = client.post("/offers?wait=all", &body).await?;
     let (taken, asked) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
-    for number in 0..CLIENTS {
-        let target = targets[number % targets.len()].clone();
+    for _ in 0..load.clients {
         let (taken, asked) = (Arc::clone(&taken), Arc::clone(&asked));
-        let mut connection = Connection::open(&target).await?;
+        let mut caller = Caller::open(&load.nodes, Asking::AnyNode).await?;
         tasks.spawn(async move {
             while taken.load(Ordering::Relaxed) < POOL && begun.elapsed() < RACE_MAX {
-                let customer = format!("last-{}", asked.fetch_add(1, Ordering::Relaxed));
-                let answer = take(&mut connection, &target, &customer, "taking").await?;
+                let answer = take(&mut caller, CUSTOMERS + asked.fetch_add(1, Ordering::Relaxed)).await?;
                 // Offers that are not scarce take its place where it is not to be had.
                 let is_scarce = answer.is_some_and(|answer| is_of(&answer, "scarce"));
                 taken.fetch_add(u64::from(is_scarce), Ordering::Relaxed);
@@ -277,7 +293,7 @@ async fn failovers(
 ) -> anyhow::Result<String> {
     let mut latency_us = histogram();
     for round in 0..FAILOVERS {
-        let customer = format!("taker-{round}");
+        let customer = customer_id(round as u64);
         let client = nodes.first().context("there are three")?.client.clone();
         let path = format!("/cluster/locate?customerId={customer}");
         let there = client.call(Method::GET, &path, &Value::Null).await?;

@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::cli::bench::{Connection, OwnNode, histogram};
+use crate::cli::bench::{OwnNode, histogram};
+use crate::cli::bench_client::Connection;
 use crate::client::{Client, Target};
 
 /// Placements of a page.
@@ -177,7 +178,7 @@ async fn drive(
                 }
                 let call = body.replace("{n}", &(number % 1_000).to_string()).into_bytes();
                 match timeout(PATIENCE, connection.send(&target, Method::POST, "/decisions", call)).await {
-                    Ok(Ok((StatusCode::OK, _))) => {
+                    Ok(Ok(answer)) if answer.status() == StatusCode::OK => {
                         seen.good += 1;
                         seen.latency_us.saturating_record(due.elapsed().as_micros() as u64);
                     }

@@ -159,6 +159,20 @@ fn bench_starts_its_own_node_and_ends_with_both_loads_beside_the_ceiling() {
         assert_eq!(*errors, "0", "{said}");
     }
     assert!(said.contains("full load: node / ceiling = ") && said.contains("half load: node / ceiling = "), "{said}");
+    let (_, cost) = said.split_once("server costs on 1 of 1 nodes: ").expect("it has read the metrics");
+    assert!(cost.split(' ').next().and_then(|us| us.parse::<f64>().ok()).is_some_and(|us| us > 1.0), "{said}");
+}
+
+#[tokio::test]
+#[ignore = "slow: ops/test-long runs it"]
+async fn bench_says_when_its_key_may_not_read_the_metrics() {
+    let node = Node::start(None);
+    let made = node.client().post("/api-keys", &json!({"name": "shop", "roles": ["channel"]})).await.expect("a key");
+    let key = made["key"].as_str().expect("a new key shows its secret");
+    let output = run(&node, &["bench", "--key", key, "--seconds", "1", "--body", r#"{"customerId": "c{n}"}"#]);
+    let said = text(&output.stdout);
+    assert!(output.status.success(), "{said}{}", text(&output.stderr));
+    assert!(said.contains("server costs are unknown: this key may not read /metrics"), "{said}");
 }
 
 #[test]
