@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import random
 import time
-from collections.abc import Iterator, Mapping
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping, Sequence
+from threading import Lock
 from typing import Any, Literal
 from urllib.parse import quote, urlencode
 
@@ -17,6 +19,10 @@ __all__ = ["Client", "Problem", "types"]
 
 RETRY_AFTER = 0.2
 """Seconds to the next try where the node does not say how long to wait."""
+AVOID_FOR = 5.0
+"""Seconds for which a node that failed is asked only if all have failed."""
+LEADERS_MAX = 100_000
+"""Customers whose leader a client remembers."""
 
 
 class Problem(Exception):
@@ -36,15 +42,66 @@ class Problem(Exception):
         """Seconds after which it is worth another try."""
 
 
+class _Nodes:
+    """The URLs that a client was given, and the leaders that their answers have named. No other URL is ever chosen."""
+
+    def __init__(self, urls: Sequence[str]) -> None:
+        if not urls:
+            raise ValueError("a client needs the URL of a node")
+        self._urls = [url.rstrip("/") for url in urls]
+        self._names: dict[str, str] = {}
+        """The node that last answered at each URL."""
+        self._leaders: OrderedDict[str, str] = OrderedDict()
+        """The leader of each customer, the most recent last."""
+        self._avoided_until = dict.fromkeys(self._urls, 0.0)
+        self._turn = random.randrange(len(urls))
+        self._lock = Lock()
+
+    def choose(self, customer: str | None) -> str:
+        """Returns the URL of the customer's leader, or else the next in turn. Calls about no customer stay with the first node that works."""
+        with self._lock:
+            now = time.monotonic()
+            urls = [url for url in self._urls if self._avoided_until[url] <= now]
+            if not urls:
+                return min(self._urls, key=self._avoided_until.__getitem__)
+            if customer is None:
+                return urls[0]
+            leader = self._leaders.get(customer)
+            for url in urls:
+                if leader is not None and self._names.get(url) == leader:
+                    return url
+            self._turn += 1
+            return urls[self._turn % len(urls)]
+
+    def learn(self, url: str, customer: str | None, headers: Mapping[str, str]) -> None:
+        node, leader = headers.get("Proffer-Node"), headers.get("Proffer-Leader")
+        if len(self._urls) == 1 or customer is None or node is None or leader is None:
+            return
+        with self._lock:
+            self._names[url] = node
+            self._leaders[customer] = leader
+            self._leaders.move_to_end(customer)
+            if len(self._leaders) > LEADERS_MAX:
+                self._leaders.popitem(last=False)
+
+    def avoid(self, url: str) -> None:
+        with self._lock:
+            self._avoided_until[url] = time.monotonic() + AVOID_FOR
+
+
 class Client:
     """Threads may share it: connections are kept and used again."""
 
-    def __init__(self, url: str, key: str, *, timeout: float = 10.0, ca_file: str | None = None) -> None:
-        """`timeout`: seconds for a call with all its tries. `ca_file`: who signed the nodes' certificates, if that is you."""
-        self._url = url.rstrip("/")
+    def __init__(self, url: str | Sequence[str], key: str, *, timeout: float = 10.0, ca_file: str | None = None) -> None:
+        """`url`: one node, or several of one cluster. A call about a recent customer then goes to that customer's leader.
+
+        `timeout`: seconds for a call with all its tries. `ca_file`: who signed the nodes' certificates, if that is you.
+        """
+        urls = [url] if isinstance(url, str) else url
+        self._nodes = _Nodes(urls)
         self._headers = {"X-API-Key": key, "Content-Type": "application/json"}
         self._timeout = timeout
-        self._pool = urllib3.PoolManager(maxsize=32, ca_certs=ca_file)
+        self._pool = urllib3.PoolManager(num_pools=len(urls), maxsize=32, ca_certs=ca_file)
 
     def call(
         self,
@@ -62,36 +119,52 @@ class Client:
 
         Raises `Problem`.
         """
-        url, headers = self._url + _filled(path, params or {}), {**self._headers, **(headers or {})}
+        path, headers = _filled(path, params or {}), {**self._headers, **(headers or {})}
+        customer = _customer(params) or _customer(body)
         may_repeat = method == "GET" or "Idempotency-Key" in headers
         deadline = time.monotonic() + self._timeout
         while True:
+            url = self._nodes.choose(customer)
             try:
-                return self._try(method, url, body, headers, deadline - time.monotonic())
+                answer, named = self._try(method, url + path, body, headers, deadline - time.monotonic())
+                self._nodes.learn(url, customer, named)
+                return answer
             except Problem as problem:
+                if problem.status == 0 or problem.status >= 500:
+                    self._nodes.avoid(url)
                 pause = problem.retry_after * random.uniform(1.0, 1.5)
                 is_harmless = may_repeat or problem.outcome == "notApplied"
                 if not problem.retryable or not is_harmless or time.monotonic() + pause >= deadline:
                     raise
             time.sleep(pause)
 
-    def _try(self, method: str, url: str, body: object, headers: Mapping[str, str], timeout: float) -> Any:
+    def _try(
+        self, method: str, url: str, body: object, headers: Mapping[str, str], timeout: float
+    ) -> tuple[Any, Mapping[str, str]]:
+        """Returns the body and the headers of a successful answer."""
         data = None if body is None else json.dumps(body)
         try:
             answer = self._pool.request(
                 method, url, body=data, headers=headers, timeout=timeout, retries=False, preload_content=False
             )
             if answer.headers.get("Content-Type") == "application/x-ndjson":
-                return _lines(answer)
+                return _lines(answer), answer.headers
             text = answer.data
+        except urllib3.exceptions.NewConnectionError as error:
+            raise Problem({**_unexplained(0, str(error)), "outcome": "notApplied"}) from error
         except urllib3.exceptions.HTTPError as error:
             raise Problem(_unexplained(0, str(error))) from error
         if answer.status < 400:
-            return json.loads(text) if text else None
+            return json.loads(text) if text else None, answer.headers
         retry_after = float(answer.headers.get("Retry-After", RETRY_AFTER))
         if answer.headers.get("Content-Type") == "application/problem+json":
             raise Problem(json.loads(text), retry_after)
         raise Problem(_unexplained(answer.status, answer.reason or ""), retry_after)
+
+
+def _customer(members: object) -> str | None:
+    customer = members.get("customerId") if isinstance(members, Mapping) else None
+    return customer if isinstance(customer, str) else None
 
 
 def _filled(path: str, params: Mapping[str, str | int | bool]) -> str:

@@ -11,6 +11,10 @@ export type Schema<Name extends keyof components["schemas"]> = components["schem
 
 /** Seconds to the next try where the node does not say how long to wait. */
 const RETRY_AFTER = 0.2;
+/** Seconds for which a node that failed is asked only if all have failed. */
+const AVOID_FOR = 5;
+/** Customers in each of the two generations of leaders that a client remembers. */
+const GENERATION_MAX = 50_000;
 
 /** Why a call was not answered as asked (RFC 9457). */
 export class Problem extends Error {
@@ -37,13 +41,60 @@ export class Problem extends Error {
 type Method = "get" | "post" | "put" | "delete";
 type Init<Path extends keyof paths, M extends Method> = MaybeOptionalInit<paths[Path], M>;
 
+/** One of the URLs that a client was given. */
+interface Target {
+  readonly url: string;
+  /** The node that last answered there. */
+  node?: string;
+  avoidedUntil: number;
+}
+
+/** The URLs that a client was given, and the leaders that their answers have named. No other URL is ever chosen. */
+class Nodes {
+  readonly #targets: Target[];
+  /** The leader of each customer. When the newer generation is full, the older one is dropped. */
+  #newer = new Map<string, string>();
+  #older = new Map<string, string>();
+  #turn: number;
+
+  constructor(urls: readonly string[]) {
+    if (urls.length === 0) throw new RangeError("a client needs the URL of a node");
+    this.#targets = urls.map((url) => ({ url: url.replace(/\/+$/, ""), avoidedUntil: 0 }));
+    this.#turn = Math.floor(Math.random() * urls.length);
+  }
+
+  /** Returns the customer's leader, or else the next in turn. Calls about no customer stay with the first node that works. */
+  choose(customer?: string): Target {
+    const now = Date.now();
+    const targets = this.#targets.filter((target) => target.avoidedUntil <= now);
+    if (targets.length === 0) return this.#targets.reduce((one, other) => (other.avoidedUntil < one.avoidedUntil ? other : one));
+    if (customer === undefined) return targets[0];
+    const leader = this.#newer.get(customer) ?? this.#older.get(customer);
+    return targets.find((target) => leader !== undefined && target.node === leader) ?? targets[this.#turn++ % targets.length];
+  }
+
+  learn(target: Target, customer: string | undefined, headers: Headers): void {
+    const [node, leader] = [headers.get("Proffer-Node"), headers.get("Proffer-Leader")];
+    if (this.#targets.length === 1 || customer === undefined || node === null || leader === null) return;
+    target.node = node;
+    if (this.#newer.size >= GENERATION_MAX) [this.#older, this.#newer] = [this.#newer, new Map()];
+    this.#newer.set(customer, leader);
+  }
+}
+
 export class Client {
   readonly #client: Fetching<paths>;
+  readonly #nodes: Nodes;
+  readonly #timeout: number;
 
-  /** `timeout`: seconds for a call with all its tries. */
-  constructor(url: string, key: string, { timeout = 10 } = {}) {
-    const fetch = (request: Request) => answered(request, timeout);
-    this.#client = createClient<paths>({ baseUrl: url, headers: { "X-API-Key": key }, fetch });
+  /**
+   * `url`: one node, or several of one cluster. A call about a recent customer then goes to that customer's leader.
+   * `timeout`: seconds for a call with all its tries.
+   */
+  constructor(url: string | readonly string[], key: string, { timeout = 10 } = {}) {
+    this.#client = createClient<paths>({ headers: { "X-API-Key": key } });
+    this.#nodes = new Nodes(typeof url === "string" ? [url] : url);
+    this.#timeout = timeout;
   }
 
   /**
@@ -55,35 +106,54 @@ export class Client {
     path: Path,
     ...init: RequiredKeysOf<I> extends never ? [I?] : [I]
   ): Promise<MethodResponse<Fetching<paths>, M, Path, I>> {
-    const { data } = await this.#client.request(method, path, ...(init as never));
-    return data as never;
+    const [options] = init as unknown as [Options?];
+    const customer = customerOf(options?.params?.path) ?? customerOf(options?.params?.query) ?? customerOf(options?.body);
+    const deadline = Date.now() + this.#timeout * 1000;
+    let mayRepeat = false;
+    const fetch = (request: Request) => {
+      mayRepeat = request.method === "GET" || request.headers.has("Idempotency-Key");
+      return once(request, deadline - Date.now());
+    };
+    for (;;) {
+      const target = this.#nodes.choose(customer);
+      try {
+        const { data, response } = await this.#client.request(method, path, ...([{ baseUrl: target.url, fetch, ...options }] as never));
+        this.#nodes.learn(target, customer, response.headers);
+        return data as never;
+      } catch (problem) {
+        if (!(problem instanceof Problem)) throw problem;
+        if (problem.status === 0 || problem.status >= 500) target.avoidedUntil = Date.now() + AVOID_FOR * 1000;
+        const pause = problem.retryAfter * 1000 * (1 + Math.random() / 2);
+        const isHarmless = mayRepeat || problem.outcome === "notApplied";
+        if (!problem.retryable || !isHarmless || Date.now() + pause >= deadline) throw problem;
+        await new Promise((resolve) => setTimeout(resolve, pause));
+      }
+    }
   }
 }
 
-async function answered(request: Request, timeout: number): Promise<Response> {
-  const deadline = Date.now() + timeout * 1000;
-  const mayRepeat = request.method === "GET" || request.headers.has("Idempotency-Key");
-  for (;;) {
-    const answer = await once(request.clone(), deadline - Date.now());
-    if (answer instanceof Response) return answer;
-    const pause = answer.retryAfter * 1000 * (1 + Math.random() / 2);
-    const isHarmless = mayRepeat || answer.outcome === "notApplied";
-    if (!answer.retryable || !isHarmless || Date.now() + pause >= deadline) throw answer;
-    await new Promise((resolve) => setTimeout(resolve, pause));
-  }
+/** The parts of a call that may name a customer. */
+type Options = { params?: { path?: unknown; query?: unknown }; body?: unknown };
+
+function customerOf(members: unknown): string | undefined {
+  const customer = (members as { customerId?: unknown } | undefined)?.customerId;
+  return typeof customer === "string" ? customer : undefined;
 }
 
-async function once(request: Request, timeout: number): Promise<Response | Problem> {
+/** Returns a successful answer. Throws {@link Problem}. */
+async function once(request: Request, timeout: number): Promise<Response> {
   let answer: Response;
   try {
     answer = await fetch(request, { signal: AbortSignal.timeout(Math.max(timeout, 1)) });
   } catch (error) {
-    return new Problem(unexplained(0, String(error)));
+    // Node.js says when no connection was made. A browser does not.
+    const isUnsent = (error as { cause?: { code?: string } }).cause?.code === "ECONNREFUSED";
+    throw new Problem({ ...unexplained(0, String(error)), outcome: isUnsent ? "notApplied" : "unknown" });
   }
   if (answer.ok) return answer;
   const retryAfter = Number(answer.headers.get("Retry-After") ?? RETRY_AFTER);
   const isExplained = answer.headers.get("Content-Type") === "application/problem+json";
-  return new Problem(isExplained ? await answer.json() : unexplained(answer.status, answer.statusText), retryAfter);
+  throw new Problem(isExplained ? await answer.json() : unexplained(answer.status, answer.statusText), retryAfter);
 }
 
 /** What is known when no node has answered, or something before it. */
