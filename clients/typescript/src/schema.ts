@@ -4001,7 +4001,10 @@ export interface components {
     };
     parameters: never;
     requestBodies: never;
-    headers: never;
+    headers: {
+        leader: string;
+        node: string;
+    };
     pathItems: never;
 }
 export type $defs = Record<string, never>;
@@ -4203,6 +4206,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -6254,6 +6259,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -6300,6 +6307,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7030,6 +7039,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7056,6 +7067,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7078,6 +7091,8 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -7104,6 +7119,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7126,6 +7143,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7152,6 +7171,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7176,6 +7197,8 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -7196,6 +7219,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7224,6 +7249,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7252,6 +7279,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7502,6 +7531,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7526,6 +7557,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7576,6 +7609,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -7932,6 +7967,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -8079,6 +8116,8 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
                     [name: string]: unknown;
                 };
                 content: {
