@@ -12,11 +12,18 @@ use serde::Serialize;
 
 use crate::ids::REQUEST_ID;
 
+/// Room for a decision with a few propositions, so that its buffer need not grow.
+const USUAL_ANSWER_BYTES: usize = 2_048;
+/// Room for the headers that the gate and the interface add to such an answer.
+const USUAL_ANSWER_HEADERS: usize = 8;
+
 /// A JSON response.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    let bytes = serde_json::to_vec(body).expect("answers can be written");
+    let mut bytes = Vec::with_capacity(USUAL_ANSWER_BYTES);
+    serde_json::to_writer(&mut bytes, body).expect("answers can be written");
     let mut response = Response::new(Body::from(bytes));
     *response.status_mut() = status;
+    response.headers_mut().reserve(USUAL_ANSWER_HEADERS);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
