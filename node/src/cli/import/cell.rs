@@ -42,7 +42,7 @@ pub(super) enum Type {
     Date,
     List,
     Object,
-    /// Any JSON value. A cell that is not valid JSON is text.
+    /// Each cell has the type that it looks like. It may also be any JSON value.
     Json,
 }
 
@@ -132,10 +132,10 @@ impl Conversion {
             }
             Type::List | Type::Object if Type::of(cell) == self.to => write_json(cell, out),
             Type::List | Type::Object => return Err(mismatch()),
-            Type::Json if is_json(cell) => write_json(cell, out),
-            Type::Json if Type::of(cell) == Type::Boolean => {
-                Conversion { to: Type::Boolean, ..self }.write(cell, out)?
+            Type::Json if matches!(Type::of(cell), Type::Number | Type::Boolean | Type::Date) => {
+                Conversion { to: Type::of(cell), ..self }.write(cell, out)?
             }
+            Type::Json if is_json(cell) => write_json(cell, out),
             Type::Text | Type::Json => write_text(cell, out),
         }
         Ok(())

@@ -147,11 +147,11 @@ impl Column {
             format!("{doubt}; give {}{or_text}", flags.join(" or "))
         };
         let (mut decimal, mut order) = (setting(&options.decimal, name), setting(&options.dates, name));
-        if to == Type::Number && decimal.is_none() {
+        if matches!(to, Type::Number | Type::Json) && decimal.is_none() {
             let choices = [("point", "as in 1,234.5"), ("comma", "as in 1.234,5")];
             decimal = survey.decimal.notation().map_err(|doubt| ask(doubt, "decimal", choices))?;
         }
-        if to == Type::Date && order.is_none() {
+        if matches!(to, Type::Date | Type::Json) && order.is_none() {
             let choices = [("dmy", "day first"), ("mdy", "month first")];
             order = survey.order.notation().map_err(|doubt| ask(doubt, "dates", choices))?;
         }

@@ -83,6 +83,15 @@ fn every_dialect_gives_the_same_profile() {
 }
 
 #[test]
+fn a_column_of_mixed_types_follows_the_decimal_mark_and_the_order_of_dates() {
+    let cells = ["1.000", "99,50", "03.04.2026", "WAHR", "gold", "[1.5]"];
+    let read = column(&cells, "--type x=json --decimal comma --dates dmy").unwrap();
+    assert_eq!(read, json!([1000, 99.5, "2026-04-03", true, "gold", [1.5]]));
+    assert_refused(column(&["1.000", "gold"], "--type x=json"), &["two ways", "--decimal"]);
+    assert_refused(column(&["03/04/2026", "gold"], "--type x=json"), &["two ways", "--dates"]);
+}
+
+#[test]
 fn an_unclear_separator_is_named_or_asked_for() {
     assert_eq!(read("customerId;a, b, c\nann;1", "").unwrap()[0]["attributes"], json!({"a, b, c": 1}));
     assert_refused(read("a;b,c\n", ""), &["--separator"]);
