@@ -112,7 +112,8 @@ impl Survey {
         self.types.entry(found).or_insert_with(|| (0, sample())).0 += 1;
         if found == Type::Text {
             let bare = cell.trim_matches(['€', '$', '£', '¥', '%']);
-            if cell.contains('|') {
+            // In a placeholder, `|` precedes the default.
+            if cell.contains('|') && !cell.contains("{{") {
                 self.piped.get_or_insert_with(sample);
             } else if bare.len() < cell.len() && Type::of(bare.trim()) == Type::Number {
                 self.amount.get_or_insert_with(sample);

@@ -92,6 +92,11 @@ fn a_column_of_mixed_types_follows_the_decimal_mark_and_the_order_of_dates() {
 }
 
 #[test]
+fn the_default_of_a_placeholder_is_no_list() {
+    assert_eq!(column(&["Hi {{customer.name|there}}"], "").unwrap(), json!(["Hi {{customer.name|there}}"]));
+}
+
+#[test]
 fn an_unclear_separator_is_named_or_asked_for() {
     assert_eq!(read("customerId;a, b, c\nann;1", "").unwrap()[0]["attributes"], json!({"a, b, c": 1}));
     assert_refused(read("a;b,c\n", ""), &["--separator"]);
