@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Decided;
-use proffer_engine::catalog::EntityKind;
+use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::expr::Namespace;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -35,6 +35,13 @@ pub async fn of_decision(ctx: &RequestContext, decided: &Decided) -> Vec<String>
     let missing = inputs.filter(|(name, value)| name.namespace == Namespace::Customer && value.is_null());
     let names = missing.map(|(name, _)| name.path.clone()).collect();
     of_names(ctx, names).await
+}
+
+/// Warns of an offer's `category` that does not exist yet. A typing error there would free the offer of the intended category's rules.
+pub fn of_category(tenant: &TenantCatalog, name: &str) -> Option<String> {
+    let is_new = tenant.categories().by_name(name).is_none();
+    is_new
+        .then(|| format!("the category {name:?} is new and has no rules; name it in categoryId to refuse unknown ones"))
 }
 
 /// Warns of an imported line that took an entity away from its offer or scope. `before` holds the members that changed.

@@ -497,6 +497,7 @@ impl<'a> DryRun<'a> {
                 bad.add(line.number, vec![fault]);
                 continue;
             }
+            tried.warnings.extend(text("category").and_then(|name| warnings::of_category(self.tenant(), name)));
             let op = match existing {
                 Some(id) => Op::Update {
                     kind,

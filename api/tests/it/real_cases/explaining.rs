@@ -100,3 +100,13 @@ async fn an_import_makes_no_twin_and_moves_nothing_silently() {
         assert_eq!(shop.post("import/qualification-rules", rule).await.to_string().contains("MOVES"), moves);
     }
 }
+
+#[tokio::test]
+async fn an_import_warns_of_the_categories_that_its_offers_create() {
+    let shop = Shop::open().await;
+    let offers = [("Wine", "Drinks"), ("Beer", "Drnks"), ("Cider", "Drnks")];
+    let offers = offers.map(|(name, category)| json!({"name": name, "category": category, "status": "active"}));
+    let imported = shop.import(json!({"categories": [{"name": "Drinks"}], "offers": offers})).await;
+    let [warning] = &imported["kinds"][1]["warnings"].as_array().unwrap()[..] else { panic!("{imported}") };
+    assert!(warning.as_str().unwrap().contains(r#""Drnks" is new"#), "{warning}");
+}
