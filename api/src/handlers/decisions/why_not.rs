@@ -10,7 +10,7 @@ use proffer_engine::catalog::{CapDefinition, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::keys::OfferKey;
-use proffer_engine::model::offer::{CapPer, OfferKind, Schedule};
+use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
 use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::value::Value;
@@ -138,7 +138,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     });
     let decisions: Vec<Entry<'_>> = decisions.collect();
     let removed = words.removed(decided).pop().or_else(|| {
-        let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| row.body.kind), offer);
+        let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| &row.body), offer);
         words.with_reason(offer, stage, Cow::Borrowed(detail))
     });
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
@@ -159,9 +159,15 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
 }
 
 /// Returns the reason why an offer is absent although no stage removed it.
-fn otherwise(decision: &Decision, kind: Option<OfferKind>, offer: OfferKey) -> (&'static str, &'static str) {
+fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
     let inactive = Some(EmptyReason::Inactive);
-    match kind {
+    match body.map(|body| body.kind) {
+        Some(OfferKind::Fallback) if body.is_some_and(|body| body.emergency_excluded) => {
+            ("emergency_exclusion", "excluded in an emergency")
+        }
+        Some(OfferKind::Fallback) if body.is_some_and(|body| body.status != Status::Active) => {
+            ("status", "the offer is not active")
+        }
         Some(OfferKind::Fallback) => {
             ("fallback", "a fallback offer competes for nothing: it fills slots of its activities")
         }

@@ -110,3 +110,15 @@ async fn an_import_warns_of_the_categories_that_its_offers_create() {
     let [warning] = &imported["kinds"][1]["warnings"].as_array().unwrap()[..] else { panic!("{imported}") };
     assert!(warning.as_str().unwrap().contains(r#""Drnks" is new"#), "{warning}");
 }
+
+#[tokio::test]
+async fn why_not_says_that_a_fallback_offer_is_stopped() {
+    let shop = Shop::open().await;
+    shop.import(json!({"offers": [{"name": "F", "kind": "fallback"}]})).await;
+    for (status, is_excluded, stage) in
+        [("active", false, "fallback"), ("paused", false, "status"), ("active", true, "emergency_exclusion")]
+    {
+        shop.put("offers/F", json!({"status": status, "emergencyExcluded": is_excluded})).await;
+        assert_eq!(shop.get("why-not?customerId=ann&offerId=F").await["removed"]["stage"], stage);
+    }
+}
