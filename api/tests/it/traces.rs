@@ -37,6 +37,9 @@ pub async fn shop() -> Node {
 #[tokio::test]
 async fn what_a_decision_has_used_already_lapses_at_no_time() {
     let node = shop().await;
+    // Without a global cap: on a busy machine its first units may come too late, and an offer without caps would win.
+    let caps = json!([{"scope": "profile", "limit": 2}]);
+    node.create("offers", &json!({"name": "Top", "status": "active", "priority": 100, "caps": caps}).to_string()).await;
     let expiry = async |channel: &str, customer: &str| {
         let body = json!({"customerId": customer, "channel": channel, "limit": 1});
         node.ok("POST", "/api/v1/recommend", &body.to_string()).await["decisions"][0]["expiresAt"].clone()
