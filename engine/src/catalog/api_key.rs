@@ -149,9 +149,14 @@ impl ApiKeys {
     }
 
     /// Removes every key for which [`ApiKey::is_tenant_admin`] holds.
-    pub(crate) fn revoke_admins(&mut self) -> Changed {
+    pub(crate) fn revoke_admins(&mut self) -> Result<Changed, Refusal> {
+        if !self.iter().any(ApiKey::is_tenant_admin) {
+            let message =
+                "nothing was revoked: the tenant has no admin key, or only those with the role operator or monitor";
+            return Err(Refusal::conflict(message));
+        }
         self.by_id.retain(|_, key| !key.is_tenant_admin());
-        plain("admin-keys", Vec::new())
+        Ok(plain("admin-keys", Vec::new()))
     }
 }
 

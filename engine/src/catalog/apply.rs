@@ -64,7 +64,7 @@ impl Catalog {
                 keys.rotate(id, *mac, *expires_at, *earlier_until, *at)?
             }
             Op::RevokeApiKey { id } => self.tenant_mut(tenant_id)?.state.api_keys.revoke(id, *at)?,
-            Op::RevokeAdminKeys => self.tenant_mut(tenant_id)?.state.api_keys.revoke_admins(),
+            Op::RevokeAdminKeys => self.tenant_mut(tenant_id)?.state.api_keys.revoke_admins()?,
             Op::Create { kind, id, body } => {
                 let tenant = self.tenant_mut(tenant_id)?;
                 for_kind!(*kind, Body => create::<Body>(tenant, id, body, &stamp))?

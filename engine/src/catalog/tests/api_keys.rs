@@ -102,6 +102,7 @@ fn revoking_the_admin_keys_spares_other_roles_and_the_keys_of_the_cluster() {
     fixture.apply(Op::RevokeAdminKeys).unwrap();
     let left: Vec<&str> = fixture.tenant().api_keys().map(|key| key.id.as_str()).collect();
     assert_eq!(left, ["channel", "monitor", "operator"]);
+    assert_eq!(summary(&fixture.apply(Op::RevokeAdminKeys).unwrap_err()).0, "conflict", "nothing is left to revoke");
 }
 
 #[test]
