@@ -96,7 +96,9 @@ impl ApiKeys {
         if self.from_files.contains(&new.id) {
             return Err(Refusal::conflict(format!("the API key {} was revoked", new.id)));
         }
-        if self.by_id.len() >= API_KEYS_MAX || (new.is_from_file && self.from_files.len() >= API_KEYS_MAX) {
+        // Keys from files are counted apart, so a thief who fills the table cannot keep the rescue key out.
+        let count = if new.is_from_file { self.from_files.len() } else { self.by_id.len() };
+        if count >= API_KEYS_MAX {
             return Err(Refusal::conflict(format!("a tenant has at most {API_KEYS_MAX} API keys")));
         }
         let key = ApiKey {

@@ -106,6 +106,17 @@ fn revoking_the_admin_keys_spares_other_roles_and_the_keys_of_the_cluster() {
 }
 
 #[test]
+fn a_full_table_still_takes_a_key_from_a_file() {
+    let mut fixture = Fixture::empty();
+    let key = |id: &str| new(id, Role::Admin, Timestamp::FOREVER);
+    for number in 0..crate::limits::API_KEYS_MAX {
+        fixture.apply(Op::CreateApiKey(key(&format!("k{number}")))).unwrap();
+    }
+    fixture.apply(Op::CreateApiKey(key("more"))).unwrap_err();
+    fixture.apply(Op::CreateApiKey(NewApiKey { is_from_file: true, ..key("rescue") })).unwrap();
+}
+
+#[test]
 fn a_revoked_key_from_a_file_never_comes_back() {
     let mut fixture = Fixture::empty();
     let brought = || Op::CreateApiKey(NewApiKey { is_from_file: true, ..new("k", Role::Channel, Timestamp::FOREVER) });
