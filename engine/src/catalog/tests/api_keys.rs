@@ -117,6 +117,19 @@ fn a_full_table_still_takes_a_key_from_a_file() {
 }
 
 #[test]
+fn a_name_cannot_steer_the_terminal_that_lists_it() {
+    let mut fixture = Fixture::empty();
+    let mut create = |name: &str| {
+        fixture
+            .apply(Op::CreateApiKey(NewApiKey { name: name.to_owned(), ..new("k", Role::Admin, Timestamp::FOREVER) }))
+    };
+    for name in ["a\u{1b}b", "a\rb", "a\u{9b}b", "a\u{202e}b"] {
+        create(name).unwrap_err();
+    }
+    create("two\nlines").unwrap();
+}
+
+#[test]
 fn a_revoked_key_from_a_file_never_comes_back() {
     let mut fixture = Fixture::empty();
     let brought = || Op::CreateApiKey(NewApiKey { is_from_file: true, ..new("k", Role::Channel, Timestamp::FOREVER) });

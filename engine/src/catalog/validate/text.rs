@@ -12,9 +12,16 @@ use crate::value::Value;
 pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
     if text.trim().is_empty() {
         faults.add_at(member, "must not be empty");
+    } else if text.chars().any(steers_display) {
+        faults.add_at(member, "must have no control characters");
     } else {
         check_length(member, text, limits::NAME_CHARS_MAX, faults);
     }
+}
+
+/// Returns true for a character that can hide or reorder other text in a terminal. Spreadsheets put tabs and line feeds into cells.
+fn steers_display(letter: char) -> bool {
+    letter.is_control() && !matches!(letter, '\t' | '\n') || matches!(letter, '\u{202d}' | '\u{202e}')
 }
 
 /// Free text of at most `most` characters.
