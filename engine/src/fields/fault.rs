@@ -32,6 +32,8 @@ pub struct Faults {
 
 /// More faults than this in one input are not listed.
 pub const MAX_FAULTS: usize = 100;
+/// A pointer repeats at most so many characters of a member's name, so that an error is not larger than its cause.
+const STEP_CHARS_MAX: usize = 256;
 
 impl Faults {
     /// No faults yet, at the document's root.
@@ -70,7 +72,7 @@ impl Faults {
     /// Appends `name` to the current JSON pointer, escaped as RFC 6901 says.
     fn descend(&mut self, name: &str) {
         self.path.push('/');
-        for character in name.chars() {
+        for character in name.chars().take(STEP_CHARS_MAX) {
             match character {
                 '~' => self.path.push_str("~0"),
                 '/' => self.path.push_str("~1"),

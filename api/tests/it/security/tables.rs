@@ -32,6 +32,13 @@ impl Shop {
 }
 
 #[tokio::test]
+async fn an_error_repeats_little_of_a_long_name() {
+    let shop = Shop::open().await;
+    let problem = shop.refused("POST", "recommend", json!({"customerId": "ann", "x".repeat(100_000): 1})).await;
+    assert!(problem.len() < 2_000, "{} bytes", problem.len());
+}
+
+#[tokio::test]
 async fn full_decision_keys_stop_neither_outcomes_nor_another_tenant() {
     let shop = Shop::open().await;
     let other = shop.neighbour().await;
