@@ -185,12 +185,22 @@ impl Client {
     /// A client for `target`; connects lazily.
     ///
     /// # Errors
-    /// The authority's file has no certificate.
+    /// The URL has no scheme, or the authority's file has no certificate.
     pub fn new(mut target: Target) -> anyhow::Result<Self> {
+        anyhow::ensure!(target.url.contains("://"), "--url {} needs http:// or https:// before it", target.url);
         if let Some(file) = target.key_file.take() {
             target.key = read_key(&file)?;
         }
         Ok(Client { http: http(target.ca.as_deref())?, target })
+    }
+
+    /// Returns the error of an answer that was no success.
+    fn refused(&self, status: StatusCode, body: &[u8]) -> anyhow::Error {
+        let error = anyhow::Error::new(Problem::read(status, body));
+        if status == StatusCode::UNAUTHORIZED && self.target.key == DEV_KEY {
+            return error.context("this node needs a key: set PROFFER_KEY, or give --key-file");
+        }
+        error
     }
 
     /// The node this client talks to.
@@ -259,7 +269,7 @@ impl Client {
         let (status, mut body) = (response.status(), response.into_body());
         if !status.is_success() {
             let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-            return Err(Problem::read(status, &bytes).into());
+            return Err(self.refused(status, &bytes));
         }
         while let Some(frame) = timeout(ANSWER_MAX, body.frame()).await.with_context(late)? {
             let frame = frame.with_context(|| format!("connection to {url} broke"))?;
@@ -305,7 +315,7 @@ impl Client {
         let answered = timeout(patience, answering).await;
         let (status, bytes) = answered.with_context(|| format!("{url} has not answered within {patience:?}"))??;
         if !status.is_success() {
-            return Err(Problem::read(status, &bytes).into());
+            return Err(self.refused(status, &bytes));
         }
         if !matches!(bytes.first(), Some(b'{' | b'[')) {
             return Ok(Value::Null);
@@ -336,6 +346,15 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_scheme_and_a_missing_key_are_named() {
+        let error = Client::new(Target::dev("localhost:7070".to_owned())).unwrap_err();
+        assert!(error.to_string().contains("https://"), "{error}");
+        let client = Client::new(Target::dev("http://localhost:7070".to_owned())).unwrap();
+        let error = client.refused(StatusCode::UNAUTHORIZED, b"{}");
+        assert!(error.to_string().contains("PROFFER_KEY") && error.is::<Problem>(), "{error}");
+    }
 
     #[test]
     fn a_broken_answer_is_an_error_and_no_empty_page() {
