@@ -1586,6 +1586,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/cluster/tenants/{tenant}/admin-keys": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /** Revokes a tenant's admin keys at once, except those with the role operator or monitor */
+        delete: operations["deleteClusterTenantsTenantAdminKeys"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/cluster/tenants/{tenant}/api-keys": {
         parameters: {
             query?: never;
@@ -8433,6 +8450,28 @@ export interface operations {
                 content: {
                     "application/json": components["schemas"]["Created"];
                 };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteClusterTenantsTenantAdminKeys: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
             };
             default: components["responses"]["problem"];
         };
