@@ -2,8 +2,7 @@
 #   filename:  openapi.json
 
 from __future__ import annotations
-from typing import Any, Literal, NotRequired, TypeAlias
-from typing_extensions import TypedDict
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 
 class Activity(TypedDict):
@@ -22,7 +21,7 @@ class Activity(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class ActivityInput(TypedDict, closed=True):
+class ActivityInput(TypedDict):
     collectionId: str
     decisionFlowKey: NotRequired[str | None]
     description: NotRequired[str | None]
@@ -33,12 +32,12 @@ class ActivityInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class ActivitySlot(TypedDict, closed=True):
+class ActivitySlot(TypedDict):
     activity: str
     limit: NotRequired[int | None]
 
 
-class ActivityUpdate(TypedDict, closed=True):
+class ActivityUpdate(TypedDict):
     collectionId: NotRequired[str | None]
     decisionFlowKey: NotRequired[str | None]
     description: NotRequired[str | None]
@@ -73,7 +72,7 @@ class AlgorithmModel(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class AlgorithmModelInput(TypedDict, closed=True):
+class AlgorithmModelInput(TypedDict):
     config: NotRequired[Any]
     description: NotRequired[str | None]
     key: NotRequired[str | None]
@@ -91,7 +90,7 @@ class AlgorithmModelInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class AlgorithmModelUpdate(TypedDict, closed=True):
+class AlgorithmModelUpdate(TypedDict):
     config: NotRequired[Any]
     description: NotRequired[str | None]
     id: NotRequired[str]
@@ -119,7 +118,6 @@ AllowDuplicates = TypedDict(
         "xdm:acrossActivities": NotRequired[bool | None],
         "xdm:acrossPlacements": NotRequired[bool | None],
     },
-    closed=True,
 )
 
 
@@ -177,7 +175,7 @@ class AuditPage(TypedDict):
     nextCursor: str | None
 
 
-class BatchDecisions(TypedDict, closed=True):
+class BatchDecisions(TypedDict):
     dryRun: NotRequired[bool | None]
     request: Any
     segment: NotRequired[str | None]
@@ -195,11 +193,11 @@ class CapHours(TypedDict):
     hours: int
 
 
-class CapHoursInput(TypedDict, closed=True):
+class CapHoursInput(TypedDict):
     hours: int
 
 
-class CapInput(TypedDict, closed=True):
+class CapInput(TypedDict):
     countOn: NotRequired[str | None]
     enforcement: NotRequired[Literal["strict", "soft"] | None]
     key: NotRequired[str | None]
@@ -219,7 +217,7 @@ class CapMoved(TypedDict):
     unit: str
 
 
-class Change(TypedDict, closed=True):
+class Change(TypedDict):
     delete: NotRequired[bool | None]
     id: NotRequired[str | None]
     kind: str
@@ -242,7 +240,7 @@ class Channel(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class ChannelInput(TypedDict, closed=True):
+class ChannelInput(TypedDict):
     channelType: NotRequired[str | None]
     couplingMode: NotRequired[Literal["partial", "atomic"] | None]
     description: NotRequired[str | None]
@@ -252,7 +250,7 @@ class ChannelInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class ChannelUpdate(TypedDict, closed=True):
+class ChannelUpdate(TypedDict):
     channelType: NotRequired[str | None]
     couplingMode: NotRequired[Literal["partial", "atomic"] | None]
     description: NotRequired[str | None]
@@ -293,7 +291,7 @@ class Collection(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class CollectionInput(TypedDict, closed=True):
+class CollectionInput(TypedDict):
     allOf: NotRequired[list[str] | None]
     anyOf: NotRequired[list[str] | None]
     description: NotRequired[str | None]
@@ -302,7 +300,7 @@ class CollectionInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class CollectionUpdate(TypedDict, closed=True):
+class CollectionUpdate(TypedDict):
     allOf: NotRequired[list[str] | None]
     anyOf: NotRequired[list[str] | None]
     description: NotRequired[str | None]
@@ -332,7 +330,6 @@ ContextData = TypedDict(
         "@type": NotRequired[str | None],
         "xdm:data": dict[str, Any],
     },
-    closed=True,
 )
 
 
@@ -342,7 +339,7 @@ class Count(TypedDict):
     times: int
 
 
-class Create(TypedDict, closed=True):
+class Create(TypedDict):
     expiresAt: NotRequired[str | None]
     name: str
     roles: list[
@@ -386,7 +383,7 @@ class CreativeEntry(TypedDict):
     contentType: str
 
 
-class CreativeInput(TypedDict, closed=True):
+class CreativeInput(TypedDict):
     channelId: str
     content: NotRequired[Any]
     contentType: NotRequired[str | None]
@@ -400,7 +397,7 @@ class CreativeInput(TypedDict, closed=True):
     weight: NotRequired[int | None]
 
 
-class CreativeUpdate(TypedDict, closed=True):
+class CreativeUpdate(TypedDict):
     channelId: NotRequired[str | None]
     content: NotRequired[Any]
     contentType: NotRequired[str | None]
@@ -425,7 +422,7 @@ class CustomField(TypedDict):
     type: Literal["text", "number", "select", "boolean", "date", "computed"]
 
 
-class CustomFieldInput(TypedDict, closed=True):
+class CustomFieldInput(TypedDict):
     formula: NotRequired[str | None]
     label: NotRequired[str | None]
     name: str
@@ -440,7 +437,7 @@ class CustomOutcome(TypedDict):
     sentiment: Literal["positive", "neutral", "negative"]
 
 
-class CustomOutcomeInput(TypedDict, closed=True):
+class CustomOutcomeInput(TypedDict):
     key: str
     sentiment: NotRequired[Literal["positive", "neutral", "negative"] | None]
 
@@ -463,7 +460,7 @@ class DecisionFlow(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class DecisionFlowInput(TypedDict, closed=True):
+class DecisionFlowInput(TypedDict):
     description: NotRequired[str | None]
     draftConfig: NotRequired[Any]
     key: str
@@ -471,7 +468,7 @@ class DecisionFlowInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class DecisionFlowUpdate(TypedDict, closed=True):
+class DecisionFlowUpdate(TypedDict):
     description: NotRequired[str | None]
     draftConfig: NotRequired[Any]
     id: NotRequired[str]
@@ -505,7 +502,7 @@ class Eligibility(TypedDict):
     requiredSegments: list[str]
 
 
-class EligibilityInput(TypedDict, closed=True):
+class EligibilityInput(TypedDict):
     modelReference: NotRequired[str | None]
     propensityThreshold: NotRequired[float | None]
     recency: NotRequired[float | None]
@@ -528,7 +525,7 @@ class Erasures(TypedDict):
     listedAt: str
 
 
-class Event(TypedDict, closed=True):
+class Event(TypedDict):
     channel: NotRequired[str | None]
     channelId: NotRequired[str | None]
     customerId: str
@@ -591,7 +588,7 @@ class FatigueOverride(TypedDict):
     strength: float | None
 
 
-class FatigueOverrideInput(TypedDict, closed=True):
+class FatigueOverrideInput(TypedDict):
     halfLifeHours: NotRequired[float | None]
     strength: NotRequired[float | None]
 
@@ -626,7 +623,7 @@ class FilterCondition(TypedDict):
     value: Any
 
 
-class FilterConditionInput(TypedDict, closed=True):
+class FilterConditionInput(TypedDict):
     field: str
     ignoreCase: NotRequired[bool | None]
     operator: Literal[
@@ -656,7 +653,7 @@ class FilterGroup(TypedDict):
     conditions: list[FilterCondition | FilterGroup]
 
 
-class FilterGroupInput(TypedDict, closed=True):
+class FilterGroupInput(TypedDict):
     combinator: NotRequired[Literal["and", "or"] | None]
     conditions: list[FilterConditionInput | FilterGroupInput]
 
@@ -689,7 +686,7 @@ class GlobalHoldout(TypedDict):
     windowDays: int
 
 
-class GlobalHoldoutInput(TypedDict, closed=True):
+class GlobalHoldoutInput(TypedDict):
     percent: float
     windowDays: NotRequired[int | None]
 
@@ -709,7 +706,7 @@ class Guardrail(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class GuardrailInput(TypedDict, closed=True):
+class GuardrailInput(TypedDict):
     description: NotRequired[str | None]
     expression: str
     mode: NotRequired[Literal["hard", "soft"] | None]
@@ -719,7 +716,7 @@ class GuardrailInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class GuardrailUpdate(TypedDict, closed=True):
+class GuardrailUpdate(TypedDict):
     description: NotRequired[str | None]
     expression: NotRequired[str | None]
     id: NotRequired[str]
@@ -753,7 +750,6 @@ Identity = TypedDict(
         "xdm:id": str,
         "xdm:primary": NotRequired[bool | None],
     },
-    closed=True,
 )
 
 
@@ -820,7 +816,6 @@ MergeProfile = TypedDict(
     {
         "from": str,
     },
-    closed=True,
 )
 
 
@@ -836,7 +831,6 @@ Metadata = TypedDict(
         "xdm:option": NotRequired[list[Literal["name", "characteristics"]] | None],
         "xdm:placement": NotRequired[list[Literal["name", "channel"]] | None],
     },
-    closed=True,
 )
 
 
@@ -878,7 +872,7 @@ class OfferBudget(TypedDict):
     maxImpressions: int | None
 
 
-class OfferBudgetInput(TypedDict, closed=True):
+class OfferBudgetInput(TypedDict):
     costPerAction: NotRequired[float | None]
     countOn: NotRequired[str | None]
     maxDailyBudget: NotRequired[float | None]
@@ -911,7 +905,7 @@ class Outcome(TypedDict):
     timestamp: str | None
 
 
-class PatchProfile(TypedDict, closed=True):
+class PatchProfile(TypedDict):
     addSegments: NotRequired[list[str] | None]
     attributes: NotRequired[dict[str, Any] | None]
     customerId: NotRequired[str | None]
@@ -925,7 +919,7 @@ class PerCustomer(TypedDict):
     weekly: int | None
 
 
-class PerCustomerInput(TypedDict, closed=True):
+class PerCustomerInput(TypedDict):
     daily: NotRequired[int | None]
     monthly: NotRequired[int | None]
     weekly: NotRequired[int | None]
@@ -945,7 +939,7 @@ class Placement(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class PlacementInput(TypedDict, closed=True):
+class PlacementInput(TypedDict):
     channelId: str
     contentTypes: NotRequired[list[str] | None]
     description: NotRequired[str | None]
@@ -954,12 +948,12 @@ class PlacementInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class PlacementSlot(TypedDict, closed=True):
+class PlacementSlot(TypedDict):
     limit: NotRequired[int | None]
     placement: str
 
 
-class PlacementUpdate(TypedDict, closed=True):
+class PlacementUpdate(TypedDict):
     channelId: NotRequired[str | None]
     contentTypes: NotRequired[list[str] | None]
     description: NotRequired[str | None]
@@ -977,7 +971,7 @@ class PolicyHeld(TypedDict):
     scope: str
 
 
-class Preference(TypedDict, closed=True):
+class Preference(TypedDict):
     id: NotRequired[str | None]
     scope: Literal["all", "channel", "category", "offer"]
 
@@ -1003,19 +997,18 @@ PropositionRequest = TypedDict(
         "xdm:itemCount": NotRequired[int | None],
         "xdm:placementId": str,
     },
-    closed=True,
 )
 
 
-class Publish(TypedDict, closed=True):
+class Publish(TypedDict):
     id: str
 
 
-class PutPreferences(TypedDict, closed=True):
+class PutPreferences(TypedDict):
     optOuts: list[Preference]
 
 
-class PutProfile(TypedDict, closed=True):
+class PutProfile(TypedDict):
     attributes: NotRequired[dict[str, Any] | None]
     customerId: NotRequired[str | None]
     segments: NotRequired[list[str] | None]
@@ -1041,7 +1034,7 @@ class Quotas(TypedDict):
     throttled: bool
 
 
-class QuotasUpdate(TypedDict, closed=True):
+class QuotasUpdate(TypedDict):
     callsPerSecond: NotRequired[int | None]
     catalogBytes: NotRequired[int | None]
     compiledCells: NotRequired[int | None]
@@ -1068,7 +1061,7 @@ class Reaction(TypedDict):
     times: int
 
 
-class Recommend(TypedDict, closed=True):
+class Recommend(TypedDict):
     activities: NotRequired[list[str | ActivitySlot] | None]
     allowDuplicates: NotRequired[bool | None]
     arbitration: NotRequired[Literal["greedy", "optimal"] | None]
@@ -1095,7 +1088,7 @@ class Recommend(TypedDict, closed=True):
     trace: NotRequired[bool | None]
 
 
-class Recover(TypedDict, closed=True):
+class Recover(TypedDict):
     acceptLoss: NotRequired[bool | None]
 
 
@@ -1105,7 +1098,7 @@ class Recovered(TypedDict):
     generation: int
 
 
-class Release(TypedDict, closed=True):
+class Release(TypedDict):
     customerId: str
     ranks: NotRequired[list[int] | None]
     recommendationId: str
@@ -1115,11 +1108,11 @@ class Released(TypedDict):
     released: bool
 
 
-class Remove(TypedDict, closed=True):
+class Remove(TypedDict):
     reduceRedundancy: NotRequired[bool | None]
 
 
-class Replay(TypedDict, closed=True):
+class Replay(TypedDict):
     trace: str
 
 
@@ -1135,7 +1128,7 @@ class Replica(TypedDict):
     stateHash: str | None
 
 
-class Respond(TypedDict, closed=True):
+class Respond(TypedDict):
     conversionValue: NotRequired[float | None]
     creativeId: NotRequired[str | None]
     customerId: str
@@ -1163,15 +1156,14 @@ ResponseFormat = TypedDict(
         "xdm:includeContent": NotRequired[bool | None],
         "xdm:includeMetadata": NotRequired[Metadata | None],
     },
-    closed=True,
 )
 
 
-class RollBack(TypedDict, closed=True):
+class RollBack(TypedDict):
     version: int
 
 
-class Rotate(TypedDict, closed=True):
+class Rotate(TypedDict):
     expiresAt: NotRequired[str | None]
     overlapSeconds: NotRequired[int | None]
 
@@ -1182,13 +1174,13 @@ class Route(TypedDict):
     placementId: str | None
 
 
-class RouteInput(TypedDict, closed=True):
+class RouteInput(TypedDict):
     channelId: str
     decisionFlowKey: str
     placementId: NotRequired[str | None]
 
 
-class Sample(TypedDict, closed=True):
+class Sample(TypedDict):
     limit: NotRequired[int | None]
     request: Any
     segment: NotRequired[str | None]
@@ -1212,7 +1204,7 @@ class SchemaField(TypedDict):
     name: str
 
 
-class SchemaFieldInput(TypedDict, closed=True):
+class SchemaFieldInput(TypedDict):
     dataType: Literal[
         "varchar",
         "text",
@@ -1230,7 +1222,7 @@ class SchemaFieldInput(TypedDict, closed=True):
     name: str
 
 
-class SchemaInput(TypedDict, closed=True):
+class SchemaInput(TypedDict):
     description: NotRequired[str | None]
     displayName: NotRequired[str | None]
     entityType: NotRequired[Literal["customer", "reference"] | None]
@@ -1239,7 +1231,7 @@ class SchemaInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class SchemaUpdate(TypedDict, closed=True):
+class SchemaUpdate(TypedDict):
     description: NotRequired[str | None]
     displayName: NotRequired[str | None]
     entityType: NotRequired[Literal["customer", "reference"] | None]
@@ -1263,7 +1255,7 @@ class Scope(TypedDict):
     scopeId: str | None
 
 
-class ScopeInput(TypedDict, closed=True):
+class ScopeInput(TypedDict):
     scope: Literal[
         "global",
         "segment",
@@ -1309,7 +1301,7 @@ class Settings(TypedDict):
     ]
 
 
-class SettingsUpdate(TypedDict, closed=True):
+class SettingsUpdate(TypedDict):
     customerTimeZoneAttribute: NotRequired[str | None]
     defaultFlowKey: NotRequired[str | None]
     explainLimit: NotRequired[int | None]
@@ -1411,7 +1403,7 @@ class SubCategory(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class SubCategoryInput(TypedDict, closed=True):
+class SubCategoryInput(TypedDict):
     categoryId: NotRequired[str | None]
     description: NotRequired[str | None]
     name: str
@@ -1419,7 +1411,7 @@ class SubCategoryInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class SubCategoryUpdate(TypedDict, closed=True):
+class SubCategoryUpdate(TypedDict):
     categoryId: NotRequired[str | None]
     description: NotRequired[str | None]
     id: NotRequired[str]
@@ -1480,7 +1472,7 @@ class Tenants(TypedDict):
     items: list[Tenant]
 
 
-class TenantsCreate(TypedDict, closed=True):
+class TenantsCreate(TypedDict):
     tenant: str
 
 
@@ -1508,7 +1500,7 @@ class TimeWindow(TypedDict):
     start: str
 
 
-class TimeWindowInput(TypedDict, closed=True):
+class TimeWindowInput(TypedDict):
     end: str
     start: str
 
@@ -1528,7 +1520,7 @@ class TraceEntry(TypedDict):
     trace: str | None
 
 
-class Transfer(TypedDict, closed=True):
+class Transfer(TypedDict):
     node: str
 
 
@@ -1570,7 +1562,7 @@ class Weights(TypedDict):
     uplift: float
 
 
-class WhatIf(TypedDict, closed=True):
+class WhatIf(TypedDict):
     changes: NotRequired[list[Change] | None]
     decisionFlowKey: NotRequired[str | None]
     profiles: NotRequired[Sample | None]
@@ -1631,7 +1623,6 @@ AdobeProfile = TypedDict(
         "xdm:decisionRequestId": NotRequired[str | None],
         "xdm:identityMap": dict[str, list[Identity]],
     },
-    closed=True,
 )
 
 
@@ -1656,7 +1647,6 @@ AdobeRequest = TypedDict(
         "xdm:propositionRequests": list[PropositionRequest],
         "xdm:responseFormat": NotRequired[ResponseFormat | None],
     },
-    closed=True,
 )
 
 
@@ -1709,7 +1699,7 @@ class BehavioralMetric(TypedDict):
     window: Literal["rolling", "calendar"] | None
 
 
-class BehavioralMetricInput(TypedDict, closed=True):
+class BehavioralMetricInput(TypedDict):
     aggregation: NotRequired[Literal["count", "sum", "avg", "min", "max"] | None]
     description: NotRequired[str | None]
     events: NotRequired[list[str] | None]
@@ -1724,7 +1714,7 @@ class BehavioralMetricInput(TypedDict, closed=True):
     window: NotRequired[Literal["rolling", "calendar"] | None]
 
 
-class BehavioralMetricUpdate(TypedDict, closed=True):
+class BehavioralMetricUpdate(TypedDict):
     aggregation: NotRequired[Literal["count", "sum", "avg", "min", "max"] | None]
     description: NotRequired[str | None]
     events: NotRequired[list[str] | None]
@@ -1792,7 +1782,7 @@ class Category(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class CategoryInput(TypedDict, closed=True):
+class CategoryInput(TypedDict):
     color: NotRequired[str | None]
     customFields: NotRequired[list[CustomFieldInput] | None]
     description: NotRequired[str | None]
@@ -1802,7 +1792,7 @@ class CategoryInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class CategoryUpdate(TypedDict, closed=True):
+class CategoryUpdate(TypedDict):
     color: NotRequired[str | None]
     customFields: NotRequired[list[CustomFieldInput] | None]
     description: NotRequired[str | None]
@@ -1863,7 +1853,7 @@ class ContactPolicy(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class ContactPolicyInput(TypedDict, closed=True):
+class ContactPolicyInput(TypedDict):
     bypassable: NotRequired[bool | None]
     config: NotRequired[Any]
     description: NotRequired[str | None]
@@ -1901,7 +1891,7 @@ class ContactPolicyInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class ContactPolicyUpdate(TypedDict, closed=True):
+class ContactPolicyUpdate(TypedDict):
     bypassable: NotRequired[bool | None]
     config: NotRequired[Any]
     description: NotRequired[str | None]
@@ -1998,7 +1988,7 @@ class FrequencyCaps(TypedDict):
     perCustomer: PerCustomer
 
 
-class FrequencyCapsInput(TypedDict, closed=True):
+class FrequencyCapsInput(TypedDict):
     perCustomer: NotRequired[PerCustomerInput | None]
 
 
@@ -2048,7 +2038,7 @@ class OfStratum(TypedDict):
     treatment: UpliftArm
 
 
-class PatchPreferences(TypedDict, closed=True):
+class PatchPreferences(TypedDict):
     optIn: NotRequired[list[Preference] | None]
     optOut: NotRequired[list[Preference] | None]
 
@@ -2105,7 +2095,7 @@ class QualificationRule(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class QualificationRuleInput(TypedDict, closed=True):
+class QualificationRuleInput(TypedDict):
     config: Any
     description: NotRequired[str | None]
     name: str
@@ -2138,7 +2128,7 @@ class QualificationRuleInput(TypedDict, closed=True):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class QualificationRuleUpdate(TypedDict, closed=True):
+class QualificationRuleUpdate(TypedDict):
     config: NotRequired[Any]
     description: NotRequired[str | None]
     id: NotRequired[str]
@@ -2249,7 +2239,7 @@ class Schedule(TypedDict):
     timeWindow: TimeWindow | None
 
 
-class ScheduleInput(TypedDict, closed=True):
+class ScheduleInput(TypedDict):
     daysOfWeek: NotRequired[list[int] | None]
     endDate: NotRequired[str | None]
     startDate: NotRequired[str | None]
@@ -2419,7 +2409,7 @@ class Offer(TypedDict):
     warnings: NotRequired[list[str]]
 
 
-class OfferInput(TypedDict, closed=True):
+class OfferInput(TypedDict):
     budget: NotRequired[OfferBudgetInput | None]
     businessValue: NotRequired[int | None]
     caps: NotRequired[list[CapInput] | None]
@@ -2450,7 +2440,7 @@ class OfferInput(TypedDict, closed=True):
     tags: NotRequired[list[str] | None]
 
 
-class OfferUpdate(TypedDict, closed=True):
+class OfferUpdate(TypedDict):
     budget: NotRequired[OfferBudgetInput | None]
     businessValue: NotRequired[int | None]
     caps: NotRequired[list[CapInput] | None]
