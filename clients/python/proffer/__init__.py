@@ -105,7 +105,7 @@ class Client:
 
     def call(
         self,
-        method: Literal["GET", "POST", "PUT", "DELETE"],
+        method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"],
         path: str,
         body: object = None,
         *,

@@ -43,6 +43,12 @@ def test_an_offer_is_authored_decided_for_and_responded_to(proffer: Client) -> N
     assert why_not["customerId"] == profile["customerId"] == "ann/1"
 
 
+def test_a_profile_is_patched(proffer: Client) -> None:
+    change: types.PatchProfile = {"attributes": {"city": "Paris"}}
+    profile = proffer.call("PATCH", "/api/v1/profiles/{customerId}", change, params={"customerId": "cem"})
+    assert profile["attributes"] == {"city": "Paris"}
+
+
 def test_what_takes_long_is_answered_in_lines(proffer: Client) -> None:
     everybody: types.BatchDecisions = {"request": {"limit": 1}, "dryRun": True}
     lines = [line["type"] for line in proffer.call("POST", "/api/v1/batch-decisions", everybody)]

@@ -38,7 +38,7 @@ export class Problem extends Error {
   }
 }
 
-type Method = "get" | "post" | "put" | "delete";
+type Method = "get" | "post" | "put" | "patch" | "delete";
 type Init<Path extends keyof paths, M extends Method> = MaybeOptionalInit<paths[Path], M>;
 
 /** One of the URLs that a client was given. */

@@ -33,6 +33,11 @@ test("an offer is authored, decided for and responded to", async () => {
   assert.equal((await proffer.call("get", "/api/v1/profiles/{customerId}", { params: { path } })).customerId, "ben/1");
 });
 
+test("a profile is patched", async () => {
+  const change = { params: { path: { customerId: "dee" } }, body: { attributes: { city: "Paris" } } };
+  assert.deepEqual((await proffer.call("patch", "/api/v1/profiles/{customerId}", change)).attributes, { city: "Paris" });
+});
+
 test("a problem says what is wrong and what became of the call", async () => {
   await assert.rejects(proffer.call("post", "/api/v1/recommend", { body: { customerId: "ben", limit: 0 } }), (problem) => {
     assert(problem instanceof Problem);
