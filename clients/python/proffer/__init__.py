@@ -23,6 +23,8 @@ AVOID_FOR = 5.0
 """Seconds for which a node that failed is asked only if all have failed."""
 LEADERS_MAX = 100_000
 """Customers whose leader a client remembers."""
+KEY_IN_BODY = ("/api/v1/respond", "/api/v1/events")
+"""Paths that take `idempotencyKey` in the body."""
 
 
 class Problem(Exception):
@@ -115,13 +117,14 @@ class Client:
         """What is answered, read from JSON; where that comes in lines, an iterator of them.
 
         `params` fill the path's `{names}`; the others go into the query. A call is made again while the node says that this may help and nothing
-        was done. If it may have been done, only where twice is as good as once: for reads, and with an `Idempotency-Key` among the `headers`.
+        was done. If it may have been done, only where twice is as good as once: for reads, and with an idempotency key in the `headers` or the `body`.
 
         Raises `Problem`.
         """
         path, headers = _filled(path, params or {}), {**self._headers, **(headers or {})}
-        customer = _customer(params) or _customer(body)
-        may_repeat = method == "GET" or "Idempotency-Key" in headers
+        customer = _member(params, "customerId") or _member(body, "customerId")
+        has_key_in_body = path.startswith(KEY_IN_BODY) and _member(body, "idempotencyKey") is not None
+        may_repeat = method == "GET" or has_key_in_body or "idempotency-key" in map(str.lower, headers)
         deadline = time.monotonic() + self._timeout
         while True:
             url = self._nodes.choose(customer)
@@ -162,9 +165,9 @@ class Client:
         raise Problem(_unexplained(answer.status, answer.reason or ""), retry_after)
 
 
-def _customer(members: object) -> str | None:
-    customer = members.get("customerId") if isinstance(members, Mapping) else None
-    return customer if isinstance(customer, str) else None
+def _member(members: object, name: str) -> str | None:
+    value = members.get(name) if isinstance(members, Mapping) else None
+    return value if isinstance(value, str) else None
 
 
 def _filled(path: str, params: Mapping[str, str | int | bool]) -> str:

@@ -15,6 +15,8 @@ const RETRY_AFTER = 0.2;
 const AVOID_FOR = 5;
 /** Customers in each of the two generations of leaders that a client remembers. */
 const GENERATION_MAX = 50_000;
+/** Paths that take `idempotencyKey` in the body. */
+const KEY_IN_BODY: string[] = ["/api/v1/respond", "/api/v1/events"] satisfies (keyof paths)[];
 
 /** Why a call was not answered as asked (RFC 9457). */
 export class Problem extends Error {
@@ -99,7 +101,7 @@ export class Client {
 
   /**
    * What is answered. A call is made again while the node says that this may help and nothing was done. If it may have been done, only where
-   * twice is as good as once: for reads, and with an `Idempotency-Key` among the headers. Throws {@link Problem}.
+   * twice is as good as once: for reads, and with an idempotency key in the headers or the body. Throws {@link Problem}.
    */
   async call<M extends Method, Path extends PathsWithMethod<paths, M>, I extends Init<Path, M>>(
     method: M,
@@ -107,11 +109,13 @@ export class Client {
     ...init: RequiredKeysOf<I> extends never ? [I?] : [I]
   ): Promise<MethodResponse<Fetching<paths>, M, Path, I>> {
     const [options] = init as unknown as [Options?];
-    const customer = customerOf(options?.params?.path) ?? customerOf(options?.params?.query) ?? customerOf(options?.body);
+    const { params, body } = options ?? {};
+    const customer = member(params?.path, "customerId") ?? member(params?.query, "customerId") ?? member(body, "customerId");
+    const hasKeyInBody = KEY_IN_BODY.includes(path) && member(body, "idempotencyKey") !== undefined;
     const deadline = Date.now() + this.#timeout * 1000;
     let mayRepeat = false;
     const fetch = (request: Request) => {
-      mayRepeat = request.method === "GET" || request.headers.has("Idempotency-Key");
+      mayRepeat = request.method === "GET" || hasKeyInBody || request.headers.has("Idempotency-Key");
       return once(request, deadline - Date.now());
     };
     for (;;) {
@@ -135,9 +139,9 @@ export class Client {
 /** The parts of a call that may name a customer. */
 type Options = { params?: { path?: unknown; query?: unknown }; body?: unknown };
 
-function customerOf(members: unknown): string | undefined {
-  const customer = (members as { customerId?: unknown } | undefined)?.customerId;
-  return typeof customer === "string" ? customer : undefined;
+function member(members: unknown, name: string): string | undefined {
+  const value = (members as Record<string, unknown> | undefined)?.[name];
+  return typeof value === "string" ? value : undefined;
 }
 
 /** Returns a successful answer. Throws {@link Problem}. */
