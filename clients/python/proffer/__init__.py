@@ -148,16 +148,16 @@ class Client:
         data = None if body is None else json.dumps(body)
         try:
             answer = self._pool.request(
-                method, url, body=data, headers=headers, timeout=timeout, retries=False, preload_content=False
+                method, url, body=data, headers=headers, timeout=timeout, retries=False, redirect=False, preload_content=False
             )
-            if answer.headers.get("Content-Type") == "application/x-ndjson":
+            if answer.status < 300 and answer.headers.get("Content-Type") == "application/x-ndjson":
                 return _lines(answer), answer.headers
             text = answer.data
         except urllib3.exceptions.NewConnectionError as error:
             raise Problem({**_unexplained(0, str(error)), "outcome": "notApplied"}) from error
         except urllib3.exceptions.HTTPError as error:
             raise Problem(_unexplained(0, str(error))) from error
-        if answer.status < 400:
+        if answer.status < 300:
             return json.loads(text) if text else None, answer.headers
         retry_after = float(answer.headers.get("Retry-After", RETRY_AFTER))
         if answer.headers.get("Content-Type") == "application/problem+json":

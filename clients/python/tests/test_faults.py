@@ -66,3 +66,11 @@ def test_a_key_counts_wherever_the_node_takes_it(path: str) -> None:
         Client(urls, "key").call("POST", path, {"idempotencyKey": None})
     with pytest.raises(Problem):
         Client(urls, "key").call("POST", "/api/v1/offers", {"idempotencyKey": "1"})
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 304, 307, 308])
+def test_a_redirect_is_a_problem_and_is_not_followed(status: int) -> None:
+    unlisted = Server()
+    with pytest.raises(Problem) as raised:
+        Client(Server(status, "", {"Location": unlisted.url}).url, "key").call("POST", "/")
+    assert (raised.value.status, unlisted.calls) == (status, 0)

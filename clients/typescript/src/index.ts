@@ -148,7 +148,8 @@ function member(members: unknown, name: string): string | undefined {
 async function once(request: Request, timeout: number): Promise<Response> {
   let answer: Response;
   try {
-    answer = await fetch(request, { signal: AbortSignal.timeout(Math.max(timeout, 1)) });
+    // A redirect would take the key to a URL that nobody listed.
+    answer = await fetch(request, { redirect: "manual", signal: AbortSignal.timeout(Math.max(timeout, 1)) });
   } catch (error) {
     // Node.js says when no connection was made. A browser does not.
     const isUnsent = (error as { cause?: { code?: string } }).cause?.code === "ECONNREFUSED";

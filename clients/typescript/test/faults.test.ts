@@ -43,3 +43,12 @@ test("a key counts wherever the node takes it", async () => {
   }
   await assert.rejects(post(new Client(urls, "key"), "/api/v1/offers", { idempotencyKey: "1" }), { status: 503 });
 });
+
+test("a redirect is a problem and is not followed", async () => {
+  const unlisted = await serve();
+  for (const status of [301, 302, 303, 304, 307, 308]) {
+    const { url } = await serve(status, "", { Location: unlisted.url });
+    await assert.rejects(post(new Client(url, "key")), { status });
+  }
+  assert.equal(unlisted.calls, 0);
+});
