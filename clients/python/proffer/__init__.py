@@ -25,13 +25,17 @@ LEADERS_MAX = 100_000
 """Customers whose leader a client remembers."""
 KEY_IN_BODY = ("/api/v1/respond", "/api/v1/events")
 """Paths that take `idempotencyKey` in the body."""
+NOT_JSON = ("/api/v1/docs", "/cluster/backup", "/metrics")
+"""Paths that a node answers with something else."""
 
 
 class Problem(Exception):
     """Why a call was not answered as asked (RFC 9457)."""
 
-    def __init__(self, document: types.Problem, retry_after: float = RETRY_AFTER) -> None:
-        super().__init__(f"{document['status']}: {document['title']} {document['detail']}")
+    def __init__(self, document: types.Problem, retry_after: float = RETRY_AFTER, url: str = "") -> None:
+        super().__init__(f"{document['status']}: {document['title']} {document['detail']} ({url})")
+        self.url = url
+        """Which of the client's URLs was asked."""
         self.document = document
         """All that was said of it: `errors` points at the members to blame."""
         self.status: int = document["status"]
@@ -50,6 +54,9 @@ class _Nodes:
     def __init__(self, urls: Sequence[str]) -> None:
         if not urls:
             raise ValueError("a client needs the URL of a node")
+        for url in urls:
+            if not _is_http(url):
+                raise ValueError(f"{url!r} is no URL that starts with http:// or https://")
         self._urls = [url.rstrip("/") for url in urls]
         self._names: dict[str, str] = {}
         """The node that last answered at each URL."""
@@ -86,6 +93,12 @@ class _Nodes:
             if len(self._leaders) > LEADERS_MAX:
                 self._leaders.popitem(last=False)
 
+    def has_other(self, url: str) -> bool:
+        """Returns whether there is another URL that is not avoided."""
+        with self._lock:
+            now = time.monotonic()
+            return any(other != url and until <= now for other, until in self._avoided_until.items())
+
     def avoid(self, url: str) -> None:
         with self._lock:
             self._avoided_until[url] = time.monotonic() + AVOID_FOR
@@ -114,7 +127,7 @@ class Client:
         params: Mapping[str, str | int | bool] | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Any:
-        """What is answered, read from JSON; where that comes in lines, an iterator of them.
+        """What is answered, read from JSON; where that comes in lines, an iterator of them; bytes for the paths in `NOT_JSON`.
 
         `params` fill the path's `{names}`; the others go into the query. A call is made again while the node says that this may help and nothing
         was done. If it may have been done, only where twice is as good as once: for reads, and with an idempotency key in the `headers` or the `body`.
@@ -129,40 +142,63 @@ class Client:
         while True:
             url = self._nodes.choose(customer)
             try:
-                answer, named = self._try(method, url + path, body, headers, deadline - time.monotonic())
+                answer, named = self._try(method, url, path, body, headers, deadline - time.monotonic())
                 self._nodes.learn(url, customer, named)
                 return answer
             except Problem as problem:
-                if problem.status == 0 or problem.status >= 500:
+                is_of_node = problem.document.get("type") != "about:blank"
+                if not is_of_node or problem.status >= 500:
                     self._nodes.avoid(url)
-                pause = problem.retry_after * random.uniform(1.0, 1.5)
+                moves_on = not is_of_node and self._nodes.has_other(url)
+                pause = 0 if moves_on else problem.retry_after * random.uniform(1.0, 1.5)
                 is_harmless = may_repeat or problem.outcome == "notApplied"
-                if not problem.retryable or not is_harmless or time.monotonic() + pause >= deadline:
+                if not (problem.retryable or moves_on) or not is_harmless or time.monotonic() + pause >= deadline:
                     raise
             time.sleep(pause)
 
     def _try(
-        self, method: str, url: str, body: object, headers: Mapping[str, str], timeout: float
+        self, method: str, url: str, path: str, body: object, headers: Mapping[str, str], timeout: float
     ) -> tuple[Any, Mapping[str, str]]:
         """Returns the body and the headers of a successful answer."""
         data = None if body is None else json.dumps(body)
         try:
             answer = self._pool.request(
-                method, url, body=data, headers=headers, timeout=timeout, retries=False, redirect=False, preload_content=False
+                method, url + path, body=data, headers=headers, timeout=timeout, retries=False, redirect=False, preload_content=False
             )
             if answer.status < 300 and answer.headers.get("Content-Type") == "application/x-ndjson":
                 return _lines(answer), answer.headers
             text = answer.data
         except urllib3.exceptions.NewConnectionError as error:
-            raise Problem({**_unexplained(0, str(error)), "outcome": "notApplied"}) from error
+            raise Problem({**_unexplained(0, str(error)), "outcome": "notApplied"}, url=url) from error
         except urllib3.exceptions.HTTPError as error:
-            raise Problem(_unexplained(0, str(error))) from error
-        if answer.status < 300:
-            return json.loads(text) if text else None, answer.headers
-        retry_after = float(answer.headers.get("Retry-After", RETRY_AFTER))
-        if answer.headers.get("Content-Type") == "application/problem+json":
-            raise Problem(json.loads(text), retry_after)
-        raise Problem(_unexplained(answer.status, answer.reason or ""), retry_after)
+            raise Problem(_unexplained(0, str(error)), url=url) from error
+        if answer.status == 204:
+            return None, answer.headers
+        if answer.status < 300 and path.startswith(NOT_JSON):
+            return text, answer.headers
+        try:
+            document = json.loads(text)
+        except ValueError:
+            document = None
+        if answer.status < 300 and document is not None:
+            return document, answer.headers
+        if not _is_problem(document):
+            document = _unexplained(answer.status, answer.reason or "")
+        seconds = answer.headers.get("Retry-After", "")
+        raise Problem(document, float(seconds) if seconds.isdecimal() else RETRY_AFTER, url)
+
+
+def _is_http(url: str) -> bool:
+    try:
+        parts = urllib3.util.parse_url(url)
+    except ValueError:
+        return False
+    return parts.scheme in ("http", "https") and bool(parts.host)
+
+
+def _is_problem(document: object) -> bool:
+    """Other servers send problem documents too, but not with all of these members."""
+    return isinstance(document, dict) and document.keys() >= {"title", "detail", "status", "retryable", "outcome"}
 
 
 def _member(members: object, name: str) -> str | None:
@@ -189,12 +225,12 @@ def _lines(answer: urllib3.BaseHTTPResponse) -> Iterator[Any]:
 
 
 def _unexplained(status: int, detail: str) -> types.Problem:
-    """What is known when no node has answered, or something before it."""
+    """What is known when no node has answered, or something else has. What redirects or refuses a call has not passed it on."""
     return {
         "type": "about:blank",
-        "title": "The node did not answer.",
+        "title": "The answer is not Proffer's." if status else "The node did not answer.",
         "status": status,
         "detail": detail,
         "retryable": status in (0, 502, 503, 504),
-        "outcome": "unknown",
+        "outcome": "notApplied" if 300 <= status < 500 else "unknown",
     }

@@ -74,3 +74,54 @@ def test_a_redirect_is_a_problem_and_is_not_followed(status: int) -> None:
     with pytest.raises(Problem) as raised:
         Client(Server(status, "", {"Location": unlisted.url}).url, "key").call("POST", "/")
     assert (raised.value.status, unlisted.calls) == (status, 0)
+
+
+STRANGERS = [
+    (400, "", {}),
+    (404, "<html>", {"Retry-After": "Fri, 31 Dec 2100 23:59:59 GMT"}),
+    (404, '{"title": "Not Found"}', PROBLEM),
+    (404, "<html>", PROBLEM),
+    (308, "", {}),
+    (503, "<html>", {"Retry-After": "3600"}),
+    (200, "<html>", {}),
+    (200, "", {}),
+]
+
+
+@pytest.mark.parametrize("status, body, headers", STRANGERS)
+def test_a_url_that_is_no_node_is_named_and_avoided(status: int, body: str, headers: dict[str, str]) -> None:
+    wrong = Server(status, body, headers)
+    with pytest.raises(Problem, match=wrong.url) as raised:
+        Client(wrong.url, "key").call("GET", "/")
+    assert (raised.value.status, raised.value.url) == (status, wrong.url)
+    assert raised.value.outcome == ("notApplied" if 300 <= status < 500 else "unknown")
+    client = Client([wrong.url, Server().url], "key")
+    assert [client.call("GET", "/"), client.call("GET", "/")] == ["ok", "ok"]
+    assert wrong.calls == 2, "once by each client"
+
+
+def test_a_write_goes_on_only_if_it_reached_no_node() -> None:
+    good = Server().url
+    for wrong in (Server(404, "<html>").url, "http://nope.invalid"):
+        assert Client([wrong, good], "key", timeout=60).call("POST", "/") == "ok"
+    with pytest.raises(Problem):
+        Client([Server(200, "<html>").url, good], "key").call("POST", "/")
+
+
+def test_a_node_that_refuses_a_call_is_named_but_not_avoided() -> None:
+    node = refusing(404, "notApplied")
+    client = Client([node.url, Server().url], "key")
+    for _ in range(2):
+        with pytest.raises(Problem, match=node.url):
+            client.call("GET", "/")
+
+
+def test_some_answers_of_a_node_are_no_json() -> None:
+    assert Client(Server(200, "up 1").url, "key").call("GET", "/metrics") == b"up 1"
+    assert Client(Server(204, "").url, "key").call("POST", "/") is None
+
+
+@pytest.mark.parametrize("url", ["127.0.0.1:7070", "localhost:7070", "ftp://node", "http://", "http://node:port", ""])
+def test_what_is_no_http_url_is_refused_at_once(url: str) -> None:
+    with pytest.raises(ValueError, match="http:// or https://"):
+        Client(["http://node", url], "key")

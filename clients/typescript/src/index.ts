@@ -17,6 +17,8 @@ const AVOID_FOR = 5;
 const GENERATION_MAX = 50_000;
 /** Paths that take `idempotencyKey` in the body. */
 const KEY_IN_BODY: string[] = ["/api/v1/respond", "/api/v1/events"] satisfies (keyof paths)[];
+/** Paths that a node answers with something else. */
+const NOT_JSON: string[] = ["/api/v1/docs", "/cluster/backup", "/metrics"] satisfies (keyof paths)[];
 
 /** Why a call was not answered as asked (RFC 9457). */
 export class Problem extends Error {
@@ -32,8 +34,10 @@ export class Problem extends Error {
     readonly document: Schema<"Problem">,
     /** Seconds after which it is worth another try. */
     readonly retryAfter = RETRY_AFTER,
+    /** Which of the client's URLs was asked. */
+    readonly url = "",
   ) {
-    super(`${document.status}: ${document.title} ${document.detail}`);
+    super(`${document.status}: ${document.title} ${document.detail} (${url})`);
     this.status = document.status;
     this.retryable = document.retryable;
     this.outcome = document.outcome;
@@ -61,6 +65,9 @@ class Nodes {
 
   constructor(urls: readonly string[]) {
     if (urls.length === 0) throw new RangeError("a client needs the URL of a node");
+    for (const url of urls) {
+      if (!isHttp(url)) throw new RangeError(`"${url}" is no URL that starts with http:// or https://`);
+    }
     this.#targets = urls.map((url) => ({ url: url.replace(/\/+$/, ""), avoidedUntil: 0 }));
     this.#turn = Math.floor(Math.random() * urls.length);
   }
@@ -73,6 +80,11 @@ class Nodes {
     if (customer === undefined) return targets[0];
     const leader = this.#newer.get(customer) ?? this.#older.get(customer);
     return targets.find((target) => leader !== undefined && target.node === leader) ?? targets[this.#turn++ % targets.length];
+  }
+
+  /** Returns whether there is another URL that is not avoided. */
+  hasOther(target: Target): boolean {
+    return this.#targets.some((other) => other !== target && other.avoidedUntil <= Date.now());
   }
 
   learn(target: Target, customer: string | undefined, headers: Headers): void {
@@ -114,22 +126,24 @@ export class Client {
     const hasKeyInBody = KEY_IN_BODY.includes(path) && member(body, "idempotencyKey") !== undefined;
     const deadline = Date.now() + this.#timeout * 1000;
     let mayRepeat = false;
-    const fetch = (request: Request) => {
-      mayRepeat = request.method === "GET" || hasKeyInBody || request.headers.has("Idempotency-Key");
-      return once(request, deadline - Date.now());
-    };
     for (;;) {
       const target = this.#nodes.choose(customer);
+      const fetch = (request: Request) => {
+        mayRepeat = request.method === "GET" || hasKeyInBody || request.headers.has("Idempotency-Key");
+        return once(request, target.url, path, deadline - Date.now());
+      };
       try {
         const { data, response } = await this.#client.request(method, path, ...([{ baseUrl: target.url, fetch, ...options }] as never));
         this.#nodes.learn(target, customer, response.headers);
         return data as never;
       } catch (problem) {
         if (!(problem instanceof Problem)) throw problem;
-        if (problem.status === 0 || problem.status >= 500) target.avoidedUntil = Date.now() + AVOID_FOR * 1000;
-        const pause = problem.retryAfter * 1000 * (1 + Math.random() / 2);
+        const isOfNode = problem.document.type !== "about:blank";
+        if (!isOfNode || problem.status >= 500) target.avoidedUntil = Date.now() + AVOID_FOR * 1000;
+        const movesOn = !isOfNode && this.#nodes.hasOther(target);
+        const pause = movesOn ? 0 : problem.retryAfter * 1000 * (1 + Math.random() / 2);
         const isHarmless = mayRepeat || problem.outcome === "notApplied";
-        if (!problem.retryable || !isHarmless || Date.now() + pause >= deadline) throw problem;
+        if (!(problem.retryable || movesOn) || !isHarmless || Date.now() + pause >= deadline) throw problem;
         await new Promise((resolve) => setTimeout(resolve, pause));
       }
     }
@@ -144,25 +158,53 @@ function member(members: unknown, name: string): string | undefined {
   return typeof value === "string" ? value : undefined;
 }
 
-/** Returns a successful answer. Throws {@link Problem}. */
-async function once(request: Request, timeout: number): Promise<Response> {
-  let answer: Response;
+function isHttp(url: string): boolean {
   try {
-    // A redirect would take the key to a URL that nobody listed.
-    answer = await fetch(request, { redirect: "manual", signal: AbortSignal.timeout(Math.max(timeout, 1)) });
-  } catch (error) {
-    // Node.js says when no connection was made. A browser does not.
-    const isUnsent = (error as { cause?: { code?: string } }).cause?.code === "ECONNREFUSED";
-    throw new Problem({ ...unexplained(0, String(error)), outcome: isUnsent ? "notApplied" : "unknown" });
+    return /^https?:\/\//i.test(url) && new URL(url).host !== "";
+  } catch {
+    return false;
   }
-  if (answer.ok) return answer;
-  const retryAfter = Number(answer.headers.get("Retry-After") ?? RETRY_AFTER);
-  const isExplained = answer.headers.get("Content-Type") === "application/problem+json";
-  throw new Problem(isExplained ? await answer.json() : unexplained(answer.status, answer.statusText), retryAfter);
 }
 
-/** What is known when no node has answered, or something before it. */
+/** Returns a successful answer. Throws {@link Problem}. */
+async function once(request: Request, url: string, path: string, timeout: number): Promise<Response> {
+  let answer: Response;
+  let text: string;
+  try {
+    // A redirect would take the key to a URL that nobody listed.
+    answer = await fetch(request, { redirect: "manual", signal: AbortSignal.timeout(Math.max(Math.ceil(timeout), 1)) });
+    const isNoJson = answer.status === 204 || NOT_JSON.includes(path) || answer.headers.get("Content-Type") === "application/x-ndjson";
+    if (answer.ok && isNoJson) return answer;
+    text = await answer.text();
+  } catch (error) {
+    // Node.js says when no connection was made. A browser does not.
+    const { cause } = error as { cause?: { code?: string; syscall?: string } };
+    const isUnsent = cause?.code === "ECONNREFUSED" || cause?.syscall === "connect" || cause?.syscall === "getaddrinfo";
+    throw new Problem({ ...unexplained(0, String(cause ?? error)), outcome: isUnsent ? "notApplied" : "unknown" }, RETRY_AFTER, url);
+  }
+  const document = parsed(text);
+  if (answer.ok && document !== null) return new Response(text, answer);
+  const seconds = answer.headers.get("Retry-After") ?? "";
+  const retryAfter = /^\d+$/.test(seconds) ? Number(seconds) : RETRY_AFTER;
+  throw new Problem(isProblem(document) ? document : unexplained(answer.status, answer.statusText), retryAfter, url);
+}
+
+function parsed(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}
+
+/** Other servers send problem documents too, but not with all of these members. */
+function isProblem(document: unknown): document is Schema<"Problem"> {
+  return ["title", "detail", "status", "retryable", "outcome"].every((name) => name in Object(document));
+}
+
+/** What is known when no node has answered, or something else has. What redirects or refuses a call has not passed it on. */
 function unexplained(status: number, detail: string): Schema<"Problem"> {
+  const title = status ? "The answer is not Proffer's." : "The node did not answer.";
   const retryable = [0, 502, 503, 504].includes(status);
-  return { type: "about:blank", title: "The node did not answer.", status, detail, retryable, outcome: "unknown" };
+  return { type: "about:blank", title, status, detail, retryable, outcome: status >= 300 && status < 500 ? "notApplied" : "unknown" };
 }

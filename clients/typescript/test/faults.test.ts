@@ -52,3 +52,53 @@ test("a redirect is a problem and is not followed", async () => {
   }
   assert.equal(unlisted.calls, 0);
 });
+
+const STRANGERS: [number, string, Record<string, string>][] = [
+  [400, "", {}],
+  [404, "<html>", { "Retry-After": "Fri, 31 Dec 2100 23:59:59 GMT" }],
+  [404, '{"title": "Not Found"}', PROBLEM],
+  [404, "<html>", PROBLEM],
+  [308, "", {}],
+  [503, "<html>", { "Retry-After": "3600" }],
+  [200, "<html>", {}],
+  [200, "", {}],
+];
+
+test("a URL that is no node is named and avoided", async () => {
+  for (const [status, body, headers] of STRANGERS) {
+    const wrong = await serve(status, body, headers);
+    const outcome = status >= 300 && status < 500 ? "notApplied" : "unknown";
+    await assert.rejects(new Client(wrong.url, "key").call("get", "/api/v1/offers"), { status, outcome, url: wrong.url, message: RegExp(wrong.url) });
+    const client = new Client([wrong.url, (await serve()).url], "key");
+    assert.deepEqual([await client.call("get", "/api/v1/offers"), await client.call("get", "/api/v1/offers")], ["ok", "ok"]);
+    assert.equal(wrong.calls, 2, "once by each client");
+  }
+});
+
+test("a write goes on only if it reached no node", async () => {
+  const good = (await serve()).url;
+  for (const wrong of [(await serve(404, "<html>")).url, "http://nope.invalid"]) {
+    assert.equal(await post(new Client([wrong, good], "key", { timeout: 60 })), "ok");
+  }
+  await assert.rejects(post(new Client([(await serve(200, "<html>")).url, good], "key")), { outcome: "unknown" });
+});
+
+test("a node that refuses a call is named but not avoided", async () => {
+  const { url } = await refusing(404, "notApplied");
+  const client = new Client([url, (await serve()).url], "key");
+  await assert.rejects(post(client), { message: RegExp(url) });
+  await assert.rejects(post(client), { url });
+});
+
+test("some answers of a node are no JSON", async () => {
+  assert.equal(await new Client((await serve(200, "up 1")).url, "key").call("get", "/metrics", { parseAs: "text" }), "up 1");
+  assert.equal(await post(new Client((await serve(204, "")).url, "key")), undefined);
+  const lines = await serve(200, "1\n2\n", { "Content-Type": "application/x-ndjson" });
+  assert.equal(await new Client(lines.url, "key").call("post", "/api/v1/batch-decisions", { body: { request: {} }, parseAs: "text" }), "1\n2\n");
+});
+
+test("what is no HTTP URL is refused at once", () => {
+  for (const url of ["127.0.0.1:7070", "localhost:7070", "ftp://node", "http://", "http://node:port", ""]) {
+    assert.throws(() => new Client(["http://node", url], "key"), /http:\/\/ or https:\/\//);
+  }
+});
