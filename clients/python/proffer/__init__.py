@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import time
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,6 +22,10 @@ RETRY_AFTER = 0.2
 """Seconds to the next try where the node does not say how long to wait."""
 AVOID_FOR = 5.0
 """Seconds for which a node that failed is asked only if all have failed."""
+TRY_FOR = 3.0
+"""Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so."""
+LONG = re.compile("/api/v1/(attributes|batch-decisions|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures)")
+"""Paths for which a node takes more time than that."""
 LEADERS_MAX = 100_000
 """Customers whose leader a client remembers."""
 KEY_IN_BODY = ("/api/v1/respond", "/api/v1/events")
@@ -139,13 +144,21 @@ class Client:
         has_key_in_body = path.startswith(KEY_IN_BODY) and _member(body, "idempotencyKey") is not None
         may_repeat = method == "GET" or has_key_in_body or "idempotency-key" in map(str.lower, headers)
         deadline = time.monotonic() + self._timeout
+        may_cut = may_repeat and not LONG.match(path)
+        earlier: Problem | None = None
         while True:
             url = self._nodes.choose(customer)
+            left = max(deadline - time.monotonic(), 0.001)
+            timeout = min(left / 2, TRY_FOR) if may_cut and self._nodes.has_other(url) else left
             try:
-                answer, named = self._try(method, url, path, body, headers, deadline - time.monotonic())
+                answer, named = self._try(method, url, path, body, headers, urllib3.Timeout(total=timeout))
                 self._nodes.learn(url, customer, named)
                 return answer
             except Problem as problem:
+                # A refusal does not undo what an earlier try may have done.
+                if earlier and earlier.outcome != "notApplied" and problem.outcome != "applied":
+                    problem.outcome = problem.document["outcome"] = earlier.outcome
+                earlier = problem
                 is_of_node = problem.document.get("type") != "about:blank"
                 if not is_of_node or problem.status >= 500:
                     self._nodes.avoid(url)
@@ -157,7 +170,7 @@ class Client:
             time.sleep(pause)
 
     def _try(
-        self, method: str, url: str, path: str, body: object, headers: Mapping[str, str], timeout: float
+        self, method: str, url: str, path: str, body: object, headers: Mapping[str, str], timeout: urllib3.Timeout
     ) -> tuple[Any, Mapping[str, str]]:
         """Returns the body and the headers of a successful answer."""
         data = None if body is None else json.dumps(body)

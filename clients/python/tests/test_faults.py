@@ -125,3 +125,28 @@ def test_some_answers_of_a_node_are_no_json() -> None:
 def test_what_is_no_http_url_is_refused_at_once(url: str) -> None:
     with pytest.raises(ValueError, match="http:// or https://"):
         Client(["http://node", url], "key")
+
+
+def test_a_hung_node_leaves_time_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    urls = [Server(delay=60).url, Server().url]
+    assert Client(urls, "key", timeout=1).call("GET", "/") == "ok"
+    monkeypatch.setattr("proffer.TRY_FOR", 0.5)
+    assert Client(urls, "key", timeout=600).call("GET", "/") == "ok"
+    assert Server.running[1].calls == 2, "the second node answered both"
+
+
+def test_a_call_that_is_long_or_cannot_go_elsewhere_has_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("proffer.TRY_FOR", 0.05)
+    slow, other = Server(delay=0.2), Server()
+    Client([slow.url, other.url], "key").call("POST", "/api/v1/offers")
+    Client([slow.url, other.url], "key").call("GET", "/api/v1/attributes")
+    Client([slow.url, other.url], "key").call("POST", "/api/v1/import", headers={"Idempotency-Key": "1"})
+    Client(slow.url, "key").call("GET", "/")
+    assert (slow.calls, other.calls) == (4, 0)
+
+
+def test_a_later_refusal_does_not_hide_that_a_try_may_have_been_applied() -> None:
+    client = Client([refusing(503, "unknown").url, refusing(401, "notApplied").url], "key")
+    with pytest.raises(Problem) as raised:
+        client.call("POST", "/", headers={"Idempotency-Key": "1"})
+    assert (raised.value.status, raised.value.outcome) == (401, "unknown")

@@ -13,6 +13,10 @@ export type Schema<Name extends keyof components["schemas"]> = components["schem
 const RETRY_AFTER = 0.2;
 /** Seconds for which a node that failed is asked only if all have failed. */
 const AVOID_FOR = 5;
+/** Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so. */
+const TRY_FOR = 3;
+/** Paths for which a node takes more time than that. */
+const LONG = RegExp("^(/api/v1/(attributes|batch-decisions|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures))");
 /** Customers in each of the two generations of leaders that a client remembers. */
 const GENERATION_MAX = 50_000;
 /** Paths that take `idempotencyKey` in the body. */
@@ -126,18 +130,23 @@ export class Client {
     const hasKeyInBody = KEY_IN_BODY.includes(path) && member(body, "idempotencyKey") !== undefined;
     const deadline = Date.now() + this.#timeout * 1000;
     let mayRepeat = false;
+    let earlier: Problem | undefined;
     for (;;) {
       const target = this.#nodes.choose(customer);
       const fetch = (request: Request) => {
         mayRepeat = request.method === "GET" || hasKeyInBody || request.headers.has("Idempotency-Key");
-        return once(request, target.url, path, deadline - Date.now());
+        const left = deadline - Date.now();
+        const mayCut = mayRepeat && !LONG.test(path) && this.#nodes.hasOther(target);
+        return once(request, target.url, path, mayCut ? Math.min(left / 2, TRY_FOR * 1000) : left);
       };
       try {
         const { data, response } = await this.#client.request(method, path, ...([{ baseUrl: target.url, fetch, ...options }] as never));
         this.#nodes.learn(target, customer, response.headers);
         return data as never;
-      } catch (problem) {
-        if (!(problem instanceof Problem)) throw problem;
+      } catch (error) {
+        if (!(error instanceof Problem)) throw error;
+        const problem = after(earlier, error);
+        earlier = problem;
         const isOfNode = problem.document.type !== "about:blank";
         if (!isOfNode || problem.status >= 500) target.avoidedUntil = Date.now() + AVOID_FOR * 1000;
         const movesOn = !isOfNode && this.#nodes.hasOther(target);
@@ -156,6 +165,12 @@ type Options = { params?: { path?: unknown; query?: unknown }; body?: unknown };
 function member(members: unknown, name: string): string | undefined {
   const value = (members as Record<string, unknown> | undefined)?.[name];
   return typeof value === "string" ? value : undefined;
+}
+
+/** A refusal does not undo what an earlier try may have done. */
+function after(earlier: Problem | undefined, problem: Problem): Problem {
+  if (earlier === undefined || earlier.outcome === "notApplied" || problem.outcome === "applied") return problem;
+  return new Problem({ ...problem.document, outcome: earlier.outcome }, problem.retryAfter, problem.url);
 }
 
 function isHttp(url: string): boolean {

@@ -102,3 +102,26 @@ test("what is no HTTP URL is refused at once", () => {
     assert.throws(() => new Client(["http://node", url], "key"), /http:\/\/ or https:\/\//);
   }
 });
+
+test("a hung node leaves time for another", { timeout: 20_000 }, async () => {
+  const urls = [(await serve(200, "", {}, 60)).url, (await serve()).url];
+  const calls = [1, 600].map((timeout) => new Client(urls, "key", { timeout }).call("get", "/api/v1/offers"));
+  assert.deepEqual(await Promise.all(calls), ["ok", "ok"]);
+});
+
+test("a call that is long or cannot go elsewhere has all the time", async () => {
+  const [slow, other] = [await serve(200, '"ok"', {}, 1.1), await serve()];
+  const client = (urls = [slow.url, other.url]) => new Client(urls, "key", { timeout: 2 });
+  await Promise.all([
+    post(client()),
+    client().call("get", "/api/v1/attributes"),
+    post(client(), "/api/v1/import", {}, { "Idempotency-Key": "1" }),
+    client([slow.url]).call("get", "/api/v1/offers"),
+  ]);
+  assert.deepEqual([slow.calls, other.calls], [4, 0]);
+});
+
+test("a later refusal does not hide that a try may have been applied", async () => {
+  const client = new Client([(await refusing(503, "unknown")).url, (await refusing(401, "notApplied")).url], "key");
+  await assert.rejects(post(client, "/api/v1/recommend", {}, { "Idempotency-Key": "1" }), { status: 401, outcome: "unknown" });
+});
