@@ -305,7 +305,7 @@ impl ShardBody {
         self.perform_effects();
         // The lease is checked before the state is read, so the state is at least as new as the check.
         let may_read = match self.context.reads {
-            Reads::Lease => self.propose.may_read(),
+            Reads::Lease => self.leader.leads() && self.propose.may_read(),
             Reads::Quorum => {
                 self.confirm(myself);
                 false

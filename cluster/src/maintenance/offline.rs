@@ -42,6 +42,7 @@ pub(crate) async fn replicas_of(
         carrier: Arc::new(PeerCarrier(PeerLinks::default())),
         timing: Timing::Fast,
         was_unsynced,
+        started: tokio::time::Instant::now(),
         building: Arc::default(),
         pace: Arc::default(),
     })

@@ -130,6 +130,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         carrier: Arc::new(PeerCarrier(Arc::clone(&peer_links))),
         timing: config.timing,
         was_unsynced: identity.notes.unsynced,
+        started: Instant::now(),
         building: Arc::default(),
         pace: Arc::default(),
     };

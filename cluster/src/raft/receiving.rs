@@ -1,7 +1,7 @@
 //! A replica's handling of requests from other replicas.
 
 use openraft::errors::Fatal;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use tokio::time::Instant;
 
 use super::machine::SnapshotFile;
@@ -29,11 +29,7 @@ impl Replica {
         let Some(raft) = self.raft() else { return RaftAnswer::Failed("the replica is starting".to_owned()) };
         let result = match message {
             RaftMessage::Append(append) => match append.read() {
-                Ok(request) => raft
-                    .append_entries(request)
-                    .await
-                    .map(|response| RaftAnswer::Append(Appended::new(&response)))
-                    .map_err(|error| error.to_string()),
+                Ok(request) => self.append(raft, request).await,
                 Err(error) => Err(error.to_string()),
             },
             RaftMessage::Vote(_) | RaftMessage::PreVote(_) | RaftMessage::Transfer { .. }
@@ -59,6 +55,17 @@ impl Replica {
             RaftMessage::Snapshot(part) => self.receive(raft, part).await,
         };
         result.unwrap_or_else(RaftAnswer::Failed)
+    }
+
+    /// Takes entries or a heartbeat.
+    async fn append(&self, raft: &Running, request: AppendEntriesRequest<Types>) -> Result<RaftAnswer, String> {
+        let arrived = Instant::now();
+        let appended = Appended::new(&raft.append_entries(request).await.map_err(|error| error.to_string())?);
+        // A former leader's messages must not hold up an election.
+        if !matches!(appended, Appended::HigherVote(_)) {
+            self.note_leader(arrived);
+        }
+        Ok(RaftAnswer::Append(appended))
     }
 
     /// Takes a part of a snapshot; after the last one, installs it.

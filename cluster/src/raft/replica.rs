@@ -44,6 +44,7 @@ use crate::types::task;
 use crate::types::timing::Timing;
 
 mod compaction;
+mod heartbeats;
 
 pub(super) type Running = Raft<Types, RaftMachine>;
 
@@ -56,6 +57,8 @@ pub(crate) struct ReplicaPorts {
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) carrier: Arc<dyn Carrier>,
     pub(crate) timing: Timing,
+    /// The node's start. Its leaders count their heartbeats from here, so that these share a write.
+    pub(crate) started: Instant,
     /// True if the last writes of a previous run may have been lost in a power failure.
     pub(crate) was_unsynced: bool,
     /// One snapshot at a time is written on a node.
@@ -93,6 +96,8 @@ pub(crate) struct Replica {
     /// The replica neither votes nor campaigns before this time, unless it is alone. On a restart, openraft forgets which leader it made a promise
     /// to.
     pub(super) silent_until: Instant,
+    /// The arrival of the last message from the replica's leader.
+    heard: Mutex<Option<Instant>>,
     pub(super) receiving: AsyncMutex<Option<Receiving>>,
     /// It hands its leadership over: from here on others may lead although the lease has not run out.
     pub(super) is_leaving: AtomicBool,
@@ -168,6 +173,7 @@ impl Replica {
             applied: Arc::default(),
             marks: Arc::default(),
             leader: watch::Sender::new(None),
+            heard: Mutex::default(),
             receiving: AsyncMutex::default(),
             is_leaving: AtomicBool::new(false),
             purge_asked: AtomicU64::new(0),
@@ -212,14 +218,12 @@ impl Replica {
             tokio::time::sleep_until(self.silent_until).await;
         }
         raft.runtime_config().elect(true);
-        self.follow(&raft).await;
+        tokio::select! {
+            biased;
+            () = self.follow(&raft) => {}
+            () = self.keep_time(&raft) => {}
+        }
         machine.abandon("its log has ended");
-    }
-
-    fn is_alone(&self, raft: &Running) -> bool {
-        let metrics = raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        is_only_member(self.id, &metrics.membership_config, &metrics.committed_membership_config)
     }
 
     async fn build(&self, machine: AnyStateMachine, snapshot: Option<SnapshotMeta>) -> Result<Running, String> {
@@ -257,7 +261,6 @@ impl Replica {
     async fn follow(&self, raft: &Running) {
         // Openraft tells of each entry and each answer; of these two, the second changes only when somebody else leads or belongs.
         let (mut data, mut server) = (raft.data_metrics(), raft.server_metrics());
-        let mut ticks = true;
         loop {
             let (is_leader, leads, lapses) = {
                 // Marked as seen before the data is read, which is renewed first.
@@ -277,11 +280,6 @@ impl Replica {
                 let leads = leads.filter(|_| !self.is_leaving.load(Ordering::SeqCst));
                 std::mem::replace(now, leads) != leads
             });
-            // One that leads itself has nobody to keep waiting, and nobody to wait for.
-            let needs_ticks = !(self.is_alone(raft) && leads.is_some());
-            if std::mem::replace(&mut ticks, needs_ticks) != needs_ticks {
-                raft.runtime_config().tick(needs_ticks);
-            }
             let changed = match (is_leader, leads, lapses) {
                 (_, Some(_), Some(lapses)) => {
                     tokio::time::timeout(lapses, server.changed()).await.map_or(Ok(()), |changed| changed.map(drop))
@@ -309,11 +307,13 @@ impl Replica {
         acknowledged: Option<Duration>,
         lease: Duration,
     ) -> Option<Option<Duration>> {
-        if is(InjectedFault::ReadsWithoutLease) || members.voter_ids().all(|voter| voter == self.id) {
+        let voters = || members.membership().get_joint_config().iter().flatten();
+        if is(InjectedFault::ReadsWithoutLease) || voters().all(|voter| *voter == self.id) {
             return Some(None);
         }
         // Where the only voter is another, openraft lets it elect itself at once, whatever it has promised.
-        members.voter_ids().nth(1)?;
+        let first = voters().next()?;
+        voters().find(|voter| *voter != first)?;
         lease.checked_sub(acknowledged?).filter(|left| !left.is_zero()).map(Some)
     }
 

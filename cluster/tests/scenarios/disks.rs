@@ -243,6 +243,7 @@ impl Kept {
                 carrier: Arc::new(PeerCarrier(PeerLinks::default())),
                 timing: Timing::Fast,
                 was_unsynced: false,
+                started: tokio::time::Instant::now(),
                 building: Arc::default(),
                 pace: Arc::default(),
             },

@@ -8,6 +8,7 @@ use proffer_engine::keys::Revision;
 use proffer_engine::profile::apply::Outcome;
 use proffer_engine::profile::command::{Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::time::Timestamp;
+use tokio::time::Instant;
 
 use super::super::members::StepError;
 use super::super::{
@@ -91,6 +92,8 @@ pub(super) struct Wires {
     cut: Mutex<BTreeSet<(u64, u64)>>,
     draws: Mutex<Option<Arc<SeededEntropy>>>,
     pub(super) snapshot_parts: Mutex<u64>,
+    /// The times at which entries and heartbeats were sent.
+    pub(super) appends: Mutex<Vec<Instant>>,
 }
 
 impl Wires {
@@ -127,6 +130,9 @@ impl Carrier for Plug {
             let wires = &self.wires;
             if matches!(message, RaftMessage::Snapshot(_)) {
                 *wires.snapshot_parts.lock().unwrap() += 1;
+            }
+            if matches!(message, RaftMessage::Append(_)) {
+                wires.appends.lock().unwrap().push(Instant::now());
             }
             let draws = wires.draws.lock().unwrap().clone();
             let draw = draws.map_or(u64::MAX, |draws| draws.u64());
@@ -202,6 +208,7 @@ impl Group {
             carrier,
             timing: Timing::Fast,
             was_unsynced: false,
+            started: Instant::now(),
             building: Arc::default(),
             pace: Arc::default(),
         }

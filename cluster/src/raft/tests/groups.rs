@@ -81,6 +81,41 @@ async fn another_leads_when_the_leader_goes_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_group_wakes_only_for_heartbeats_which_keep_the_time_of_the_node() {
+    let group = Group::of(3, 5).await;
+    let leader = group.led_by(|_| true).await.replica;
+    let heartbeat = Duration::from_millis(Timing::Fast.heartbeat_ms());
+    tokio::time::sleep(4 * heartbeat).await;
+    group.wires.appends.lock().unwrap().clear();
+    // A replica's core publishes its metrics each time it wakes.
+    let mut metrics = group.replica(leader % 3 + 1).raft().unwrap().metrics();
+    let (until, mut wakes) = (tokio::time::Instant::now() + 20 * heartbeat, 0);
+    while tokio::time::timeout_at(until, metrics.changed()).await.is_ok() {
+        wakes += 1;
+    }
+    assert!((19..=22).contains(&wakes), "{wakes}");
+    let started = group.replica(leader).ports.started;
+    for sent in group.wires.appends.lock().unwrap().iter() {
+        assert!((*sent - started).as_millis() % heartbeat.as_millis() <= 1, "{:?}", *sent - started);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_without_ticks_stands_for_election_in_time() {
+    for seed in 0..10 {
+        let mut group = Group::of(3, seed).await;
+        let old = group.led_by(|_| true).await;
+        tokio::time::sleep(Duration::from_millis(1_000 + 5 * seed)).await;
+        group.stop(old.replica, true).await;
+        let begun = tokio::time::Instant::now();
+        group.led_by(|leader| leader.replica != old.replica).await;
+        // The old leader's lease, one election timeout, and the election.
+        let limit = 2 * Timing::Fast.longest_election() + Duration::from_millis(30);
+        assert!(begun.elapsed() <= limit, "seed {seed}: {:?}", begun.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn proposals_under_another_leader_are_refused_and_write_nothing() {
     let group = Group::of(3, 3).await;
     let leader = group.led_by(|_| true).await;
@@ -241,10 +276,14 @@ async fn a_leader_that_votes_no_more_answers_no_reads_beside_the_only_voter() {
         let group = Group::of(3, seed).await;
         let leader = group.led_by(|_| true).await;
         let heir = leader.replica % 3 + 1;
+        // With odd seeds, the heir has heard heartbeats and stopped its ticks. The old leader goes on sending them.
+        tokio::time::sleep(Duration::from_millis(seed % 2 * 4 * Timing::Fast.heartbeat_ms())).await;
+        let until = tokio::time::Instant::now() + Timing::Fast.longest_election();
         let looks = async {
             while group.replica(heir).leads().borrow().is_none() {
                 let readers: Vec<u64> = (1..=3).filter(|id| group.replica(*id).holds_lease()).collect();
                 assert!(readers.len() <= 1, "{readers:?} answer reads");
+                assert!(tokio::time::Instant::now() < until, "the only voter does not elect itself");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };

@@ -1,0 +1,58 @@
+//! Sends a leader's heartbeats, and notices when a follower misses them.
+//!
+//! openraft does both on a tick, which wakes every replica five times a heartbeat, each in a phase of its own.
+//! Here the ticks run only while an election may be due. A node's leaders send their heartbeats at the same instant.
+
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+
+use super::{Replica, Running, is_only_member};
+
+impl Replica {
+    /// Notes that a message of the replica's leader arrived at `at`. openraft counts its election timeout from no earlier.
+    pub(in crate::raft) fn note_leader(&self, at: Instant) {
+        *self.heard.lock().expect("no holder panics") = Some(at);
+    }
+
+    /// Sends heartbeats and switches the ticks. It never returns.
+    pub(super) async fn keep_time(&self, raft: &Running) {
+        let timing = self.ports.timing;
+        let heartbeat = Duration::from_millis(timing.heartbeat_ms());
+        // Silence is checked once a heartbeat, so the ticks are back before the shortest election timeout.
+        let patience = Duration::from_millis(timing.election_min_ms()) - heartbeat;
+        let mut beats = interval_at(self.ports.started, heartbeat);
+        beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let (mut server, mut ticks) = (raft.server_metrics(), true);
+        loop {
+            beats.tick().await;
+            let (is_leader, is_alone, is_only_voter) = {
+                let server = server.borrow_and_update();
+                let is_leader = server.state == ServerState::Leader && server.vote.committed;
+                let (effective, committed) = (&server.membership_config, &server.committed_membership_config);
+                (
+                    is_leader,
+                    is_leader && is_only_member(self.id, effective, committed),
+                    effective.voter_ids().eq([self.id]),
+                )
+            };
+            let heard = *self.heard.lock().expect("no holder panics");
+            // The only voter elects itself on a tick, even while a leader that has lost its vote sends heartbeats.
+            let needs_ticks = !is_leader && (is_only_voter || heard.is_none_or(|at| at.elapsed() >= patience));
+            if std::mem::replace(&mut ticks, needs_ticks) != needs_ticks {
+                raft.runtime_config().tick(needs_ticks);
+            }
+            let is_running = match (is_leader, is_alone) {
+                (_, true) => server.changed().await.is_ok(),
+                (true, false) => raft.trigger().heartbeat().await.is_ok(),
+                (false, false) => true,
+            };
+            if !is_running {
+                // `follow` withdraws the leadership, and ends the replica.
+                return std::future::pending().await;
+            }
+        }
+    }
+}
