@@ -117,7 +117,7 @@ impl Store {
         let Some(snapshot) = snapshot else { return Ok(()) };
         let (first, next) = self.held(&(..));
         if (first..next).contains(&snapshot.index) {
-            let own = self.read(snapshot.index, snapshot.index + 1, usize::MAX).await?;
+            let own = self.read(snapshot.index, snapshot.index + 1).await?;
             if own.first().is_some_and(|own| own.log_id() != snapshot) {
                 self.appender.finish(|done| Op::Truncate { from: first, done }).await?;
                 let purged = self.purged();
@@ -189,36 +189,24 @@ impl Store {
         (from.max(known.first), until.min(next))
     }
 
-    /// Entries from `from` on, as many from the front as have so many bytes, at least one if there is one.
-    async fn read(&self, mut from: u64, until: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
-        while from < until {
-            let here = {
-                let recent = self.recent();
-                // What lies before the first entry here is durable, and was never anything but what is on the disk.
-                let here = recent.first().unwrap_or(until);
-                if from >= here {
-                    for (entry, size) in recent.range(from, until) {
-                        bytes += size;
-                        if bytes > bytes_max && !entries.is_empty() {
-                            break;
-                        }
-                        entries.push(entry.clone());
-                    }
-                    return Ok(entries);
-                }
-                here
-            };
-            for read in self.log.read(self.group, from, until.min(here)).await.map_err(io::Error::other)? {
-                bytes += read.payload.len();
-                if bytes > bytes_max && !entries.is_empty() {
-                    return Ok(entries);
-                }
-                entries.push(decode_entry(read.index, &read.payload).map_err(io::Error::other)?);
-                from = read.index + 1;
+    /// Reads the first of the entries `from..until`: up to [`APPEND_BYTES_MAX`], and at least one if there is one.
+    async fn read(&self, from: u64, until: u64) -> io::Result<Vec<Entry>> {
+        let on_disk_until = {
+            let recent = self.recent();
+            // What lies before the first entry here is durable, and was never anything but what is on the disk.
+            let here = recent.first().map_or(until, |first| first.min(until));
+            if from >= here {
+                let mut bytes = 0;
+                let fitting = recent.range(from, until).take_while(|(entry, size)| {
+                    bytes += size;
+                    bytes <= APPEND_BYTES_MAX || entry.index() == from
+                });
+                return Ok(fitting.map(|(entry, _)| entry.clone()).collect());
             }
-        }
-        Ok(entries)
+            here
+        };
+        let read = self.log.read(self.group, from, on_disk_until).await.map_err(io::Error::other)?;
+        read.into_iter().map(|read| decode_entry(read.index, &read.payload).map_err(io::Error::other)).collect()
     }
 }
 
@@ -228,7 +216,15 @@ impl RaftLogReader<Types> for Store {
         range: RB,
     ) -> io::Result<Vec<Entry>> {
         let (from, until) = self.held(&range);
-        self.read(from, until, usize::MAX).await
+        let mut entries = self.read(from, until).await?;
+        while let Some(next) = entries.last().map(|last| last.index() + 1).filter(|next| *next < until) {
+            let more = self.read(next, until).await?;
+            if more.is_empty() {
+                break;
+            }
+            entries.extend(more);
+        }
+        Ok(entries)
     }
 
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
@@ -242,7 +238,7 @@ impl RaftLogReader<Types> for Store {
             begun,
             |(store, mut from, until, mut ready): (Store, u64, u64, VecDeque<Entry>)| async move {
                 if ready.is_empty() && from < until {
-                    match store.read(from, until, APPEND_BYTES_MAX).await {
+                    match store.read(from, until).await {
                         Ok(entries) => ready = entries.into(),
                         Err(error) => return Some((Err(error), (store, until, until, ready))),
                     }
@@ -256,7 +252,7 @@ impl RaftLogReader<Types> for Store {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let (from, until) = self.held(&(start..end));
-        self.read(from, until, APPEND_BYTES_MAX).await
+        self.read(from, until).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

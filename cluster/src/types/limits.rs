@@ -16,8 +16,8 @@ pub const LOG_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const LOG_SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 /// No segment of ours is longer: a file that is, is not read.
 pub const LOG_SEGMENT_BYTES_MAX: u64 = 2 * LOG_SEGMENT_BYTES;
-/// Most bytes that one read of the log returns (one entry is returned whatever its size).
-pub const LOG_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Most bytes that one read of the log returns (one entry is returned whatever its size). A read fits into one message to a follower.
+pub const LOG_READ_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// An idle writer marks what it synced after this long: half of the 10 ms promised, so that the promise holds.
 pub const LOG_IDLE_MARK_MS: u64 = 5;
 /// Interval between checks of a full disk for free space, in milliseconds.

@@ -397,7 +397,7 @@ async fn a_log_outgrows_a_snapshot_at_twice_its_size_but_between_2_and_64_mib() 
     }
     assert!(!log.has_outgrown(A, Some(63), 0) && !log.has_outgrown(B, None, 0));
     let largest_read = log.read(A, 1, 65).await.unwrap().len();
-    assert!(largest_read < 5, "{largest_read} entries read at once");
+    assert_eq!(largest_read, 1, "a read is no larger than a message to a follower");
 }
 
 #[tokio::test(start_paused = true)]
