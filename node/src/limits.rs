@@ -83,3 +83,5 @@ pub const MEMORY_POLL: Duration = Duration::from_millis(250);
 pub const BACKGROUND_NICENESS: i32 = 10;
 /// Bytes of the head of a request. A connection buffers no more before its caller is known.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
+/// Zeros that are written ahead of the log's end at a time, in bytes.
+pub const PADDING_BYTES: usize = 256 * 1024;

@@ -77,7 +77,9 @@ fn flip(data: &Path, draw: &mut Rng) -> anyhow::Result<Option<String>> {
     for entry in std::fs::read_dir(data)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with("wal-") {
-            segments.push((entry.metadata()?.len(), entry.path()));
+            // The newest segment ends in zeros that were written ahead. They hold nothing.
+            let written = std::fs::read(entry.path())?.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+            segments.push((written as u64, entry.path()));
         }
     }
     let Some((length, path)) = segments.into_iter().max() else { return Ok(None) };
@@ -108,7 +110,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         assert_eq!(flip(data.path(), &mut Rng::with_seed(1)).unwrap(), None);
         let log = data.path().join("wal-00000000000000000001.log");
-        let before = vec![0x55; 20_000];
+        let before = [vec![0x55; 20_000], vec![0; 200_000]].concat();
         std::fs::write(&log, &before).unwrap();
         std::fs::write(data.path().join("identity"), [0x55; 50_000]).unwrap();
         assert!(

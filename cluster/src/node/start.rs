@@ -113,7 +113,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         }
     });
     settled.await.map_err(|error| failed("the disk's identity", error.to_string()))?;
-    if let Some(dropped) = recovery.dropped {
+    if let Some(dropped) = recovery.dropped.filter(|dropped| !dropped.is_padding) {
         tracing::warn!(?dropped, "the log ended in the middle of a write that was never acknowledged");
     }
     let (disk, fatal) = (Arc::clone(&ports.disk), Arc::clone(&ports.fatal));

@@ -32,6 +32,14 @@ pub trait Disk: Send + Sync + 'static {
     /// Writes at the end of a file.
     fn append(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError>;
 
+    /// As [`Disk::append`], for a file that is synced after every few bytes.
+    ///
+    /// The disk may write zeros ahead of the file's end, so that later syncs need not write a new length. This process never sees them.
+    /// The next one finds them at the end of the file, unless [`Disk::truncate`] has cut them off.
+    fn append_padded(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.append(name, bytes)
+    }
+
     /// A file's length in bytes.
     fn len(&self, name: &str) -> Result<u64, DiskError>;
 
@@ -120,15 +128,29 @@ pub fn check_name(name: &str) -> Result<(), DiskError> {
 /// # Errors
 /// Those of the disk; [`DiskError::Io`] if the file is longer, before anything is allocated for it.
 pub fn read_all(disk: &dyn Disk, name: &str, bytes_max: u64) -> Result<Vec<u8>, DiskError> {
+    let mut bytes = Vec::new();
+    read_all_into(disk, name, bytes_max, &mut bytes).map(|()| bytes)
+}
+
+/// As [`read_all`], into a buffer that may have held another file. Fresh memory costs more than the read.
+///
+/// # Errors
+/// As [`read_all`].
+pub fn read_all_into(disk: &dyn Disk, name: &str, bytes_max: u64, bytes: &mut Vec<u8>) -> Result<(), DiskError> {
     let failed = |reason: String| DiskError::Io { operation: "read", name: name.to_owned(), reason };
     let len = disk.len(name)?;
     if len > bytes_max {
         return Err(failed(format!("it is {len} bytes long, at most {bytes_max} are expected")));
     }
-    let mut bytes = vec![0; usize::try_from(len).map_err(|error| failed(error.to_string()))?];
-    let read = disk.read_at(name, 0, &mut bytes)?;
+    let len = usize::try_from(len).map_err(|error| failed(error.to_string()))?;
+    if len > bytes.capacity() {
+        // Files of one kind differ a little in size.
+        *bytes = vec![0; len + len / 16];
+    }
+    bytes.resize(len, 0);
+    let read = disk.read_at(name, 0, bytes)?;
     bytes.truncate(read);
-    Ok(bytes)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub fn disk_conformance<D: Disk>(make: impl Fn() -> D) {
     bytes_are_appended_and_read_back(&make());
     reads_end_at_the_end(&make());
     truncation_cuts_and_appends_go_on_from_there(&make());
+    padding_is_not_seen(&make());
     renames_replace(&make());
     removed_files_are_gone(&make());
     errors_are_distinct(&make());
@@ -61,6 +62,18 @@ fn truncation_cuts_and_appends_go_on_from_there(disk: &dyn Disk) {
     assert_eq!(contents(disk, "a"), b"0123xy");
     disk.truncate("a", 0).expect(WORKS);
     assert_eq!(disk.len("a"), Ok(0));
+}
+
+fn padding_is_not_seen(disk: &dyn Disk) {
+    disk.create("a").expect(WORKS);
+    disk.append_padded("a", b"01").expect(WORKS);
+    disk.append("a", b"23").expect(WORKS);
+    disk.append_padded("a", b"45").expect(WORKS);
+    assert_eq!(contents(disk, "a"), b"012345");
+    assert_eq!(disk.read_at("a", 4, &mut [0; 8]), Ok(2));
+    disk.truncate("a", 7).expect_err("padding is no part of the file");
+    disk.rename("a", "b").expect(WORKS);
+    assert_eq!(disk.len("b"), Ok(6));
 }
 
 fn renames_replace(disk: &dyn Disk) {

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use proffer_cluster::ports::disk::{Disk, DiskError, check_name};
 
+use crate::limits::PADDING_BYTES;
 use crate::secrets::warn_if_public;
 
 /// Held locked while a process uses the directory. Its name is no legal file name of a [`Disk`], so it is never listed.
@@ -20,9 +22,48 @@ pub struct FileDisk {
     path: PathBuf,
     directory: File,
     // Files once used stay open: the log appends to one thousands of times a second. A name's entry goes with the name.
-    open: Mutex<BTreeMap<String, Arc<File>>>,
+    open: Mutex<BTreeMap<String, Arc<OpenFile>>>,
     // The kernel releases it with the process, however that ends.
     _lock: File,
+}
+
+/// A file and where it ends. Callers order the calls that change one file.
+#[derive(Debug)]
+struct OpenFile {
+    file: File,
+    /// The length without padding.
+    len: AtomicU64,
+    /// The end of the padding, if that lies after `len`.
+    padded_len: AtomicU64,
+}
+
+impl OpenFile {
+    fn new(file: File) -> io::Result<Arc<Self>> {
+        let len = file.metadata()?.len().into();
+        Ok(Arc::new(OpenFile { file, len, padded_len: 0.into() }))
+    }
+
+    fn len(&self) -> u64 {
+        self.len.load(Ordering::SeqCst)
+    }
+
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, self.len())?;
+        self.len.fetch_add(bytes.len() as u64, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Writes zeros ahead, unless some are left. `fallocate` would not do: the first write to each of its blocks changes metadata too.
+    fn pad(&self) {
+        let len = self.len();
+        if len >= self.padded_len.load(Ordering::SeqCst) {
+            if self.file.write_all_at(&vec![0; PADDING_BYTES], len).is_err() {
+                // Without zeros, syncs are only slower. Other files need the last free bytes more.
+                let _ = self.file.set_len(len);
+            }
+            self.padded_len.store(len + PADDING_BYTES as u64, Ordering::SeqCst);
+        }
+    }
 }
 
 /// The reason why a directory cannot be used.
@@ -63,14 +104,14 @@ impl FileDisk {
         Ok(FileDisk { path, directory, open: Mutex::default(), _lock: lock })
     }
 
-    fn file(&self, operation: &'static str, name: &str) -> Result<Arc<File>, DiskError> {
+    fn file(&self, operation: &'static str, name: &str) -> Result<Arc<OpenFile>, DiskError> {
         check_name(name)?;
         let mut open = self.open.lock().expect("no holder panics");
         if let Some(file) = open.get(name) {
             return Ok(Arc::clone(file));
         }
-        let opened = OpenOptions::new().read(true).append(true).open(self.path.join(name));
-        let file = Arc::new(opened.map_err(|error| said(operation, name, &error))?);
+        let opened = OpenOptions::new().read(true).write(true).open(self.path.join(name));
+        let file = opened.and_then(OpenFile::new).map_err(|error| said(operation, name, &error))?;
         open.insert(name.to_owned(), Arc::clone(&file));
         Ok(file)
     }
@@ -112,27 +153,35 @@ impl Disk for FileDisk {
     fn create(&self, name: &str) -> Result<(), DiskError> {
         check_name(name)?;
         let mut open = self.open.lock().expect("no holder panics");
-        let created =
-            OpenOptions::new().read(true).append(true).create_new(true).mode(0o600).open(self.path.join(name));
-        open.insert(name.to_owned(), Arc::new(created.map_err(|error| said("create", name, &error))?));
+        let created = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path.join(name));
+        open.insert(name.to_owned(), created.and_then(OpenFile::new).map_err(|error| said("create", name, &error))?);
         Ok(())
     }
 
     fn append(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.file("append to", name)?.append(bytes).map_err(|error| said("append to", name, &error))
+    }
+
+    fn append_padded(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let file = self.file("append to", name)?;
-        (&*file).write_all(bytes).map_err(|error| said("append to", name, &error))
+        file.append(bytes).map_err(|error| said("append to", name, &error))?;
+        // Padding for large writes would be used up at once, and double the bytes written.
+        if bytes.len() <= PADDING_BYTES / 8 {
+            file.pad();
+        }
+        Ok(())
     }
 
     fn len(&self, name: &str) -> Result<u64, DiskError> {
-        let file = self.file("measure", name)?;
-        Ok(file.metadata().map_err(|error| said("measure", name, &error))?.len())
+        Ok(self.file("measure", name)?.len())
     }
 
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
-        let file = self.file("read", name)?;
+        let open = self.file("read", name)?;
+        let wanted = buffer.len().min(usize::try_from(open.len().saturating_sub(offset)).unwrap_or(usize::MAX));
         let mut read = 0;
-        while read < buffer.len() {
-            match file.read_at(&mut buffer[read..], offset + read as u64) {
+        while read < wanted {
+            match open.file.read_at(&mut buffer[read..wanted], offset + read as u64) {
                 Ok(0) => break,
                 Ok(more) => read += more,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -143,17 +192,20 @@ impl Disk for FileDisk {
     }
 
     fn truncate(&self, name: &str, len: u64) -> Result<(), DiskError> {
-        let file = self.file("truncate", name)?;
-        let now = file.metadata().map_err(|error| said("truncate", name, &error))?.len();
+        let open = self.file("truncate", name)?;
+        let now = open.len();
         if len > now {
             let reason = format!("it is only {now} bytes long");
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
-        file.set_len(len).map_err(|error| said("truncate", name, &error))
+        open.file.set_len(len).map_err(|error| said("truncate", name, &error))?;
+        open.len.store(len, Ordering::SeqCst);
+        open.padded_len.store(0, Ordering::SeqCst);
+        Ok(())
     }
 
     fn sync_data(&self, name: &str) -> Result<(), DiskError> {
-        self.file("sync", name)?.sync_data().map_err(|error| said("sync", name, &error))
+        self.file("sync", name)?.file.sync_data().map_err(|error| said("sync", name, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -203,9 +255,13 @@ impl Disk for FileDisk {
 #[cfg(test)]
 mod tests {
     use proffer_cluster::ports::disk_conformance::disk_conformance;
+    use proffer_cluster::ports::fatal::RecordedFatal;
+    use proffer_cluster::ports::offload::InlineOffload;
+    use proffer_cluster::storage::log::{GroupId, Log, LogOptions, LogPorts, Recovery};
     use tempfile::TempDir;
 
     use super::*;
+    use crate::adapters::entropy::SystemEntropy;
 
     #[test]
     fn it_keeps_the_contract() {
@@ -216,6 +272,42 @@ mod tests {
             FileDisk::open(directories.path().join(count.get().to_string())).unwrap()
         });
         assert!(count.get() > 5);
+    }
+
+    async fn open_log(directory: &Path) -> (Log, Recovery) {
+        let ports = LogPorts {
+            disk: Arc::new(FileDisk::open(directory).unwrap()),
+            offload: Arc::new(InlineOffload),
+            fatal: Arc::new(RecordedFatal::default()),
+            entropy: Arc::new(SystemEntropy),
+        };
+        Log::open(LogOptions::default(), ports).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_log_is_padded_while_it_is_written_and_opens_whenever_its_process_ends() {
+        let (running, killed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let segment = |number: u8| format!("wal-{number:020}.log");
+        let is_padded =
+            |number| fs::metadata(running.path().join(segment(number))).unwrap().len() > PADDING_BYTES as u64;
+        let (log, _) = open_log(running.path()).await;
+        log.append(GroupId(1), 1, vec![1]).await.unwrap();
+        assert!(is_padded(1));
+        log.roll().await.unwrap();
+        log.append(GroupId(1), 2, vec![0; 9]).await.unwrap();
+        assert_eq!([1, 2].map(is_padded), [false, true]);
+        for name in [1, 2].map(segment) {
+            fs::copy(running.path().join(&name), killed.path().join(&name)).unwrap();
+        }
+        log.close().await.unwrap();
+        assert!(!is_padded(2));
+
+        let (log, recovery) = open_log(killed.path()).await;
+        assert!(recovery.dropped.unwrap().is_padding);
+        log.append(GroupId(1), 3, vec![3]).await.unwrap();
+        let payloads: Vec<_> =
+            log.read(GroupId(1), 1, 4).await.unwrap().into_iter().map(|entry| entry.payload).collect();
+        assert_eq!(payloads, [vec![1], vec![0; 9], vec![3]]);
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub struct SimDisk {
     inner: MemoryDisk,
     lies: Mutex<Lies>,
     synced: Mutex<BTreeMap<String, Synced>>,
+    /// The files that a power cut leaves with zeros at their end. True if the next sync ends that, because they were truncated.
+    padded: Mutex<BTreeMap<String, bool>>,
 }
 
 impl SimDisk {
@@ -46,6 +48,10 @@ impl SimDisk {
             1 => unsynced,
             _ => usize::try_from(draws.below(unsynced as u64 + 1)).unwrap_or(0),
         });
+        for name in std::mem::take(&mut *self.padded()).into_keys() {
+            // The file's name may be gone with the power.
+            let _ = self.inner.append(&name, &[0; 512]);
+        }
         let lost = {
             let mut lies = self.lies();
             lies.fails_in = None;
@@ -101,6 +107,7 @@ impl SimDisk {
 
     fn synced(&self, name: &str) -> Result<(), DiskError> {
         self.inner.sync_data(name)?;
+        self.padded().retain(|padded, is_cut| padded != name || !*is_cut);
         let mut synced = self.synced.lock().expect("no holder panics");
         let synced = synced.entry(name.to_owned()).or_default();
         let now = self.inner.synced_len(name);
@@ -120,6 +127,10 @@ impl SimDisk {
             .collect()
     }
 
+    fn padded(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
+        self.padded.lock().expect("no holder panics")
+    }
+
     fn lies(&self) -> MutexGuard<'_, Lies> {
         self.lies.lock().expect("no holder panics")
     }
@@ -132,6 +143,11 @@ impl Disk for SimDisk {
 
     fn append(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.inner.append(name, bytes)
+    }
+
+    fn append_padded(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.padded().insert(name.to_owned(), false);
+        self.append(name, bytes)
     }
 
     fn len(&self, name: &str) -> Result<u64, DiskError> {
@@ -147,6 +163,7 @@ impl Disk for SimDisk {
         if let Some(synced) = self.synced.lock().expect("no holder panics").get_mut(name) {
             *synced = Synced { before: synced.before.min(most), last: synced.last.min(most) };
         }
+        self.padded().entry(name.to_owned()).and_modify(|is_cut| *is_cut = true);
         self.inner.truncate(name, len)
     }
 

@@ -8,6 +8,8 @@
 //!   writer appends one within 10 ms of a sync. Bad bytes below the highest mark are corruption, and the log does not open
 //!   ([`OpenError::Corrupt`]). From there on, everything after the first bad frame is dropped, even if good ones follow: it was
 //!   never acknowledged, or its rot cannot be told from a write that was cut short.
+//! * **Zeros** may follow the last batch: the disk writes them ahead, to make syncs cheaper. A start drops them as a torn end.
+//!   A segment loses them before the next one begins.
 //! * **A failed write or sync** ends the node through [`Fatal`]; nothing is ever synced again, since a second sync may claim
 //!   success for bytes that were lost. Waiting callers get [`LogError::Failed`]: the outcome is unknown.
 //! * **A full disk** refuses writes with [`LogError::Full`] and serves reads; writing goes on when there is space again.
@@ -115,6 +117,8 @@ pub struct DroppedEnd {
     pub offset: u64,
     /// Number of bytes cut off.
     pub bytes: u64,
+    /// They were all zeros, as [`Disk::append_padded`] leaves them.
+    pub is_padding: bool,
 }
 
 /// The findings of recovery at startup.

@@ -6,7 +6,7 @@ use super::format::{self, Frame, Kind, RECORD_HEADER_BYTES, SegmentId};
 use super::index::{Checkpoint, FramePosition, Index};
 use super::scan::{Record, Scan, Unknown, Unreadable, scan};
 use super::{Corruption, DroppedEnd, LogError, OnCorruption, OpenError};
-use crate::ports::disk::{Disk, read_all};
+use crate::ports::disk::{Disk, read_all_into};
 use crate::types::limits::LOG_SEGMENT_BYTES_MAX;
 
 /// The state recovered from disk.
@@ -43,10 +43,10 @@ pub(super) fn recover(disk: &dyn Disk, on_corruption: OnCorruption) -> Result<Re
         corruptions: Vec::new(),
         dropped: None,
     };
-    let mut unfinished = None;
+    let (mut unfinished, mut bytes) = (None, Vec::new());
     for (position, &segment) in numbers.iter().enumerate() {
         let sealed = position + 1 < numbers.len();
-        let bytes = read_all(disk, &segment_name(segment), LOG_SEGMENT_BYTES_MAX)?;
+        read_all_into(disk, &segment_name(segment), LOG_SEGMENT_BYTES_MAX, &mut bytes)?;
         let scan = scan(&bytes, segment, sealed).map_err(|unknown| match unknown {
             Unknown::Version(version) => OpenError::Version { segment, version },
             Unknown::Kind(kind) => OpenError::Kind { segment, kind },
@@ -64,8 +64,9 @@ pub(super) fn recover(disk: &dyn Disk, on_corruption: OnCorruption) -> Result<Re
         } else {
             found.replay(segment, &bytes, &scan);
             found.segments.insert(segment, scan.end);
-            if scan.end < bytes.len() as u64 {
-                found.dropped = Some(DroppedEnd { segment, offset: scan.end, bytes: bytes.len() as u64 - scan.end });
+            if let Some(end @ [_, ..]) = bytes.get(scan.end as usize..) {
+                let is_padding = end.iter().all(|byte| *byte == 0);
+                found.dropped = Some(DroppedEnd { segment, offset: scan.end, bytes: end.len() as u64, is_padding });
             }
         }
         if found.corruptions.iter().any(|corruption| corruption.group.is_none()) {

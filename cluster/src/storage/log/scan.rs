@@ -80,6 +80,8 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
                 next
             }
             Frame::UnknownKind(kind) => return Err(Unknown::Kind(kind)),
+            // No mark lies in padding, so the search for one is saved.
+            Frame::Bad if !sealed && bytes[at..].iter().all(|byte| *byte == 0) => break,
             Frame::Bad if was_synced(at) => {
                 found.unreadable = Some(Unreadable { offset: at as u64, what: "a frame is not what was written" });
                 break;

@@ -238,10 +238,7 @@ impl Writer {
         let written = batch.bytes.len() as u64;
         let name = segment_name(self.active.segment);
         let bytes = std::mem::take(&mut batch.bytes);
-        let mut calls: Vec<DiskCall> = vec![append(&name, bytes)];
-        if is_synced {
-            calls.push(sync(&name));
-        }
+        let calls = if is_synced { vec![append_padded(&name, bytes), sync(&name)] } else { vec![append(&name, bytes)] };
         let begun = Instant::now();
         if let Err(Failure { step, error }) = self.attempt(calls).await {
             let waiting: Vec<_> = batch.done.into_iter().map(|(done, _room)| done).collect();
@@ -368,14 +365,14 @@ impl Writer {
         Ok(())
     }
 
-    /// The end of a clean run: a mark, and a sync that covers it.
+    /// The end of a clean run: a mark, no padding after it, and a sync that covers both.
     async fn finish(&mut self) -> Result<(), Stopped> {
         let name = segment_name(self.active.segment);
         if self.active.synced < self.active.len {
             self.sync_all(&name).await?;
         }
         self.mark().await?;
-        self.sync_all(&name).await
+        self.cut_back().await.map_err(|failure| self.fail("cannot sync the log", &failure.error, Vec::new()))
     }
 
     async fn sync_all(&mut self, name: &str) -> Result<(), Stopped> {
@@ -388,14 +385,13 @@ impl Writer {
         }
     }
 
-    /// Syncs the active segment for the last time and begins the next.
+    /// Cuts the active segment's padding off, syncs it for the last time and begins the next.
     async fn roll(&mut self) -> Result<(), Failure> {
-        self.attempt(vec![sync(&segment_name(self.active.segment))]).await.map_err(|mut failure| {
+        self.cut_back().await.map_err(|mut failure| {
             // Whatever its kind, a failed sync is not a refusal.
             failure.error = unsyncable(failure.error);
             failure
         })?;
-        self.active.synced = self.active.len;
         self.begin_segment().await
     }
 
@@ -468,7 +464,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Cuts what a failed append may have left, and syncs: whole frames may be among it, and a power cut must not bring back
+    /// Cuts off padding and what a failed append may have left, and syncs: whole frames may be among it, and a power cut must not bring back
     /// what callers were told is not there.
     async fn cut_back(&mut self) -> Result<(), Failure> {
         let (name, len) = (segment_name(self.active.segment), self.active.len);
@@ -528,6 +524,11 @@ impl Writer {
 fn append(name: &str, bytes: Vec<u8>) -> DiskCall {
     let name = name.to_owned();
     Box::new(move |disk| disk.append(&name, &bytes))
+}
+
+fn append_padded(name: &str, bytes: Vec<u8>) -> DiskCall {
+    let name = name.to_owned();
+    Box::new(move |disk| disk.append_padded(&name, &bytes))
 }
 
 fn sync(name: &str) -> DiskCall {
