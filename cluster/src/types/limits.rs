@@ -55,7 +55,8 @@ pub const SHARD_WAITING_MAX: usize = 256;
 pub const SHARD_OPEN_MAX: usize = 4_096;
 /// Interval between sweeps that drop abandoned calls, in milliseconds.
 pub const WAITERS_SWEEP_MS: u64 = 1_000;
-/// Least time between two ticks of a shard. Under load a reservation expires every millisecond, and each tick can cost a log entry.
+/// Least time before a shard's tick gets a log entry of its own. Under load a reservation expires every millisecond.
+/// After half of this time, a tick may share the entry of a decision.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay of a group's internal commands after the log rejected one, in milliseconds.
 pub const OWN_RETRY_MS: u64 = 1_000;

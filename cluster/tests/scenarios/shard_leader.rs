@@ -137,6 +137,27 @@ async fn reservations_that_expire_one_after_another_share_a_tick() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ticks_share_the_entries_of_steady_decisions() {
+    let (mut bench, step) = (capped(), Duration::from_millis(10));
+    for customer in 0..20 {
+        drop(bench.decide(customer, Call::until(soon())));
+        bench.run_until_idle();
+        tokio::time::advance(step).await;
+    }
+    tokio::time::advance(Duration::from_secs(900) - 20 * step).await;
+    let before = bench.index;
+    for customer in 20..40 {
+        drop(bench.decide(customer, Call::until(soon())));
+        bench.run_until_idle();
+        tokio::time::advance(step).await;
+        bench.wake();
+        bench.run_until_idle();
+    }
+    assert_eq!(bench.index - before, 21, "one entry for each decision, and one for the first tick");
+    assert!(bench.leader.state().next_due().is_some_and(|due| due.0 > NOON + 900_150), "and reservations expire");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tick_that_the_log_did_not_take_waits_a_second() {
     for refusal in [full(), moved(Some(LED))] {
         let mut bench = capped();

@@ -223,6 +223,10 @@ impl ShardLeader {
                 // The old units do not go without the new ones being taken.
                 self.apply_and_queue(pending, op, revision, supersedes, leader);
                 self.trim(id, &view, leader);
+                // A tick that shares this entry needs none of its own a moment later.
+                if self.quiet_until > self.now.instant {
+                    self.tick(TICK_INTERVAL / 2);
+                }
             }
         }
     }
@@ -342,18 +346,22 @@ impl ShardLeader {
             return;
         }
         self.review_waiting();
-        if !self.tick_pending && self.quiet_until <= now && self.due.is_some_and(|due| due <= self.log_time()) {
-            self.tick_pending = true;
-            // After a downtime much is due at once. It lapses in parts.
-            let part = self.state.due_in_part(TICK_DUE_MAX, self.log_time());
-            if part.is_none() {
-                self.quiet_until = now + TICK_INTERVAL;
-            }
-            self.queue_own(part.map_or(ShardOp::Tick, ShardOp::Lapse));
-        }
+        self.tick(Duration::ZERO);
         if let Some(reports) = self.escrow_client.round(&self.state, now) {
             self.report(reports);
             self.give_back();
+        }
+    }
+
+    /// Queues a tick if something has expired, at most `early` before the pause between ticks is over.
+    fn tick(&mut self, early: Duration) {
+        let now = self.now.instant;
+        if !self.tick_pending && self.quiet_until <= now + early && self.due.is_some_and(|due| due <= self.log_time()) {
+            self.tick_pending = true;
+            // After a downtime much is due at once. It lapses in parts.
+            let part = self.state.due_in_part(TICK_DUE_MAX, self.log_time());
+            self.quiet_until = if part.is_none() { now + TICK_INTERVAL } else { now };
+            self.queue_own(part.map_or(ShardOp::Tick, ShardOp::Lapse));
         }
     }
 
