@@ -24,6 +24,10 @@ pub const CALLS_AT_ONCE: usize = 64;
 pub const LOAD_POLL: Duration = Duration::from_millis(5);
 /// Scheduling delay above which calls count as waiting for a processor. The node then admits fewer calls.
 pub const LATE: Duration = Duration::from_millis(15);
+/// The delay must stay above [`LATE`] for this long first, as in CoDel (RFC 8289).
+pub const LATE_FOR: Duration = Duration::from_millis(100);
+/// For this long after an overload, the first such delay counts.
+pub const OVERLOAD_MEMORY: Duration = Duration::from_millis(1_600);
 /// Suggested retry delay when a node is overloaded.
 pub const BUSY_RETRY_AFTER_MS: u64 = 200;
 /// Delay of the next call on the connection of a client that an overloaded node has just rejected.

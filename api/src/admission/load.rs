@@ -2,13 +2,13 @@
 //! rejects new calls at once, which is cheap, and answers the admitted calls in time (docs/adr/0038).
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use proffer_cluster::types::metrics::Counter;
 use tokio::time::{Instant, sleep_until};
 
-use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LOAD_POLL};
+use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LATE_FOR, LOAD_POLL, OVERLOAD_MEMORY};
 use crate::problem::Problem;
 
 /// More than there are connections.
@@ -21,6 +21,8 @@ pub struct Load {
     /// Number of calls that may be open in addition to [`CALLS_AT_ONCE`].
     more: AtomicUsize,
     is_watched: AtomicBool,
+    /// The last time that the limit was lowered.
+    lowered_at: Mutex<Option<Instant>>,
     /// Calls that were refused.
     pub shed: Counter,
 }
@@ -70,11 +72,18 @@ impl Load {
         CALLS_AT_ONCE + self.more.load(Ordering::Relaxed)
     }
 
-    /// Lowers the limit or raises it slightly, depending on the scheduling delay `late`. Returns `false` once monitoring can stop.
-    fn adapt(&self, late: Duration) -> bool {
+    /// Adapts the limit to the scheduling delay `late`, which has been too long for `late_for`. Returns `false` once monitoring can stop.
+    fn adapt(&self, late: Duration, late_for: Duration) -> bool {
         let (open, more) = (self.open.load(Ordering::Relaxed), self.more.load(Ordering::Relaxed));
+        let mut lowered_at = self.lowered_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let was_overloaded = lowered_at.is_some_and(|at| at.elapsed() < OVERLOAD_MEMORY);
         let more = match late > LATE {
-            true => more.min(open.saturating_sub(CALLS_AT_ONCE)) * 3 / 4,
+            // A burst or a stall of the machine ends by itself.
+            true if late_for < LATE_FOR && !was_overloaded => more,
+            true => {
+                *lowered_at = Some(Instant::now());
+                more.min(open.saturating_sub(CALLS_AT_ONCE)) * 3 / 4
+            }
             false => (more + more / 16 + 1).min(ANY),
         };
         self.more.store(more, Ordering::Relaxed);
@@ -84,11 +93,14 @@ impl Load {
 
 /// Measures how long a due task waits for a processor, as long as many calls are open.
 async fn watch(load: Weak<Load>) {
+    let mut late_since = None;
     loop {
         let due = Instant::now() + LOAD_POLL;
         sleep_until(due).await;
         let Some(load) = load.upgrade() else { return };
-        if !load.adapt(due.elapsed()) {
+        let (now, late) = (Instant::now(), due.elapsed());
+        late_since = (late > LATE).then(|| late_since.unwrap_or(now));
+        if !load.adapt(late, late_since.map_or(Duration::ZERO, |since| now - since)) {
             load.is_watched.store(false, Ordering::Relaxed);
             return;
         }
@@ -103,7 +115,7 @@ pub(crate) mod tests {
     pub(crate) fn overwhelm(load: &Arc<Load>) -> Vec<LoadPermit> {
         let places = (0..10 * CALLS_AT_ONCE).map(|_| load.take().unwrap()).collect();
         for _ in 0..20 {
-            assert!(load.adapt(2 * LATE));
+            assert!(load.adapt(2 * LATE, LATE_FOR));
         }
         places
     }
@@ -122,6 +134,38 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn one_stall_sheds_nothing_and_a_lasting_delay_does() {
+        let load = Arc::new(Load::default());
+        let _places: Vec<_> = (0..4 * CALLS_AT_ONCE).map(|_| load.take().unwrap()).collect();
+        let stall = async |length| {
+            tokio::task::yield_now().await;
+            tokio::time::advance(length).await;
+            tokio::task::yield_now().await;
+        };
+        for _ in 0..5 {
+            stall(3 * LATE_FOR).await;
+            assert!(!load.is_full());
+            tokio::time::sleep(3 * LOAD_POLL).await;
+        }
+        for _ in 0..5 {
+            stall(LATE_FOR / 2).await;
+        }
+        assert!(load.is_full());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn soon_after_an_overload_the_first_delay_lowers_the_limit() {
+        let load = Arc::new(Load::default());
+        let _places = overwhelm(&load);
+        for (pause, is_lowered) in [(OVERLOAD_MEMORY / 2, true), (OVERLOAD_MEMORY, false)] {
+            tokio::time::sleep(pause).await;
+            let before = load.most();
+            load.adapt(2 * LATE, Duration::ZERO);
+            assert_eq!(load.most() < before, is_lowered);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn where_calls_wait_for_a_processor_fewer_are_taken_on_and_more_again_afterwards() {
         let load = Arc::new(Load::default());
         let mut places = overwhelm(&load);
@@ -131,7 +175,7 @@ pub(crate) mod tests {
         places.truncate(CALLS_AT_ONCE / 2);
         assert!(!load.is_full());
         for _ in 0..200 {
-            load.adapt(Duration::ZERO);
+            load.adapt(Duration::ZERO, Duration::ZERO);
         }
         places.extend((0..5 * CALLS_AT_ONCE).map(|_| load.take().unwrap()));
     }
