@@ -1,6 +1,8 @@
 //! Routes with their gate: every handler stands behind authentication, its declared roles, the wait for a catalogue revision
 //! and a time limit.
 
+mod caller;
+
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -14,14 +16,12 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use futures_util::future::BoxFuture;
-use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::{Handle, Outcome};
 use proffer_engine::keys::{Revision, TenantId};
 use tokio::time::{Instant, timeout, timeout_at};
 
+pub(crate) use self::caller::admit;
 use crate::auth::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
-use crate::auth::jwt::{self, Issuer};
-use crate::auth::key::is_damaged;
 use crate::context::app::App;
 use crate::context::fairness;
 use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body, tenant_view};
@@ -38,6 +38,9 @@ use crate::wire::value::parsed_bytes;
 /// A handler of any route.
 type Handler = dyn Fn(Arc<RequestContext>) -> BoxFuture<'static, HandlerResult> + Send + Sync;
 
+/// The decoded parameters of a path; `None` if one is not UTF-8.
+type PathParams = Option<Vec<(String, String)>>;
+
 /// Headers that may appear only once. Given two, a proxy and this node might trust different ones.
 const SINGLE_HEADERS: [&str; 4] = ["X-API-Key", "Authorization", "X-Tenant-Id", "Idempotency-Key"];
 
@@ -47,12 +50,14 @@ pub struct Routes {
     router: Router<Arc<App>>,
     /// The served routes, in order.
     pub declared: Vec<Route>,
+    /// The routes about customers whose path has no parameter. They take most calls, and need no router.
+    pub(crate) hot: Vec<Arc<Gated>>,
 }
 
 impl Routes {
     /// Creates an empty set of routes.
     pub fn new() -> Self {
-        Routes { router: Router::new(), declared: Vec::new() }
+        Routes { router: Router::new(), declared: Vec::new(), hot: Vec::new() }
     }
 
     /// Serves `route` behind the gate.
@@ -63,61 +68,22 @@ impl Routes {
     where
         F: Future<Output = HandlerResult> + Send + 'static,
     {
-        self.add_gated(route, Arc::new(move |ctx| Box::pin(handler(ctx))))
+        self.add_gated(route, Box::new(move |ctx| Box::pin(handler(ctx))))
     }
 
     /// Adds a route. It is not generic, so the gate is compiled once for all routes.
-    fn add_gated(mut self, route: Route, handler: Arc<Handler>) -> Self {
-        let place = RouteIndex(self.declared.len());
+    fn add_gated(mut self, route: Route, handler: Box<Handler>) -> Self {
+        let gated = Arc::new(Gated { route, index: RouteIndex(self.declared.len()), handler });
         self.declared.push(route);
-        let gated = move |State(app): State<Arc<App>>,
-                          params: Result<RawPathParams, RawPathParamsRejection>,
-                          request: Request| {
-            let handler = Arc::clone(&handler);
-            async move {
-                let (parts, mut body) = request.into_parts();
-                let begun = Instant::now();
-                let deadline = begun + time_limit(&app, &route);
-                let expects = waits_to_be_asked(&parts);
-                let mut caller = None;
-                let answering = async {
-                    let mut ctx = pass(Arc::clone(&app), &route, deadline, params, parts, &mut body).await?;
-                    let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
-                    ctx.query.only(route.contract.query)?;
-                    let identity = &*caller.insert(Arc::clone(&ctx.identity));
-                    let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
-                    let mut answer = match app.config.background.as_ref().filter(|_| is_background) {
-                        Some(runtime) => {
-                            fairness::run_on(runtime, Box::pin(async move { work(ctx, &route, &*handler).await }))
-                                .await?
-                        }
-                        None => work(ctx, &route, &*handler).await?,
-                    };
-                    // A refusal has no revision, because it may go to a stranger.
-                    if answer.status().is_success() {
-                        let in_force = || app.handle.revision_of(&identity.tenant).0.into();
-                        answer.headers_mut().entry(CATALOG_REVISION).or_insert_with(in_force);
-                    }
-                    if everywhere && let Some(revision) = revision_of(&answer) {
-                        // Operators write to other tenants.
-                        let tenant = Some(&identity.tenant).filter(|_| !is_for_operators(&route));
-                        wait_everywhere(&app, tenant, revision, deadline).await?;
-                    }
-                    Ok(answer)
-                };
-                let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
-                discard(&app, expects, &mut body).await;
-                let mut response = finish(&route, answered);
-                // A stream has no exact size, and bounds itself.
-                let is_large = response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64);
-                if let Some(caller) = caller.filter(|_| is_large && route.is_of_tenant()) {
-                    response = Box::pin(app.fairness.count_unread(&caller.tenant, response)).await;
-                }
-                app.meters.requests.note(place, response.status(), begun.elapsed());
-                response
-            }
+        if route.is_of_customer && !route.path.contains('{') {
+            self.hot.push(Arc::clone(&gated));
+        }
+        let serve = move |State(app): State<Arc<App>>, path: Result<RawPathParams, RawPathParamsRejection>, request| {
+            let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+            let path = path.ok().map(|path| path.iter().map(owned).collect());
+            async move { gated.answer(&app, path, request).await }
         };
-        self.router = self.router.route(route.path, on(filter(&route), gated));
+        self.router = self.router.route(route.path, on(filter(&route), serve));
         self
     }
 
@@ -169,6 +135,67 @@ impl Routes {
             .method_not_allowed_fallback(|State(app): State<Arc<App>>, request: Request| async move {
                 unwanted(&app, request, Problem::MethodNotAllowed).await
             })
+    }
+}
+
+/// A route with its handler.
+pub(crate) struct Gated {
+    pub(crate) route: Route,
+    pub(crate) index: RouteIndex,
+    handler: Box<Handler>,
+}
+
+impl std::fmt::Debug for Gated {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.route.fmt(f)
+    }
+}
+
+impl Gated {
+    /// Takes a request through the gate to the handler.
+    pub(crate) async fn answer(self: &Arc<Self>, app: &Arc<App>, path: PathParams, request: Request) -> Response {
+        let route = &self.route;
+        let (parts, mut body) = request.into_parts();
+        let begun = Instant::now();
+        let deadline = begun + time_limit(app, route);
+        let expects = waits_to_be_asked(&parts);
+        let mut caller = None;
+        let answering = async {
+            let mut ctx = pass(app, route, deadline, path, parts, &mut body).await?;
+            let everywhere = route.writes_catalogue && is_everywhere(&mut ctx.query)?;
+            ctx.query.only(route.contract.query)?;
+            let identity = &*caller.insert(Arc::clone(&ctx.identity));
+            let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
+            let mut answer = match app.config.background.as_ref().filter(|_| is_background) {
+                Some(runtime) => {
+                    let gated = Arc::clone(self);
+                    fairness::run_on(runtime, Box::pin(async move { work(ctx, &gated.route, &*gated.handler).await }))
+                        .await?
+                }
+                None => work(ctx, route, &*self.handler).await?,
+            };
+            // A refusal has no revision, because it may go to a stranger.
+            if answer.status().is_success() {
+                let in_force = || app.handle.revision_of(&identity.tenant).0.into();
+                answer.headers_mut().entry(CATALOG_REVISION).or_insert_with(in_force);
+            }
+            if everywhere && let Some(revision) = revision_of(&answer) {
+                // Operators write to other tenants.
+                let tenant = Some(&identity.tenant).filter(|_| !is_for_operators(route));
+                wait_everywhere(app, tenant, revision, deadline).await?;
+            }
+            Ok(answer)
+        };
+        let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
+        discard(app, expects, &mut body).await;
+        let mut response = finish(route, answered);
+        // A stream has no exact size, and bounds itself.
+        let is_large = response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64);
+        if let Some(caller) = caller.filter(|_| is_large && route.is_of_tenant()) {
+            response = Box::pin(app.fairness.count_unread(&caller.tenant, response)).await;
+        }
+        app.meters.requests.note(self.index, response.status(), begun.elapsed());
+        response
     }
 }
 
@@ -262,10 +289,10 @@ fn time_limit(app: &App, route: &Route) -> Duration {
 }
 
 async fn pass(
-    app: Arc<App>,
+    app: &Arc<App>,
     route: &Route,
     deadline: Instant,
-    params: Result<RawPathParams, RawPathParamsRejection>,
+    path: PathParams,
     parts: Parts,
     body: &mut Body,
 ) -> Result<RequestContext, Problem> {
@@ -273,7 +300,7 @@ async fn pass(
         app.handle.leased(deadline).await?;
     }
     let (checked_at, checked_under) = (Instant::now(), app.handle.revision());
-    let caller = admit(&app, route, &parts.headers)?;
+    let caller = admit(app, route, &parts.headers)?;
     if parts.headers.len() > parts.headers.keys_len()
         && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
     {
@@ -290,9 +317,7 @@ async fn pass(
             "is honoured by calls about customers only: look whether the first call did it before you repeat one";
         return Err(Problem::invalid("/headers/Idempotency-Key", message));
     }
-    let params = params.map_err(|_| Problem::invalid("/path", "must be UTF-8"))?;
-    let mut path: Vec<(String, String)> =
-        params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut path = path.ok_or_else(|| Problem::invalid("/path", "must be UTF-8"))?;
     let query = QueryParams::read(&parts.uri)?;
     if let Some(revision) = least_revision(&parts.headers)? {
         app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
@@ -309,15 +334,15 @@ async fn pass(
     };
     // The key may have been revoked or have expired while the body arrived.
     let is_fresh = app.handle.revision() == checked_under && checked_at.elapsed() < KEY_CHECK_FRESH;
-    let identity = if is_fresh { caller } else { admit(&app, route, &parts.headers)? };
-    let view = tenant_view(&app, &identity)?;
+    let identity = if is_fresh { caller } else { admit(app, route, &parts.headers)? };
+    let view = tenant_view(app, &identity)?;
     if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
         && let Some(kind) = crate::auth::access::kind_at(route.path)
     {
         *reference = resolve::id_of(&view.catalog, kind, reference)?;
     }
     let mut ctx = RequestContext {
-        app,
+        app: Arc::clone(app),
         identity,
         view,
         deadline,
@@ -372,64 +397,6 @@ pub async fn wait_everywhere(
         retry_after_ms: LOST_RETRY_AFTER_MS,
         outcome: Outcome::Applied,
     })
-}
-
-/// Returns the caller's identity if the call is allowed.
-pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
-    let identity = authenticate(app, route, headers)?;
-    if let Access::Roles(roles) = route.access
-        && !access::allows(route.access, &identity.roles)
-    {
-        let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
-        return Err(Problem::Forbidden(format!(
-            "{:?} has no role that allows this; it needs one of: {roles}",
-            identity.name
-        )));
-    }
-    if route.reads_customers {
-        access::check_reads_customers(&identity.roles)?;
-    }
-    Ok(identity)
-}
-
-fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
-    // A node that takes no tokens does not read the header: clients may send it for what is before the node.
-    let token = app.config.issuer.as_ref().and_then(|issuer| Some((issuer.load(), jwt::shown(headers)?)));
-    let identity = match (headers.get("x-api-key"), token) {
-        (Some(key), None) => holder(app, route, key.as_bytes())?,
-        (None, Some((issuer, token))) => Arc::new(named(app, route, &issuer, token)?),
-        (None, None) => return Err(Problem::Unauthenticated("the header X-API-Key is missing")),
-        (Some(_), Some(_)) => {
-            return Err(Problem::invalid("/headers/Authorization", "comes with X-API-Key: show a token or a key"));
-        }
-    };
-    match headers.get("x-tenant-id") {
-        Some(tenant) if tenant.as_bytes() != identity.tenant.0.as_bytes() => {
-            Err(Problem::Forbidden("the caller belongs to another tenant than X-Tenant-Id".to_owned()))
-        }
-        _ => Ok(identity),
-    }
-}
-
-/// Returns the identity of an API key's holder.
-fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
-    if is_damaged(key) {
-        return Err(Problem::Unauthenticated("the key in X-API-Key is not whole: copy it again"));
-    }
-    let mac = app.pepper.mac(key);
-    let identity = match route.works_without_lease {
-        true => app.handle.last_known_api_key(&mac),
-        false => app.handle.verify_api_key(&mac)?,
-    };
-    identity.ok_or(Problem::Unauthenticated("X-API-Key names no key, or one that was revoked or has expired"))
-}
-
-/// Returns the identity that a token names.
-fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
-    let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
-    let identity = issuer.identity(token, now)?;
-    let is_known = app.handle.tenant(&identity.tenant).is_some();
-    is_known.then_some(identity).ok_or(Problem::Unauthenticated("the token names a tenant that does not exist"))
 }
 
 fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {

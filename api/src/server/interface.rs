@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::Router;
@@ -17,33 +17,33 @@ use tower::Service;
 use tracing::Span;
 
 use crate::admission::rates::Counted;
-use crate::auth::access::Route;
 use crate::auth::key;
 use crate::context::app::App;
 use crate::context::request_meters::RouteIndex;
-use crate::gate::{Routes, unwanted};
+use crate::gate::{Gated, Routes, unwanted};
 use crate::ids::request_id;
 use crate::limits::BUSY_PAUSE;
 use crate::problem::Problem;
 use crate::response::{Pause, add_common_headers};
-use crate::server::routes::routes;
 
 /// The HTTP interface of a node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Interface {
     app: Arc<App>,
     router: Router,
+    hot: Arc<[Arc<Gated>]>,
 }
 
 impl Interface {
     /// Serves `routes` with the state `app`.
     pub(crate) fn new(app: Arc<App>, routes: Routes) -> Self {
+        let hot = routes.hot.as_slice().into();
         let router = routes.finish().with_state(Arc::clone(&app));
         let router = match &app.config.spans {
             Some(spans) => spans.instrument(app.handle.report().node, router),
             None => router,
         };
-        Interface { app, router }
+        Interface { app, router, hot }
     }
 
     /// Answers a request.
@@ -68,32 +68,25 @@ impl Interface {
         response
     }
 
-    /// Passes a request to the router, unless the node is overloaded or the client exceeds its rate.
+    /// Passes a request to its route, unless the node is overloaded or the client exceeds its rate.
     async fn route(&self, mut request: Request) -> Response {
-        if let Some(route) = self.route_to_shed(&request) {
-            return Box::pin(self.shed(route, request)).await;
+        let (path, method) = (request.uri().path(), request.method().as_str());
+        let hot = self.hot.iter().find(|gated| gated.route.path == path && gated.route.method == method);
+        // At tenfold overload the gate would refuse most calls. That is cheaper here.
+        if let Some(gated) = hot.filter(|_| self.app.load.is_full()) {
+            return Box::pin(self.shed(gated.index, request)).await;
         }
         key::take_bearer(request.headers_mut());
         let Counted { headers, refused } = self.app.throttle.count(&request);
-        let mut response = match refused {
+        // The spans of a call begin in the router.
+        let mut response = match (refused, hot.filter(|_| self.app.config.spans.is_none())) {
+            (Some(problem), _) => Box::pin(unwanted(&self.app, request, problem)).await.into_response(),
+            (None, Some(gated)) => Box::pin(gated.answer(&self.app, Some(Vec::new()), request)).await,
             // A router is always ready.
-            None => self.router.clone().call(request).await.unwrap_or_else(|never| match never {}),
-            Some(problem) => Box::pin(unwanted(&self.app, request, problem)).await.into_response(),
+            (None, None) => self.router.clone().call(request).await.unwrap_or_else(|never| match never {}),
         };
         response.headers_mut().extend(headers);
         response
-    }
-
-    /// Returns the route of a call that the gate would refuse for overload. At tenfold overload that is most calls, and refusing them here is cheaper.
-    fn route_to_shed(&self, request: &Request) -> Option<RouteIndex> {
-        /// The customer routes. Routes with a customer in the path are left to the gate.
-        static ROUTES: LazyLock<Vec<(&Route, RouteIndex)>> = LazyLock::new(|| {
-            let routes = routes().iter().zip((0..).map(RouteIndex));
-            routes.filter(|(route, _)| route.is_of_customer && !route.path.contains('{')).collect()
-        });
-        let is_asked = |route: &Route| request.uri().path() == route.path && request.method().as_str() == route.method;
-        let asked = || ROUTES.iter().find(|(route, _)| is_asked(route)).map(|(_, index)| *index);
-        self.app.load.is_full().then(asked).flatten()
     }
 
     /// Answers 429 with a [`Pause`]. Without it, clients that retry at once would leave little time for the others.

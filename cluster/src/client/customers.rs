@@ -54,7 +54,7 @@ impl Handle {
             let called =
                 self.call_following_merges(&view, &decide.request.customer, retry, &request, call.deadline).await;
             let decided = match called.map_err(|error| if tries > 0 { doubt(error) } else { error })?.1 {
-                CallResult::Decided(decided) => decided,
+                CallResult::Decided(draft) => draft.decided,
                 CallResult::DecidedElsewhere(decided) => {
                     let view = Box::pin(self.view_of(&decided, &view, call.deadline)).await.map_err(doubt)?;
                     decided.with_view(view)

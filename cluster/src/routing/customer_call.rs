@@ -13,6 +13,7 @@ use tracing::{Instrument, Span};
 
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
 use crate::catalogue::view::TenantView;
+use crate::inbox::dry_run::Draft;
 use crate::inbox::pending::Served;
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{CustomerEvent, DecideRequest, ShardAnswer, ShardRequest};
@@ -45,7 +46,7 @@ pub(crate) struct PeerCall {
 /// The result of a call.
 pub(crate) enum CallResult {
     /// A decision of this node.
-    Decided(Decided),
+    Decided(Box<Draft>),
     /// A decision of another node. It names its view by revision.
     DecidedElsewhere(Box<Decided<Revision>>),
     /// Any other answer. Its keys are known from this revision on.
@@ -96,7 +97,8 @@ impl PeerCall {
             local.serve_call(shard, &view, request, deadline).await
         };
         Ok(match serving.instrument(span).await? {
-            CallResult::Decided(decided) => {
+            CallResult::Decided(draft) => {
+                let decided = draft.decided;
                 // The peer need not wait for changes that the decision does not show.
                 let is_enough = is_unchanged(&decided.decision, &decided.view.catalog, revision);
                 let revision = if is_enough { revision } else { decided.view.revision };
@@ -170,7 +172,7 @@ impl Local {
         view: &TenantView,
         mut decide: Arc<DecideRequest>,
         deadline: Instant,
-    ) -> Result<Decided, Error> {
+    ) -> Result<Box<Draft>, Error> {
         let (call, tenant) = (decide.call, &view.tenant);
         let is_sampled = !call.dry_run && self.draw_sample(view);
         if is_sampled {
@@ -192,7 +194,7 @@ impl Local {
         if let Some(trace) = &draft.trace {
             draft.decided.trace = self.keep_or_carry(&draft.decided, trace, call.trace, is_sampled);
         }
-        Ok(draft.decided)
+        Ok(draft)
     }
 
     /// Returns true for the share of decisions that the tenant has traced unasked.

@@ -45,18 +45,18 @@ const fn deciding(route: Route) -> Route {
 }
 
 /// `POST /api/v1/recommend`.
-pub async fn recommend(ctx: Arc<RequestContext>) -> HandlerResult {
-    answer(ctx, Slots::Placements, false).await
+pub fn recommend(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult> {
+    answer(ctx, Slots::Placements, false)
 }
 
 /// `POST /api/v1/decisions`.
-pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
-    answer(ctx, Slots::Activities, false).await
+pub fn decisions(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult> {
+    answer(ctx, Slots::Activities, false)
 }
 
 /// `POST /api/v1/simulate`: the same, but nothing is taken or recorded, and the answer cannot be responded to.
-pub async fn simulate(ctx: Arc<RequestContext>) -> HandlerResult {
-    answer(ctx, Slots::Any, true).await
+pub fn simulate(ctx: Arc<RequestContext>) -> impl Future<Output = HandlerResult> {
+    answer(ctx, Slots::Any, true)
 }
 
 /// Reads the request, has it decided and renders the answer.
@@ -79,21 +79,23 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     let key = idempotency::header(&ctx.headers)?.filter(|_| !dry_run);
     let idempotency = key.map(|key| idempotency::call_key("decide", key, &value));
     let supersedes = match &body.supersedes {
-        Some(id) => Some(respond::open(&ctx, "/supersedes", id, (&named, &request.customer)).await?.decision),
+        Some(id) => Some(Box::pin(respond::open(&ctx, "/supersedes", id, (&named, &request.customer))).await?.decision),
         None => None,
     };
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let at = if dry_run { instant(&body, &ctx.view, ctx.now()) } else { None };
     let call = Call { idempotency, supersedes, dry_run, trace: body.trace, page, at, ..Call::until(ctx.deadline) };
-    let funnels = if body.debug { slot_funnels(&ctx, &request, &call).await? } else { Vec::new() };
+    let funnels = if body.debug { Box::pin(slot_funnels(&ctx, &request, &call)).await? } else { Vec::new() };
     let (slots, channel) = (request.slots.clone(), request.channel);
     let decided = ctx.handle().decide(request, call).await?;
     let id = if dry_run { None } else { Some(seal(&ctx, &decided, &named)) };
     let record = decided.trace.as_ref().map(|record| traces::seal(&ctx.app.config.token_keys, record));
     let mut removed = None;
     if decided.decision.explanation.is_some() {
-        let (words, warnings) =
-            (Words { catalog: &decided.view.catalog, compact: false }, warnings::of_decision(&ctx, &decided).await);
+        let (words, warnings) = (
+            Words { catalog: &decided.view.catalog, compact: false },
+            Box::pin(warnings::of_decision(&ctx, &decided)).await,
+        );
         removed = Some(RemovedList { removed: words.removed(&decided), warnings });
     }
     let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);

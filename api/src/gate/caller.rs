@@ -1,0 +1,70 @@
+//! Identifies a caller by API key or token, and checks the caller's roles.
+
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use proffer_cluster::catalogue::keyring::Identity;
+
+use crate::auth::access::{self, Access, Route};
+use crate::auth::jwt::{self, Issuer};
+use crate::auth::key::is_damaged;
+use crate::context::app::App;
+use crate::problem::Problem;
+
+/// Returns the caller's identity if the call is allowed.
+pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
+    let identity = authenticate(app, route, headers)?;
+    if let Access::Roles(roles) = route.access
+        && !access::allows(route.access, &identity.roles)
+    {
+        let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
+        return Err(Problem::Forbidden(format!(
+            "{:?} has no role that allows this; it needs one of: {roles}",
+            identity.name
+        )));
+    }
+    if route.reads_customers {
+        access::check_reads_customers(&identity.roles)?;
+    }
+    Ok(identity)
+}
+
+fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Identity>, Problem> {
+    // A node that takes no tokens does not read the header: clients may send it for what is before the node.
+    let token = app.config.issuer.as_ref().and_then(|issuer| Some((issuer.load(), jwt::shown(headers)?)));
+    let identity = match (headers.get("x-api-key"), token) {
+        (Some(key), None) => holder(app, route, key.as_bytes())?,
+        (None, Some((issuer, token))) => Arc::new(named(app, route, &issuer, token)?),
+        (None, None) => return Err(Problem::Unauthenticated("the header X-API-Key is missing")),
+        (Some(_), Some(_)) => {
+            return Err(Problem::invalid("/headers/Authorization", "comes with X-API-Key: show a token or a key"));
+        }
+    };
+    match headers.get("x-tenant-id") {
+        Some(tenant) if tenant.as_bytes() != identity.tenant.0.as_bytes() => {
+            Err(Problem::Forbidden("the caller belongs to another tenant than X-Tenant-Id".to_owned()))
+        }
+        _ => Ok(identity),
+    }
+}
+
+/// Returns the identity of an API key's holder.
+fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
+    if is_damaged(key) {
+        return Err(Problem::Unauthenticated("the key in X-API-Key is not whole: copy it again"));
+    }
+    let mac = app.pepper.mac(key);
+    let identity = match route.works_without_lease {
+        true => app.handle.last_known_api_key(&mac),
+        false => app.handle.verify_api_key(&mac)?,
+    };
+    identity.ok_or(Problem::Unauthenticated("X-API-Key names no key, or one that was revoked or has expired"))
+}
+
+/// Returns the identity that a token names.
+fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
+    let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
+    let identity = issuer.identity(token, now)?;
+    let is_known = app.handle.tenant(&identity.tenant).is_some();
+    is_known.then_some(identity).ok_or(Problem::Unauthenticated("the token names a tenant that does not exist"))
+}
