@@ -3,7 +3,8 @@
 //! * `replica` runs one member of a group, and implements the propose port. `groups` holds a node's replicas.
 //! * `store`, `appender` and `recent` keep a replica's log and vote in the node's write-ahead log. `stored` defines their bytes.
 //! * `machine` passes committed entries to the actor that owns the state machine. `types` configures openraft.
-//! * `network` sends openraft's messages as `wire` messages, and `receiving` answers them. `pace` limits the rate of snapshot transfers.
+//! * `network` sends openraft's messages as `wire` messages, and `receiving` answers them.
+//! * `parts` packs a snapshot into messages, and `pace` limits their rate.
 //! * `members` changes a group's members, and `hand_over` transfers its leadership.
 //! * `survey` reads what a stopped replica left on disk. `force_recover` starts a group again from that.
 //! * `marks` keeps states for comparison between replicas. `gauges` reports a replica's progress.
@@ -20,6 +21,7 @@ mod marks;
 mod members;
 mod network;
 mod pace;
+mod parts;
 mod receiving;
 mod recent;
 mod replica;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::machine::SnapshotFile;
 use super::pace::Pace;
+use super::parts::Packer;
 use super::stored::{encode_meta, log_id_of};
 use super::types::{ReplicaNode, Types, Vote, position_of};
 use super::wire::{Append, Ballot, Part, RaftAnswer, RaftMessage};
@@ -239,47 +240,29 @@ impl ReplicaClient {
         let open = move || snapshots.chunks(group, index);
         let unread = |error: &dyn std::fmt::Display| broken(format!("the snapshot cannot be read: {error}"));
         let opened = offload::call(&*self.offload, Pool::Bulk, open).await.map_err(|lost| unread(&lost))?;
-        let mut chunks = opened.map_err(|error| unread(&error))?;
-        let mut number = 0;
-        let mut ahead = None;
-        loop {
-            let (read, rest) = offload::call(&*self.offload, Pool::Bulk, move || (chunks.next(), chunks))
-                .await
-                .map_err(|lost| unread(&lost))?;
-            chunks = rest;
-            let read = read.transpose().map_err(|error| unread(&error))?;
-            let is_end = read.is_none();
-            let Some(piece) = std::mem::replace(&mut ahead, read) else {
-                if is_end {
-                    return Err(broken("the snapshot is empty".to_owned()));
-                }
-                continue;
-            };
-            let parts = piece.len().div_ceil(SNAPSHOT_PART_BYTES_MAX);
-            for (count, bytes) in piece.chunks(SNAPSHOT_PART_BYTES_MAX).enumerate() {
-                let ends_piece = count + 1 == parts;
-                let part = Part {
-                    vote: (&vote).into(),
-                    meta: meta.clone(),
-                    number,
-                    bytes: bytes.to_vec(),
-                    ends_piece,
-                    is_last: ends_piece && is_end,
-                };
-                number += 1;
-                self.pace.take(bytes.len()).await;
-                let answer =
-                    self.ask(RaftMessage::Snapshot(part), RPCTypes::InstallSnapshot, option.soft_ttl()).await?;
-                if let RaftAnswer::Installed(vote) = answer {
-                    return Ok(SnapshotResponse::new(Vote::from(vote)));
-                }
-                if answer != RaftAnswer::Part {
-                    return Err(senseless(&answer));
-                }
+        let mut packer = Packer::new(opened.map_err(|error| unread(&error))?);
+        for number in 0.. {
+            let pack = move || (packer.pack(SNAPSHOT_PART_BYTES_MAX), packer);
+            let (packed, rest) = offload::call(&*self.offload, Pool::Bulk, pack).await.map_err(|lost| unread(&lost))?;
+            packer = rest;
+            let fragments = packed.map_err(|error| unread(&error))?;
+            if fragments.list.is_empty() {
+                return Err(broken("the snapshot is empty".to_owned()));
             }
-            if is_end {
-                return Err(broken("the snapshot was sent and is not installed".to_owned()));
+            let is_last = fragments.is_last;
+            self.pace.take(fragments.bytes()).await;
+            let part = Part { vote: (&vote).into(), meta: meta.clone(), number, fragments };
+            let answer = self.ask(RaftMessage::Snapshot(part), RPCTypes::InstallSnapshot, option.soft_ttl()).await?;
+            if let RaftAnswer::Installed(vote) = answer {
+                return Ok(SnapshotResponse::new(Vote::from(vote)));
+            }
+            if answer != RaftAnswer::Part {
+                return Err(senseless(&answer));
+            }
+            if is_last {
+                break;
             }
         }
+        Err(broken("the snapshot was sent and is not installed".to_owned()))
     }
 }

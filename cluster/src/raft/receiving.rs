@@ -11,7 +11,6 @@ use super::types::{SnapshotMeta, Types, Vote};
 use super::wire::{Appended, Part, RaftAnswer, RaftMessage};
 use crate::ports::offload::{self, Pool};
 use crate::storage::snapshots::Draft;
-use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 /// A snapshot that is coming in.
 pub(super) struct Receiving {
@@ -19,6 +18,7 @@ pub(super) struct Receiving {
     /// Identifies the snapshot and its sender, so that parts of another snapshot are not mixed in.
     from: (VoteBytes, Vec<u8>),
     next: u64,
+    /// The start of a piece that continues in the next part.
     piece: Vec<u8>,
     draft: Draft,
 }
@@ -94,15 +94,12 @@ impl Replica {
         if current.next != part.number {
             return Err(format!("part {} of a snapshot came where {} was next", part.number, current.next));
         }
-        if current.piece.len() + part.bytes.len() > SNAPSHOT_CHUNK_BYTES_MAX {
-            return Err("a piece of the snapshot is too large".to_owned());
-        }
         current.next += 1;
-        current.piece.extend(part.bytes);
-        let is_last = part.is_last;
+        let is_last = part.fragments.is_last;
+        let pieces = part.fragments.join(&mut current.piece)?;
         let write = move || -> Result<Result<Receiving, SnapshotMeta>, String> {
-            if part.ends_piece {
-                current.draft.push(&std::mem::take(&mut current.piece)).map_err(|error| error.to_string())?;
+            for piece in pieces {
+                current.draft.push(&piece).map_err(|error| error.to_string())?;
             }
             if is_last {
                 current.draft.keep().map_err(|error| error.to_string())?;

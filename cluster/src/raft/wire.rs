@@ -6,6 +6,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 use proffer_engine::codec::DecodeError;
 use proffer_engine::profile::command::Position;
 
+use super::parts::Fragments;
 use super::stored::{VoteBytes, decode_entry, encode_entry, log_id_of};
 use super::types::{Entry, LogId, Types, Vote, position_of};
 
@@ -52,12 +53,7 @@ pub(crate) struct Part {
     pub(super) meta: Vec<u8>,
     /// The part number, starting at 0.
     pub(super) number: u64,
-    /// Bytes of a piece.
-    pub(super) bytes: Vec<u8>,
-    /// True if they are the last of their piece.
-    pub(super) ends_piece: bool,
-    /// True if it is the last part.
-    pub(super) is_last: bool,
+    pub(super) fragments: Fragments,
 }
 
 /// The other replica's answer.
@@ -194,7 +190,8 @@ mod tests {
         let last = Some(AT);
         let append = Append { vote, previous: last, first: 10, entries: vec![vec![1, 2]], committed: None };
         let ballot = Ballot { vote, last, transfer: true };
-        let part = Part { vote, meta: vec![3], number: 4, bytes: vec![5, 6], ends_piece: true, is_last: false };
+        let fragments = Fragments { list: vec![vec![5, 6], vec![7]], is_cut: true, is_last: false };
+        let part = Part { vote, meta: vec![3], number: 4, fragments };
         let messages: [(RaftMessage, &[u8]); 5] = [
             (RaftMessage::Append(append), &[0, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 10, 1, 2, 1, 2, 0]),
             (RaftMessage::Vote(ballot.clone()), &[1, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 1]),
@@ -203,7 +200,7 @@ mod tests {
                 RaftMessage::Transfer { from: vote, to: 300, last },
                 &[3, 7, 251, 44, 1, 1, 251, 44, 1, 1, 7, 251, 44, 1, 9],
             ),
-            (RaftMessage::Snapshot(part), &[4, 7, 251, 44, 1, 1, 1, 3, 4, 2, 5, 6, 1, 0]),
+            (RaftMessage::Snapshot(part), &[4, 7, 251, 44, 1, 1, 1, 3, 4, 2, 2, 5, 6, 1, 7, 1, 0]),
         ];
         for (message, bytes) in messages {
             assert_eq!(encode(&message), bytes, "{message:?}");

@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use proffer_engine::profile::command::Leader;
 
 use super::super::members::StepError;
+use super::super::parts::Fragments;
 use super::super::stored::{VoteBytes, encode_meta};
 use super::super::types::{LogId, SnapshotMeta, Vote, leader_id};
 use super::super::wire::Part;
@@ -233,7 +234,7 @@ async fn a_newcomer_is_sent_a_snapshot_then_what_followed_and_becomes_a_voter() 
     let newcomer = [(4, ReplicaNode { node: 4 })].into();
     group.change(leader, Step::AddLearners(newcomer)).await.unwrap();
     assert_eq!(group.agreed(90).await, marks);
-    assert!(*group.wires.snapshot_parts.lock().unwrap() > 0);
+    assert_eq!(*group.wires.snapshot_parts.lock().unwrap(), 1, "its 61 small pieces share a message");
     let stale = group.replica(leader.replica).change_members(Step::Remove([4].into()), leader, before.at).await;
     assert!(matches!(stale, Err(StepError::Overtaken(_))), "{stale:?}: it was decided on another configuration");
     group.change(leader, Step::SetVoters([1, 2, 3, 4].into())).await.unwrap();
@@ -368,8 +369,8 @@ async fn parts_of_two_snapshots_are_never_mixed() {
         let meta = SnapshotMeta { last_log_id: Some(LogId::new(leader, index)), ..SnapshotMeta::default() };
         let vote = VoteBytes::from(&Vote { leader_id: leader, committed: true });
         move |number, is_last| {
-            let (meta, bytes) = (encode_meta(&meta), vec![7; 16]);
-            RaftMessage::Snapshot(Part { vote, meta, number, bytes, ends_piece: true, is_last })
+            let fragments = Fragments { list: vec![vec![7; 16]], is_cut: false, is_last };
+            RaftMessage::Snapshot(Part { vote, meta: encode_meta(&meta), number, fragments })
         }
     };
     let (old, new) = (from(5, 100), from(6, 120));

@@ -1,0 +1,130 @@
+//! Packs the pieces of a snapshot into messages. Each message costs a round trip, so small pieces share one. A large piece is cut.
+
+use std::iter::Peekable;
+
+use bincode::{Decode, Encode};
+
+use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
+
+/// Most bytes that the encoding of a fragment's length takes.
+const LENGTH_BYTES: usize = 5;
+
+/// The contents of one message.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(super) struct Fragments {
+    /// One for each piece. The first may continue a piece of the message before.
+    pub(super) list: Vec<Vec<u8>>,
+    /// True if the last one continues in the next message.
+    pub(super) is_cut: bool,
+    /// True if the snapshot ends here.
+    pub(super) is_last: bool,
+}
+
+impl Fragments {
+    /// Returns an upper bound of the encoded size of the list.
+    pub(super) fn bytes(&self) -> usize {
+        self.list.iter().map(|fragment| LENGTH_BYTES + fragment.len()).sum()
+    }
+
+    /// Returns the pieces that end in this message. `begun` holds a cut piece from one message to the next.
+    ///
+    /// # Errors
+    /// A piece is larger than a snapshot file can hold, or the snapshot ends within a piece.
+    pub(super) fn join(self, begun: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, &'static str> {
+        let mut pieces = self.list;
+        if let Some(first) = pieces.first_mut() {
+            if begun.len() + first.len() > SNAPSHOT_CHUNK_BYTES_MAX {
+                return Err("a piece of the snapshot is too large");
+            }
+            begun.append(first);
+            std::mem::swap(begun, first);
+        }
+        if self.is_cut {
+            *begun = pieces.pop().ok_or("an empty part of the snapshot is cut")?;
+        }
+        if self.is_last && !begun.is_empty() {
+            return Err("the snapshot ends within a piece");
+        }
+        Ok(pieces)
+    }
+}
+
+/// The sender's position in the pieces of a snapshot. Memory: two pieces and one message.
+pub(super) struct Packer<I: Iterator> {
+    pieces: Peekable<I>,
+    /// The piece that was cut, and the number of its bytes that were packed.
+    cut: Option<(Vec<u8>, usize)>,
+}
+
+impl<E, I: Iterator<Item = Result<Vec<u8>, E>>> Packer<I> {
+    pub(super) fn new(pieces: I) -> Self {
+        Packer { pieces: pieces.peekable(), cut: None }
+    }
+
+    /// Reads the next message, of at most `bytes_max` bytes.
+    ///
+    /// # Errors
+    /// The first error of the pieces.
+    pub(super) fn pack(&mut self, bytes_max: usize) -> Result<Fragments, E> {
+        let (mut list, mut room) = (Vec::new(), bytes_max);
+        while room > LENGTH_BYTES {
+            let (piece, from) = match self.cut.take() {
+                Some(cut) => cut,
+                None => match self.pieces.next() {
+                    Some(piece) => (piece?, 0),
+                    None => break,
+                },
+            };
+            let until = piece.len().min(from + room - LENGTH_BYTES);
+            list.push(piece[from..until].to_vec());
+            room -= LENGTH_BYTES + until - from;
+            self.cut = (until < piece.len()).then_some((piece, until));
+        }
+        let is_cut = self.cut.is_some();
+        Ok(Fragments { list, is_cut, is_last: !is_cut && self.pieces.peek().is_none() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn pieces_arrive_whole_and_only_the_last_message_has_room(
+            pieces in vec(vec(any::<u8>(), 1..200), 0..40),
+            bytes_max in 6..300_usize,
+        ) {
+            let mut packer = Packer::new(pieces.iter().cloned().map(Ok::<_, ()>));
+            let (mut arrived, mut begun, mut is_last) = (Vec::new(), Vec::new(), false);
+            while !is_last {
+                let fragments = packer.pack(bytes_max).unwrap();
+                is_last = fragments.is_last;
+                prop_assert!(fragments.bytes() <= bytes_max);
+                prop_assert!(is_last || fragments.bytes() + LENGTH_BYTES >= bytes_max);
+                arrived.extend(fragments.join(&mut begun).unwrap());
+            }
+            prop_assert_eq!(arrived, pieces);
+        }
+    }
+
+    #[test]
+    fn an_unreadable_piece_does_not_end_the_snapshot() {
+        let mut packer = Packer::new([Ok(vec![1; 5]), Err("rot")].into_iter());
+        assert!(!packer.pack(LENGTH_BYTES + 5).unwrap().is_last);
+        assert_eq!(packer.pack(100), Err("rot"));
+    }
+
+    #[test]
+    fn a_piece_without_an_end_is_refused() {
+        let cut = |is_last| Fragments { list: vec![vec![1]], is_cut: true, is_last };
+        assert_eq!(cut(true).join(&mut Vec::new()), Err("the snapshot ends within a piece"));
+        assert_eq!(
+            cut(false).join(&mut vec![1; SNAPSHOT_CHUNK_BYTES_MAX]),
+            Err("a piece of the snapshot is too large")
+        );
+    }
+}
