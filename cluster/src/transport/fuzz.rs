@@ -79,7 +79,7 @@ fn understand(frame: &[u8]) {
             let Greeting::Hello(introduction) = again else { panic!("{again:?}") };
             assert_eq!(Hello::read(introduction, body).expect("what is written is read"), hello);
         }
-        Greeting::Accepted => {}
+        Greeting::Accepted | Greeting::Again => {}
         Greeting::Refused => assert!(!reason_of(&body).contains('\n')),
     }
 }

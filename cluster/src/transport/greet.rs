@@ -44,11 +44,19 @@ pub(super) async fn introduce(
     if magic != MAGIC {
         return Err(Ended::Breach("this is no port of proffer's nodes".to_owned()));
     }
-    let hello = listen(&mut reader).await?;
+    let mut answer = read_greeting(&mut reader).await?;
+    if answer.0 == Greeting::Again {
+        writer.write(&common.hello(lane).pack()).await?;
+        writer.flush().await?;
+        answer = read_greeting(&mut reader).await?;
+    }
+    let hello = hello_of(answer)?;
     let judged = match expected {
         Some(expected) if hello.node != expected => Err(format!("this is node {}, not {expected}", hello.node)),
         Some(_) | None if hello.lane != lane => Err("this is the answer of another lane".to_owned()),
-        Some(_) | None => judge(common, &hello).and_then(|()| common.registry.enter(&hello, Side::Ours)),
+        Some(_) | None => check_identity(common, &hello)
+            .and_then(|()| admit(common, &hello))
+            .and_then(|()| common.registry.enter(&hello, Side::Ours)),
     };
     match judged {
         Ok(ticket) => {
@@ -93,20 +101,27 @@ async fn meet(
         writer.close().await?;
         return Err(Ended::Breach("not a node of ours, perhaps a browser".to_owned()));
     }
-    let hello = listen(reader).await?;
-    let proven = match proof {
+    let check = |hello: &Hello| match &proof {
         Some(proof) if !proof(&hello.address) => Err("its certificate is not for this address".to_owned()),
-        Some(_) | None => Ok(()),
+        Some(_) | None => check_identity(common, hello),
     };
-    if let Err(reason) = proven.and_then(|()| judge(common, &hello)) {
-        let bytes = [&MAGIC[..], &refusal(&reason)].concat();
-        let reason = format!("node {} at {}: {reason}", hello.node, reason_of(hello.address.as_bytes()));
-        return Err(refuse(writer, &bytes, reason).await);
+    let mut hello = hello_of(read_greeting(reader).await?)?;
+    writer.write(&MAGIC).await?;
+    let mut judged = check(&hello);
+    if judged.is_ok() && admit(common, &hello).is_err() {
+        // A node listens before it joins, and then learns how far its peers have come. A hello from before that looks like an older disk's.
+        writer.write(&pack(&Greeting::Again, &[])).await?;
+        writer.flush().await?;
+        hello = hello_of(read_greeting(reader).await?)?;
+        judged = check(&hello).and_then(|()| admit(common, &hello));
     }
-    writer.write(&[&MAGIC[..], &common.hello(hello.lane).pack()].concat()).await?;
+    if let Err(reason) = judged {
+        let logged = format!("node {} at {}: {reason}", hello.node, reason_of(hello.address.as_bytes()));
+        return Err(refuse(writer, &refusal(&reason), logged).await);
+    }
+    writer.write(&common.hello(hello.lane).pack()).await?;
     writer.flush().await?;
-    let frame = reader.next(PEER_HELLO_BYTES_MAX).await?;
-    let (greeting, body) = unpack(frame).map_err(|error| Ended::Breach(error.to_string()))?;
+    let (greeting, body) = read_greeting(reader).await?;
     match greeting {
         // Not before: whoever looks for another node at this address turns away now, and must not have taken the place of a connection that is sound.
         Greeting::Accepted => match common.registry.enter(&hello, Side::Theirs) {
@@ -114,19 +129,21 @@ async fn meet(
             Err(reason) => Err(Ended::Refused(format!("node {}: {reason}", hello.node))),
         },
         Greeting::Refused => Err(Ended::Refused(format!("node {} says: {}", hello.node, reason_of(&body)))),
-        Greeting::Hello(_) => Err(Ended::Breach("a second hello".to_owned())),
+        Greeting::Hello(_) | Greeting::Again => Err(Ended::Breach("no verdict on the hello".to_owned())),
     }
 }
 
-async fn listen(reader: &mut FrameReader) -> Result<Hello, Ended> {
-    let frame = reader.next(PEER_HELLO_BYTES_MAX).await?;
-    let (greeting, body) = unpack(frame).map_err(|error| Ended::Breach(error.to_string()))?;
+async fn read_greeting(reader: &mut FrameReader) -> Result<(Greeting, Vec<u8>), Ended> {
+    unpack(reader.next(PEER_HELLO_BYTES_MAX).await?).map_err(|error| Ended::Breach(error.to_string()))
+}
+
+fn hello_of((greeting, body): (Greeting, Vec<u8>)) -> Result<Hello, Ended> {
     match greeting {
         Greeting::Hello(introduction) => {
             Hello::read(introduction, body).map_err(|error| Ended::Breach(error.to_string()))
         }
         Greeting::Refused => Err(Ended::Refused(format!("the other side says: {}", reason_of(&body)))),
-        Greeting::Accepted => Err(Ended::Breach("accepted before a hello".to_owned())),
+        Greeting::Accepted | Greeting::Again => Err(Ended::Breach("a verdict in place of a hello".to_owned())),
     }
 }
 
@@ -142,7 +159,8 @@ async fn refuse(writer: &mut FrameWriter, bytes: &[u8], reason: String) -> Ended
     }
 }
 
-fn judge(common: &Common, hello: &Hello) -> Result<(), String> {
+/// Checks the parts of a hello that time does not change: protocol, cluster and node id.
+fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     let (lowest, highest) = PROTOCOLS;
     if hello.lowest > highest || hello.highest < lowest {
         return Err(format!(
@@ -168,6 +186,11 @@ fn judge(common: &Common, hello: &Hello) -> Result<(), String> {
     if hello.node == config.node {
         return Err(format!("both are node {}: an id is given once", config.node));
     }
+    Ok(())
+}
+
+/// Compares a hello with what this node knows of the peer, and remembers the process.
+fn admit(common: &Common, hello: &Hello) -> Result<(), String> {
     common.peer_admission.judge(hello, common.registry.has_met(hello))?;
     common.registry.meet(hello)
 }

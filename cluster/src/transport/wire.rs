@@ -26,6 +26,8 @@ pub(super) enum Greeting {
     Accepted,
     /// I do not, and close. Body: why, as text.
     Refused,
+    /// Send a new hello: the first may have waited in the backlog, and be older than what I know of you.
+    Again,
 }
 
 /// See [`Hello`].
@@ -184,6 +186,7 @@ mod tests {
         let Greeting::Hello(introduction) = greeting else { panic!("{greeting:?}") };
         assert_eq!(Hello::read(introduction, body).unwrap(), hello());
         assert_eq!(pack(&Greeting::Accepted, &[]), [2, 0, 0, 0, 1, 1]);
+        assert_eq!(pack(&Greeting::Again, &[]), [2, 0, 0, 0, 1, 3]);
         assert_eq!(refusal("no"), [4, 0, 0, 0, 1, 2, b'n', b'o']);
     }
 

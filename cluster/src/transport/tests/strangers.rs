@@ -1,6 +1,7 @@
 //! Tests of which peers are admitted and which errors the others receive.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
@@ -65,6 +66,37 @@ async fn the_gatekeeper_has_the_last_word_and_both_sides_hear_it() {
     first.peers.set_route(2, "n2");
     let refused = first.ask(2, Class::Raft, "", 100).await.unwrap_err();
     assert!(refused.to_string().contains("refused: its replicas were wiped"), "{refused}");
+}
+
+/// A node that has made progress by the time of each hello. It refuses peers whose progress is below `known`.
+struct Progressing {
+    progress: AtomicU8,
+    known: u8,
+}
+
+impl PeerAdmission for Progressing {
+    fn about(&self) -> Vec<u8> {
+        vec![self.progress.fetch_add(1, Ordering::Relaxed)]
+    }
+
+    fn judge(&self, hello: &Hello, _: bool) -> Result<(), String> {
+        if hello.about[0] < self.known { Err("an older copy".to_owned()) } else { Ok(()) }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hello_that_waited_in_the_backlog_is_not_taken_for_an_older_copy() {
+    for (known, is_admitted) in [(1, true), (2, false)] {
+        let network = MemoryNetwork::new();
+        let [dialler, _joined] = [(1, 0), (2, known)].map(|(node, known)| {
+            let (host, entropy) = (Arc::new(network.host(&format!("n{node}"))), Arc::new(SeededEntropy::new(node)));
+            let admission = Arc::new(Progressing { progress: AtomicU8::new(0), known });
+            Peers::start(config(node), host, entropy, admission, Arc::new(Activity::default()))
+        });
+        dialler.set_route(2, "n2");
+        let answer = dialler.ask(2, Class::Own, b"hello".to_vec(), ms(100)).await;
+        assert_eq!(answer.is_ok(), is_admitted, "{answer:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
