@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use futures_util::{Stream, stream};
+use futures_util::{Stream, TryStreamExt, stream};
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -215,16 +215,7 @@ impl RaftLogReader<Types> for Store {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let (from, until) = self.held(&range);
-        let mut entries = self.read(from, until).await?;
-        while let Some(next) = entries.last().map(|last| last.index() + 1).filter(|next| *next < until) {
-            let more = self.read(next, until).await?;
-            if more.is_empty() {
-                break;
-            }
-            entries.extend(more);
-        }
-        Ok(entries)
+        self.entries_stream(range).await.try_collect().await
     }
 
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
