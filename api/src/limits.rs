@@ -144,8 +144,8 @@ pub const BULK_LINES_MAX: usize = 500_000;
 /// Maximum time by which the timestamp of an outcome may be ahead of the cluster's clock.
 pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
 
-/// Traces that are listed at once.
-pub const PAGE_TRACES_MAX: usize = 100;
+/// An offer is a trouble once so many sampled decisions could have proposed it, and no decision did.
+pub const NEVER_PROPOSED_SAMPLES_MIN: u32 = 50;
 /// Entries of the audit trail that are answered at once.
 pub const AUDIT_PAGE_MAX: u64 = 1_000;
 /// Changes that are tried out at once.

@@ -12,6 +12,7 @@
 //! | [`catalogue`] | the replicated catalogue state, cluster roster, placement planner, compiled views |
 //! | [`requests`] | the requests and results of the [`Handle`] |
 //! | [`traces`] | the traces of decisions that a node keeps |
+//! | [`delivery`] | the sample of decisions that says why offers are not chosen |
 //! | `learning` | merged tallies |
 //! | [`raft`] | replicas, log store, state-machine adapter |
 //! | [`transport`] | connections between nodes |
@@ -32,6 +33,7 @@
 mod actors;
 pub mod catalogue;
 pub mod client;
+pub mod delivery;
 #[cfg(test)]
 mod fuzz;
 pub mod inbox;

@@ -410,6 +410,28 @@ pub struct AccountReport {
     pub shards: Vec<ShardReport>,
 }
 
+/// The use of one global cap in one period, in units or micro-units of money.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Spending {
+    /// The cap.
+    pub cap: CapKey,
+    /// The period.
+    pub span: Span,
+    /// The limit in force.
+    pub limit: u64,
+    /// The confirmed units of all shards.
+    pub spent: u64,
+}
+
+/// The answers of all nodes to one question.
+#[derive(Clone, Debug)]
+pub struct Gathered<T> {
+    /// The answers, each with its node.
+    pub answers: Vec<(u64, T)>,
+    /// The nodes that gave none in time.
+    pub unreachable: Vec<u64>,
+}
+
 /// One shard's holdings in an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardReport {

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bincode::{Decode, Encode};
-use proffer_engine::keys::{CustomerId, Revision, TenantId};
+use proffer_engine::decide::request::SlotTarget;
+use proffer_engine::decide::trace::{Contention, Recorded, Trace};
+use proffer_engine::keys::{ChannelKey, CustomerId, FlowKey, OfferKey, Revision, TenantId};
 use proffer_engine::model::quotas::TableUse;
+use proffer_engine::profile::decision::EmptyReason;
 use proffer_engine::time::Timestamp;
 
 use crate::types::limits::{EXPORTED_TRACE_BYTES_MAX, EXPORTED_TRACES_MAX, TRACE_BYTES_KEPT, TRACES_KEPT};
@@ -25,6 +28,53 @@ pub struct KeptTrace {
     pub revision: Revision,
     /// The encoded trace. It is empty in an export that has no room for it.
     pub record: Arc<[u8]>,
+}
+
+/// A traced decision in brief.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct TraceSummary {
+    /// The trace's id.
+    pub id: String,
+    /// The customer of the decision.
+    pub customer: CustomerId,
+    /// Time of the decision.
+    pub at: Timestamp,
+    /// The revision of the catalogue that decided.
+    pub revision: Revision,
+    /// The channel that the request named.
+    pub channel: Option<ChannelKey>,
+    /// The flow that decided; `None` for the base flow.
+    pub flow: Option<FlowKey>,
+    /// The slots that the request named.
+    pub slots: Vec<SlotTarget>,
+    /// The proposed offers, by rank.
+    pub offers: Vec<OfferKey>,
+    /// The reason of the first slot that stayed empty, or of an empty answer.
+    pub empty: Option<EmptyReason>,
+    /// An offer was passed over for lack of a unit of its budget.
+    pub is_budget_limited: bool,
+    /// A model could not score, or the decision kept losing units to others.
+    pub is_degraded: bool,
+}
+
+impl KeptTrace {
+    /// Summarises the trace; `None` if its record is left out. O(record).
+    pub(crate) fn summary(&self) -> Option<TraceSummary> {
+        let Recorded { request, decision, contention, .. } = Trace::decode(&self.record).ok()?.recorded;
+        Some(TraceSummary {
+            id: self.id.clone(),
+            customer: self.customer.clone(),
+            at: self.at,
+            revision: self.revision,
+            channel: request.channel,
+            flow: decision.flow.key,
+            slots: request.slots.iter().map(|slot| slot.target).collect(),
+            offers: decision.propositions.iter().map(|chosen| chosen.offer).collect(),
+            empty: decision.slots.iter().find_map(|slot| slot.empty).or(decision.empty),
+            is_budget_limited: decision.remarks.budget_limited,
+            is_degraded: decision.remarks.degraded || contention != Contention::None,
+        })
+    }
 }
 
 /// The traces of a node, oldest first. Gone when it stops.
@@ -59,7 +109,7 @@ impl Traces {
     }
 
     /// Forgets the traces of these customers.
-    pub fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
+    pub(crate) fn forget(&self, tenant: &TenantId, customers: &[CustomerId]) {
         if let Some(ring) = self.lock().get_mut(tenant) {
             ring.kept.retain(|trace| !customers.contains(&trace.customer));
             ring.bytes = ring.kept.iter().map(|trace| trace.record.len()).sum();

@@ -27,7 +27,11 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
         ("proffer-engine", vec![]),
         ("proffer-cluster", vec!["proffer-engine"]),
         ("proffer-api", vec!["proffer-cluster", "proffer-engine"]),
-        ("proffer-node", vec!["proffer-api", "proffer-cluster", "proffer-engine", "proffer-launcher"]),
+        (
+            "proffer-node",
+            vec!["proffer-api", "proffer-cluster", "proffer-console", "proffer-engine", "proffer-launcher"],
+        ),
+        ("proffer-console", vec![]),
         ("proffer-launcher", vec![]),
         ("proffer-chaos", vec!["proffer-launcher"]),
         ("proffer-fuzz", vec![]),
@@ -47,8 +51,8 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
 fn folders_of_the_cluster_import_only_earlier_ones() {
     assert_order(
         "cluster",
-        "types ports storage catalogue requests traces learning raft transport lease inbox shard meta actors routing
-         membership client maintenance node",
+        "types ports storage catalogue requests traces delivery learning raft transport lease inbox shard meta actors
+         routing membership client maintenance node",
     );
 }
 

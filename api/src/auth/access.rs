@@ -192,6 +192,12 @@ pub(crate) const OPERATE: Access = Access::Roles(&[Role::Operator]);
 /// Metrics and status. They hold nothing of a customer.
 pub(crate) const MONITOR: Access = Access::Roles(&[Role::Monitor, Role::Operator]);
 
+/// People who run offers or the cluster. A channel's key is not among them: it learns no address of a node.
+pub(crate) const STAFF: Access =
+    Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin, Role::Operator, Role::Monitor]);
+/// Every key.
+pub(crate) const ANY_ROLE: Access = Access::Roles(Role::ALL);
+
 /// A route with the defaults.
 pub(crate) const fn route(method: &'static str, path: &'static str, access: Access) -> Route {
     Route {

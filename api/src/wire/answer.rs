@@ -311,8 +311,11 @@ pub struct RemovedList<'a> {
 #[serde(rename_all = "camelCase")]
 pub struct RemovedEntry<'a> {
     offer_id: &'a str,
-    stage: &'static str,
-    rule_id: Option<&'a str>,
+    offer_name: &'a str,
+    /// The first stage that removed it.
+    pub stage: &'static str,
+    /// The id of the rule, policy or guardrail.
+    pub rule_id: Option<&'a str>,
     /// The name of the rule, policy or cap, else a phrase.
     pub detail: Cow<'a, str>,
     /// The values that were compared, for the first 100 offers.
@@ -448,11 +451,18 @@ impl<'a> Words<'a> {
     /// Returns an entry for an absent offer with a custom reason instead of a stage's; `None` if the offer has since been deleted.
     pub fn with_reason(self, offer: OfferKey, stage: &'static str, detail: Cow<'a, str>) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(offer)?;
-        Some(RemovedEntry { offer_id: &offer.id, stage, rule_id: None, detail, compared: Vec::new() })
+        Some(RemovedEntry {
+            offer_id: &offer.id,
+            offer_name: &offer.body.name,
+            stage,
+            rule_id: None,
+            detail,
+            compared: Vec::new(),
+        })
     }
 
     /// One removed offer; `None` if it was deleted since.
-    fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
+    pub fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
         let offer = self.catalog.offers().get(removed.offer)?;
         let (stage, rule_id, detail): (_, Option<&'a str>, Cow<'a, str>) = match removed.reason {
             RemovalReason::Status => ("status", None, "the offer or its category is not active".into()),
@@ -488,7 +498,14 @@ impl<'a> Words<'a> {
             },
             RemovalReason::Contended => ("contention", None, "others took the last unit first".into()),
         };
-        Some(RemovedEntry { offer_id: &offer.id, stage, rule_id, detail, compared: Vec::new() })
+        Some(RemovedEntry {
+            offer_id: &offer.id,
+            offer_name: &offer.body.name,
+            stage,
+            rule_id,
+            detail,
+            compared: Vec::new(),
+        })
     }
 
     fn cap(self, offer: OfferKey, cap: proffer_engine::keys::CapKey) -> Cow<'a, str> {

@@ -8,7 +8,7 @@ use proffer_engine::model::flow::Arbitration;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 
-use crate::wire::field::{Customer, Facts, Limit, Name, Names};
+use crate::wire::field::{Customer, Facts, Limit, Name, NamedValues, Names};
 
 record! {
     /// A channel's decision request. All three routes share this shape; each route checks which slots it accepts.
@@ -55,12 +55,21 @@ record! {
         pub page_key: Option<Name> => "pageKey" = None,
         /// For `simulate` only: decide at this instant, ISO 8601 or `tomorrow-09:00`. Without an offset it is in the tenant's time zone.
         pub at: Option<Name> => "at" = None,
+        /// For `simulate` only: decide as if the profile had these attributes. Null removes one. The stored profile does not change.
+        pub assume: NamedValues => "assume" = NamedValues::default(),
         /// Say why.
         pub explain: bool => "explain" = false,
         /// Say more of the slots.
         pub debug: bool => "debug" = false,
         /// Keep a trace.
         pub trace: bool => "trace" = false,
+    }
+}
+
+impl Recommend {
+    /// Returns the attributes of `assume`.
+    pub fn assumed(&self) -> Vec<(String, Value)> {
+        self.assume.0.iter().map(|(name, value)| (name.to_string(), value.clone())).collect()
     }
 }
 

@@ -35,6 +35,9 @@ pub enum Slots {
 pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Request, Problem> {
     let mut faults = Faults::new();
     let request = Resolver { catalog: &view.catalog, faults: &mut faults }.request(body, slots, view);
+    if !body.assume.0.is_empty() && slots != Slots::Any {
+        faults.add_at("assume", "is for simulate and why-not: a real decision reads the stored profile");
+    }
     if body.at.is_some() && slots != Slots::Any {
         faults.add_at("at", "is for simulate and why-not: a real decision is made now");
     } else if body.at.is_some() && instant(body, view, Timestamp(0)).is_none() {

@@ -175,14 +175,22 @@ async fn call_about_an_old_id_reaches_the_merged_profile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deletion_erases_the_traces_that_other_nodes_keep() {
+async fn any_node_lists_replays_and_erases_the_traces_that_another_keeps() {
     let Pair { asked, leader, .. } = Pair::start().await;
     asked.ok("PUT", "/api/v1/settings?wait=all", r#"{"tracePercent": 100}"#).await;
-    asked.ok("POST", "/api/v1/recommend", ANN).await;
-    assert_eq!(leader.ok("GET", "/api/v1/traces", "").await["items"][0]["customerId"], "ann");
-    assert_eq!(asked.call("DELETE", "/api/v1/profiles/ann", "").await.status, StatusCode::NO_CONTENT);
-    for node in [&asked, &leader] {
-        assert_eq!(node.ok("GET", "/api/v1/traces", "").await["items"], json!([]));
+    for erasure in ["/api/v1/profiles/ann/traces", "/api/v1/profiles/ann"] {
+        asked.ok("POST", "/api/v1/recommend", ANN).await;
+        let listed = asked.ok("GET", "/api/v1/traces", "").await["items"][0].take();
+        let keeper = format!("n{}", leader.handle.report().node);
+        let brief = json!([listed["customerId"], listed["channel"], listed["offers"], listed["node"]]);
+        assert_eq!(brief, json!(["ann", "web", ["A"], keeper]));
+        let kept = asked.ok("GET", &format!("/api/v1/traces/{}", listed["id"].as_str().unwrap()), "").await;
+        assert_eq!(
+            asked.ok("POST", "/api/v1/replay", &json!({"trace": kept["trace"]}).to_string()).await["same"],
+            true
+        );
+        assert_eq!(asked.call("DELETE", erasure, "").await.status, StatusCode::NO_CONTENT);
+        assert_eq!(leader.ok("GET", "/api/v1/traces", "").await["items"], json!([]));
     }
 }
 

@@ -189,6 +189,13 @@ class BudgetShard(TypedDict):
     spent: float
 
 
+class Caller(TypedDict):
+    name: str
+    roles: list[str]
+    tenant: str
+    timeZone: str
+
+
 class CapHours(TypedDict):
     hours: int
 
@@ -322,6 +329,16 @@ class ComparedInput(TypedDict):
     name: str
     type: str
     value: NotRequired[Any]
+
+
+class Console(TypedDict):
+    node: str
+    url: str
+
+
+class Consoles(TypedDict):
+    items: list[Console]
+    node: str
 
 
 ContextData = TypedDict(
@@ -475,6 +492,35 @@ class DecisionFlowUpdate(TypedDict):
     key: NotRequired[str | None]
     name: NotRequired[str | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+DeliveryBucket = TypedDict(
+    "DeliveryBucket",
+    {
+        "from": str,
+        "proposed": int,
+    },
+)
+
+
+class DeliveryReason(TypedDict):
+    decisions: int
+    detail: str
+    isCandidate: bool
+    ruleId: str | None
+    sample: int
+    share: float
+    stage: str
+
+
+class DeliveryWindow(TypedDict):
+    candidate: int
+    decisions: int
+    proposed: int
+    reasons: list[DeliveryReason]
+    sample: int
+    series: list[DeliveryBucket]
+    since: str | None
 
 
 class Details(TypedDict):
@@ -674,6 +720,18 @@ class FlowChange(TypedDict):
     pointer: str
 
 
+class FoundOffer(TypedDict):
+    emergencyExcluded: bool
+    id: str
+    name: str
+    status: str
+
+
+class FoundOffers(TypedDict):
+    items: list[FoundOffer]
+    total: int
+
+
 class FunnelEntry(TypedDict):
     afterContactPolicy: int
     afterQualification: int
@@ -770,11 +828,7 @@ class KeptTrace(TypedDict):
     decidedAt: str
     id: str
     revision: int
-    trace: NotRequired[str | None]
-
-
-class KeptTraces(TypedDict):
-    items: list[KeptTrace]
+    trace: str
 
 
 class Key(TypedDict):
@@ -792,6 +846,22 @@ class LearnedWeights(TypedDict):
 class Lift(TypedDict):
     absolute: float | None
     relative: float | None
+
+
+class ListedTrace(TypedDict):
+    activities: list[str | None]
+    budgetLimited: bool
+    channel: str | None
+    customerId: str
+    decidedAt: str
+    decisionFlowKey: str | None
+    degraded: bool
+    empty: str | None
+    id: str
+    node: str
+    offers: list[str | None]
+    placements: list[str | None]
+    revision: int
 
 
 class Location(TypedDict):
@@ -903,6 +973,9 @@ class Outcome(TypedDict):
     repeat: bool
     times: int
     timestamp: str | None
+
+
+Pace: TypeAlias = Literal["spent", "early", "late", "fine", "unknown"]
 
 
 class PatchProfile(TypedDict):
@@ -1065,6 +1138,7 @@ class Recommend(TypedDict):
     activities: NotRequired[list[str | ActivitySlot] | None]
     allowDuplicates: NotRequired[bool | None]
     arbitration: NotRequired[Literal["greedy", "optimal"] | None]
+    assume: NotRequired[dict[str, Any] | None]
     at: NotRequired[str | None]
     attributes: NotRequired[dict[str, Any] | None]
     channel: NotRequired[str | None]
@@ -1522,6 +1596,16 @@ class TraceEntry(TypedDict):
 
 class Transfer(TypedDict):
     node: str
+
+
+TroubleKind: TypeAlias = Literal[
+    "stopped",
+    "budgetSpent",
+    "budgetEarly",
+    "neverQualifies",
+    "budgetLate",
+    "neverChosen",
+]
 
 
 class UpliftArm(TypedDict):
@@ -1984,6 +2068,21 @@ class ExportedExperiment(TypedDict):
     outcomes: list[Reaction]
 
 
+Forecast = TypedDict(
+    "Forecast",
+    {
+        "from": str,
+        "key": str,
+        "limit": float,
+        "pace": Pace,
+        "runsOutAt": str | None,
+        "spent": float,
+        "unit": str,
+        "until": str | None,
+    },
+)
+
+
 class FrequencyCaps(TypedDict):
     perCustomer: PerCustomer
 
@@ -2006,6 +2105,11 @@ class Imported(TypedDict):
 class ImportedCatalogue(TypedDict):
     dryRun: bool
     kinds: list[Imported]
+
+
+class KeptTraces(TypedDict):
+    items: list[ListedTrace]
+    unreachableNodes: list[str]
 
 
 class Last(TypedDict):
@@ -2186,6 +2290,7 @@ class RemovedEntry(TypedDict):
     compared: NotRequired[list[Compared]]
     detail: str
     offerId: str
+    offerName: str
     ruleId: str | None
     stage: str
 
@@ -2286,6 +2391,20 @@ class Shards(TypedDict):
     shards: list[Shard]
 
 
+class Trouble(TypedDict):
+    budget: Forecast | None
+    kind: TroubleKind
+    offerId: str
+    offerName: str
+    reason: DeliveryReason | None
+
+
+class Troubles(TypedDict):
+    items: list[Trouble]
+    total: int
+    unreachableNodes: list[str]
+
+
 class UpliftOffer(TypedDict):
     bucket: str
     control: UpliftArm
@@ -2311,6 +2430,17 @@ AdobeAnswer = TypedDict(
         "xdm:propositions": list[AdobeProposition],
     },
 )
+
+
+class Delivery(TypedDict):
+    budgets: list[Forecast]
+    day: DeliveryWindow
+    hour: DeliveryWindow
+    lastProposedAt: str | None
+    offerId: str
+    offerName: str
+    unreachableNodes: list[str]
+    week: DeliveryWindow
 
 
 class EntryExplanation(TypedDict):

@@ -449,6 +449,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/consoles": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The address of each node's console */
+        get: operations["getConsoles"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/contact-policies": {
         parameters: {
             query?: never;
@@ -792,6 +809,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/offer-search": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Finds offers by a part of their name */
+        get: operations["getOfferSearch"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/offers": {
         parameters: {
             query?: never;
@@ -840,6 +874,23 @@ export interface paths {
         };
         /** The units of an offer's global caps, and where they are */
         get: operations["getOffersIdBudget"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/offers/{id}/delivery": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** How often an offer is proposed, why it is not, and how long its budgets last */
+        get: operations["getOffersIdDelivery"];
         put?: never;
         post?: never;
         delete?: never;
@@ -1286,7 +1337,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The last traces of this node */
+        /** The newest traces of all nodes */
         get: operations["getTraces"];
         put?: never;
         post?: never;
@@ -1305,6 +1356,23 @@ export interface paths {
         };
         /** One of them, whole */
         get: operations["getTracesId"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/troubles": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Offers that are stopped or never proposed, and budgets that end early or late */
+        get: operations["getTroubles"];
         put?: never;
         post?: never;
         delete?: never;
@@ -1347,6 +1415,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/whoami": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** The caller's name, tenant and roles */
+        get: operations["getWhoami"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/why-not": {
         parameters: {
             query?: never;
@@ -1357,7 +1442,8 @@ export interface paths {
         /** Why a customer is not offered something */
         get: operations["getWhyNot"];
         put?: never;
-        post?: never;
+        /** The same for a whole request, with its context and assumed attributes */
+        post: operations["postWhyNot"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2029,6 +2115,12 @@ export interface components {
             shard: number;
             spent: number;
         };
+        Caller: {
+            name: string;
+            roles: string[];
+            tenant: string;
+            timeZone: string;
+        };
         Cap: {
             countOn: string;
             enforcement: ("strict" | "soft") | null;
@@ -2233,6 +2325,14 @@ export interface components {
             name: string;
             type: string;
             value?: unknown;
+        };
+        Console: {
+            node: string;
+            url: string;
+        };
+        Consoles: {
+            items: components["schemas"]["Console"][];
+            node: string;
         };
         ContactPolicy: {
             bypassable: boolean | null;
@@ -2440,6 +2540,38 @@ export interface components {
             key?: string | null;
             name?: string | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        Delivery: {
+            budgets: components["schemas"]["Forecast"][];
+            day: components["schemas"]["DeliveryWindow"];
+            hour: components["schemas"]["DeliveryWindow"];
+            lastProposedAt: string | null;
+            offerId: string;
+            offerName: string;
+            unreachableNodes: string[];
+            week: components["schemas"]["DeliveryWindow"];
+        };
+        DeliveryBucket: {
+            from: string;
+            proposed: number;
+        };
+        DeliveryReason: {
+            decisions: number;
+            detail: string;
+            isCandidate: boolean;
+            ruleId: string | null;
+            sample: number;
+            share: number;
+            stage: string;
+        };
+        DeliveryWindow: {
+            candidate: number;
+            decisions: number;
+            proposed: number;
+            reasons: components["schemas"]["DeliveryReason"][];
+            sample: number;
+            series: components["schemas"]["DeliveryBucket"][];
+            since: string | null;
         };
         Details: {
             catalogRevision: number;
@@ -2659,6 +2791,26 @@ export interface components {
             before?: unknown;
             pointer: string;
         };
+        Forecast: {
+            from: string;
+            key: string;
+            limit: number;
+            pace: components["schemas"]["Pace"];
+            runsOutAt: string | null;
+            spent: number;
+            unit: string;
+            until: string | null;
+        };
+        FoundOffer: {
+            emergencyExcluded: boolean;
+            id: string;
+            name: string;
+            status: string;
+        };
+        FoundOffers: {
+            items: components["schemas"]["FoundOffer"][];
+            total: number;
+        };
         FrequencyCaps: {
             perCustomer: components["schemas"]["PerCustomer"];
         };
@@ -2776,10 +2928,11 @@ export interface components {
             decidedAt: string;
             id: string;
             revision: number;
-            trace?: string | null;
+            trace: string;
         };
         KeptTraces: {
-            items: components["schemas"]["KeptTrace"][];
+            items: components["schemas"]["ListedTrace"][];
+            unreachableNodes: string[];
         };
         Key: {
             bodyHash: string;
@@ -2821,6 +2974,21 @@ export interface components {
         Lift: {
             absolute: number | null;
             relative: number | null;
+        };
+        ListedTrace: {
+            activities: (string | null)[];
+            budgetLimited: boolean;
+            channel: string | null;
+            customerId: string;
+            decidedAt: string;
+            decisionFlowKey: string | null;
+            degraded: boolean;
+            empty: string | null;
+            id: string;
+            node: string;
+            offers: (string | null)[];
+            placements: (string | null)[];
+            revision: number;
         };
         Location: {
             customerId: string;
@@ -3110,6 +3278,8 @@ export interface components {
             times: number;
             timestamp: string | null;
         };
+        /** @enum {string} */
+        Pace: "spent" | "early" | "late" | "fine" | "unknown";
         PatchPreferences: {
             /** @default [] */
             optIn?: components["schemas"]["Preference"][] | null;
@@ -3365,6 +3535,10 @@ export interface components {
             allowDuplicates?: boolean | null;
             /** @default null */
             arbitration?: ("greedy" | "optimal") | null;
+            /** @default {} */
+            assume?: {
+                [key: string]: unknown;
+            } | null;
             /** @default null */
             at?: string | null;
             /** @default {} */
@@ -3450,6 +3624,7 @@ export interface components {
             compared?: components["schemas"]["Compared"][];
             detail: string;
             offerId: string;
+            offerName: string;
             ruleId: string | null;
             stage: string;
         };
@@ -3906,6 +4081,20 @@ export interface components {
         };
         Transfer: {
             node: string;
+        };
+        Trouble: {
+            budget: components["schemas"]["Forecast"] | null;
+            kind: components["schemas"]["TroubleKind"];
+            offerId: string;
+            offerName: string;
+            reason: components["schemas"]["DeliveryReason"] | null;
+        };
+        /** @enum {string} */
+        TroubleKind: "stopped" | "budgetSpent" | "budgetEarly" | "neverQualifies" | "budgetLate" | "neverChosen";
+        Troubles: {
+            items: components["schemas"]["Trouble"][];
+            total: number;
+            unreachableNodes: string[];
         };
         Uplift: {
             learner: string;
@@ -5590,6 +5779,26 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getConsoles: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Consoles"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getContactPolicies: {
         parameters: {
             query?: {
@@ -6601,6 +6810,30 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getOfferSearch: {
+        parameters: {
+            query?: {
+                text?: string;
+                excluded?: string;
+                limit?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FoundOffers"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getOffers: {
         parameters: {
             query?: {
@@ -6816,6 +7049,28 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Budget"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getOffersIdDelivery: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Delivery"];
                 };
             };
             default: components["responses"]["problem"];
@@ -8060,6 +8315,28 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getTroubles: {
+        parameters: {
+            query?: {
+                limit?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Troubles"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getUsage: {
         parameters: {
             query?: never;
@@ -8111,6 +8388,26 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getWhoami: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Caller"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getWhyNot: {
         parameters: {
             query: {
@@ -8130,6 +8427,34 @@ export interface operations {
             cookie?: never;
         };
         requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WhyNot"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postWhyNot: {
+        parameters: {
+            query: {
+                offerId: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Recommend"];
+            };
+        };
         responses: {
             200: {
                 headers: {

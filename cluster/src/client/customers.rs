@@ -12,6 +12,7 @@ use proffer_engine::profile::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::merging::key_scope;
 use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::catalogue::view::TenantView;
@@ -36,7 +37,20 @@ impl Handle {
     ///
     /// # Errors
     /// See [`Error`]; [`Error::Unknown`] if the deadline passed while its units were being taken.
-    pub async fn decide(&self, request: Request, call: Call) -> Result<Decided, Error> {
+    pub fn decide(&self, request: Request, call: Call) -> impl Future<Output = Result<Decided, Error>> {
+        self.decide_assuming(request, call, Vec::new())
+    }
+
+    /// As [`Handle::decide`]. A dry run reads the profile as if it had the `assumed` attributes; null removes one.
+    ///
+    /// # Errors
+    /// As [`Handle::decide`], and [`Error::Invalid`] if no profile could hold them.
+    pub async fn decide_assuming(
+        &self,
+        request: Request,
+        call: Call,
+        assumed: Vec<(String, Value)>,
+    ) -> Result<Decided, Error> {
         self.leased_for(&request.tenant, call.deadline).await?;
         let view = self.known(&request.tenant)?;
         let retry = match (call.dry_run, call.idempotency) {
@@ -46,7 +60,7 @@ impl Handle {
         };
         // Once the shard has decided, its units are taken, whatever fails afterwards.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
-        let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call }), 0);
+        let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed }), 0);
         let inbox = self.inner.leader_client.local.inbox(self.shard_number(&view.tenant, &decide.request.customer))?;
         let founder = inbox.founder();
         loop {
@@ -259,11 +273,16 @@ impl Handle {
         };
         repeat(deadline, erase).await?;
         let ids = Vec::from_iter(ids.into_inner().expect("no holder panics"));
-        // Every node that once led the shard may keep traces.
-        self.traces().forget(tenant, &ids);
+        self.forget_traces(tenant, &ids, deadline).await;
+        Ok(())
+    }
+
+    /// Deletes the traces of these customers on all reachable nodes. Every node that once led their shard may keep some.
+    pub async fn forget_traces(&self, tenant: &TenantId, ids: &[CustomerId], deadline: Instant) {
+        self.traces().forget(tenant, ids);
         let patience = deadline.min(Instant::now() + FORGET_TIMEOUT);
         join_all(self.other_nodes().into_iter().map(|node| {
-            let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.clone() };
+            let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.to_vec() };
             async move {
                 if let Err(error) = self.inner.leader_client.call_node(node, forget, patience).await {
                     tracing::info!(node, %error, "could not notify another node to forget traces");
@@ -271,7 +290,6 @@ impl Handle {
             }
         }))
         .await;
-        Ok(())
     }
 
     /// Returns the traces that this node keeps.
@@ -364,7 +382,7 @@ fn write_request(tenant: &TenantId, op: ShardOp) -> ShardRequest {
 fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideRequest> {
     let (named, mut decide) = (&decide.request.customer, Arc::clone(decide));
     if named != customer {
-        let DecideRequest { request, call } = Arc::make_mut(&mut decide);
+        let DecideRequest { request, call, .. } = Arc::make_mut(&mut decide);
         request.customer = customer.clone();
         call.idempotency = call.idempotency.map(|key| CallKey { key: key.key ^ key_scope(named), ..key });
     }

@@ -8,6 +8,7 @@ pub mod erasure;
 mod experiments;
 pub mod gauges;
 pub mod handle;
+mod insights;
 pub(crate) mod merging;
 mod operations;
 pub mod usage;

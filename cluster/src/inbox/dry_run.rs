@@ -11,13 +11,16 @@ use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::Learned;
 use proffer_engine::limits::EXPLANATION_BUDGETS;
 use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::apply::Outcome;
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardCommand, ShardCommandV1, ShardOp};
 use proffer_engine::profile::decision::{Decision, Explanation, Proposition};
 use proffer_engine::profile::overlay::Overlay;
+use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::view::Instant as Moment;
 use proffer_engine::snapshot::Binding;
 use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::catalogue::view::TenantView;
@@ -28,7 +31,7 @@ use crate::types::limits::COMPARED_OFFERS_MAX;
 use crate::types::metrics::{Stage, Times};
 
 /// Everything a decision reads. The state is an excerpt with the customer's profile.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Inputs {
     pub(crate) state: ShardState,
     pub(crate) overlay: Overlay,
@@ -109,7 +112,7 @@ impl Inputs {
     }
 
     /// Explains `answered`, which was decided on this and may have lost some of it since: what did is told as that.
-    fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
+    pub(crate) fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
         let Decision { propositions, explanation, .. } = self.decide_explained();
         let mut explanation = explanation?;
         let mut lost = self.masked.clone();
@@ -153,8 +156,29 @@ impl Inputs {
         removed.iter().map(|removed| removed.offer).zip(situation.comparisons(&self.view.catalog, removed)).collect()
     }
 
+    /// Sets attributes in this copy of the profile.
+    fn assume(&mut self, attributes: Vec<(String, Value)>) -> Result<(), Error> {
+        let ProfileId { tenant, customer } = self.profile_id();
+        let op = ShardOp::PatchProfile {
+            tenant,
+            customer,
+            patch: Box::new(ProfilePatch { attributes, ..Default::default() }),
+        };
+        let position = Position { leader: Leader { term: 0, replica: 0 }, index: 0 };
+        let command = ShardCommandV1 { now: self.at.now, leader: position.leader, revision: self.view.revision, op };
+        match self.overlay.apply(&self.state, position, &ShardCommand::V1(command)) {
+            (_, Outcome::Refused(_)) => {
+                Err(Error::Invalid("the profile has no room for the assumed attributes".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Decides, takes nothing, and notes what is read if that is asked for.
-    pub(crate) fn try_out(mut self, call: &Call) -> Result<Box<Draft>, Error> {
+    pub(crate) fn try_out(mut self, call: &Call, assumed: Vec<(String, Value)>) -> Result<Box<Draft>, Error> {
+        if !assumed.is_empty() {
+            self.assume(assumed)?;
+        }
         if let Some(now) = call.at {
             self.present = Some(self.at.now);
             self.at = Moment { now, frame: self.view.snapshot.calendar().frame(now) };

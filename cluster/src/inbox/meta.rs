@@ -176,6 +176,7 @@ impl MetaInbox {
             | MetaRequest::Operate(_)
             | MetaRequest::Everywhere(..)
             | MetaRequest::Grants
+            | MetaRequest::Spending(_)
             | MetaRequest::Holdings
             | MetaRequest::Over(_)
             | MetaRequest::Recover(_) => return answered(deadline, self.send(request, deadline)?).await,

@@ -16,7 +16,7 @@ use proffer_engine::time::Span;
 use crate::catalogue::roster::{Configured, NodeInfo, Recover};
 use crate::catalogue::view::TenantSet;
 use crate::lease::{Grant, Renew, Report};
-use crate::requests::{Changed, Operation};
+use crate::requests::{Changed, Operation, Spending};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::ENTRY_OVERHEAD_BYTES;
@@ -54,6 +54,8 @@ pub(crate) enum MetaRequest {
     Over(Vec<AccountId>),
     /// Starts a new generation of a group from its surviving replica.
     Recover(Recover),
+    /// Reads how much of each of a tenant's budgets is spent.
+    Spending(TenantId),
 }
 
 /// The answer to a [`MetaRequest`].
@@ -79,6 +81,8 @@ pub(crate) enum MetaAnswer {
     Holdings(Holdings),
     /// The amount by which the accounts exceed their limits.
     Over(u64),
+    /// The open accounts of a tenant.
+    Spending(Vec<Spending>),
 }
 
 impl MetaRequest {

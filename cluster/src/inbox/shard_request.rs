@@ -17,6 +17,7 @@ use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
 use proffer_engine::profile::usage::Usage;
 use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
 
 use crate::requests::{Call, ProfileView, RespondRequest, Responded};
 
@@ -105,6 +106,8 @@ pub(crate) enum TrafficClass {
 pub(crate) struct DecideRequest {
     pub(crate) request: Request,
     pub(crate) call: Call,
+    /// Attributes that a dry run sets in its copy of the profile. Null removes one.
+    pub(crate) assumed: Vec<(String, Value)>,
 }
 
 /// An outcome or event to record.

@@ -17,6 +17,7 @@ use crate::catalogue::roster::NodeInfo;
 use crate::catalogue::view::Views;
 use crate::client::erasure;
 use crate::client::handle::{Handle, Inner};
+use crate::delivery::Delivery;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::shard::ShardInbox;
@@ -346,6 +347,8 @@ async fn build(
         background: Arc::clone(&background),
         entropy: Arc::clone(&ports.entropy),
         traces: Default::default(),
+        delivery: Arc::new(Delivery::new(Arc::clone(&ports.clock))),
+        console_url: config.console_url.clone(),
         large_answers: Default::default(),
         spans: Default::default(),
     };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::request::Explain;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{CreativeKey, PlacementKey, Revision, ShardId};
 use proffer_engine::limits::PROPOSITIONS_PER_TAKE;
@@ -13,15 +14,21 @@ use tracing::{Instrument, Span};
 
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
 use crate::catalogue::view::TenantView;
-use crate::inbox::dry_run::Draft;
+use crate::delivery::Sample;
+use crate::inbox::dry_run::{Draft, Inputs};
 use crate::inbox::pending::Served;
 use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{CustomerEvent, DecideRequest, ShardAnswer, ShardRequest};
+use crate::ports::offload::{self, Pool};
 use crate::requests::Decided;
 use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::limits::{RETRY_AFTER_START_MS, REVISION_WAIT, TRACE_BYTES_ANSWERED, TURN_WAIT};
+use crate::types::task;
 use crate::types::throttle::Caller;
+
+/// The explanation of a sampled decision.
+const EVERY_OFFER: Explain = Explain::Full { limit: u32::MAX };
 
 /// A call at the node that the client asked.
 pub(crate) struct CustomerCall<'a> {
@@ -173,16 +180,29 @@ impl Local {
         mut decide: Arc<DecideRequest>,
         deadline: Instant,
     ) -> Result<Box<Draft>, Error> {
-        let (call, tenant) = (decide.call, &view.tenant);
-        let is_sampled = !call.dry_run && self.draw_sample(view);
-        if is_sampled {
+        let (call, assumed, tenant) = (decide.call, decide.assumed.clone(), &view.tenant);
+        let is_traced = !call.dry_run && self.draw_trace(view);
+        if is_traced {
             Arc::make_mut(&mut decide).call.trace = true;
+        }
+        let is_explained = decide.request.explain != Explain::Off;
+        let sample = if call.dry_run { None } else { self.delivery.draw(tenant) };
+        if sample.is_some() && !is_explained {
+            // The shard then hands out what the decision has read.
+            Arc::make_mut(&mut decide).request.explain = EVERY_OFFER;
         }
         let mut draft = match inbox.call(ShardRequest::Decide(decide), deadline).await? {
             Served::Decision(draft) => draft,
-            Served::DryRun(inputs) => Box::pin(self.background.run(tenant, move || inputs.try_out(&call))).await??,
+            Served::DryRun(inputs) => {
+                Box::pin(self.background.run(tenant, move || inputs.try_out(&call, assumed))).await??
+            }
             Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
         };
+        if let Some(sample) = sample
+            && let Some(inputs) = if is_explained { draft.inputs.clone() } else { draft.inputs.take() }
+        {
+            self.count_sample(sample, inputs, draft.decided.decision.clone());
+        }
         if draft.inputs.is_some() {
             draft = Box::pin(self.background.run(tenant, || draft.explain())).await.map_err(Error::in_doubt)?;
         }
@@ -190,15 +210,34 @@ impl Local {
             inbox.meter.tried.add(1);
         } else {
             inbox.meter.note_decided(&draft.decided, &draft.took);
+            if !draft.decided.duplicate {
+                self.delivery.note_proposed(tenant, draft.decided.at, &draft.decided.decision);
+            }
         }
         if let Some(trace) = &draft.trace {
-            draft.decided.trace = self.keep_or_carry(&draft.decided, trace, call.trace, is_sampled);
+            draft.decided.trace = self.keep_or_carry(&draft.decided, trace, call.trace, is_traced);
         }
         Ok(draft)
     }
 
+    /// Explains a sampled decision on a background thread. The call does not wait for that.
+    fn count_sample(&self, mut sample: Sample, mut inputs: Box<Inputs>, decision: Decision) {
+        inputs.request.explain = EVERY_OFFER;
+        let (delivery, offload, at) = (Arc::clone(&self.delivery), Arc::clone(&self.offload), inputs.at.now);
+        let count = move || {
+            let decision = &decision;
+            delivery.count(&mut sample, at, decision, move || inputs.explain(decision));
+            sample
+        };
+        task::spawn(async move {
+            if offload::call(&*offload, Pool::Background, count).await.is_err() {
+                tracing::error!("could not explain a sampled decision");
+            }
+        });
+    }
+
     /// Returns true for the share of decisions that the tenant has traced unasked.
-    fn draw_sample(&self, view: &TenantView) -> bool {
+    fn draw_trace(&self, view: &TenantView) -> bool {
         let percent = view.catalog.settings().trace_percent.0;
         percent > 0.0 && (self.entropy.u64() as f64) < percent / 100.0 * (u64::MAX as f64)
     }

@@ -1,6 +1,7 @@
 //! Bytes of all that nodes say to each other. A change here needs a higher `format::FORMAT`.
 
 mod bytes;
+mod insights;
 
 use std::sync::Arc;
 
@@ -40,6 +41,7 @@ use self::bytes::{ANSWERS, MESSAGES};
 use super::message::{Answer, Message, Recipient, ToRecover};
 use crate::catalogue::roster::{Configured, Members, NodeInfo, Recover};
 use crate::catalogue::view::TenantSet;
+use crate::delivery::DeliveryQuery;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
@@ -162,6 +164,7 @@ fn name(message: &Message) -> &'static str {
             MetaRequest::Everywhere(..) => "everywhere",
             MetaRequest::Grants => "granted",
             MetaRequest::Holdings => "holdings",
+            MetaRequest::Spending(_) => "spending",
             MetaRequest::Over(_) => "over",
             MetaRequest::Recover(_) => "new generation",
         },
@@ -182,6 +185,10 @@ fn name(message: &Message) -> &'static str {
             ToNode::Survey(_) => "survey",
             ToNode::ExportTraces(_) => "export traces",
             ToNode::ForgetTraces { .. } => "forget traces",
+            ToNode::ListTraces(_) => "list traces",
+            ToNode::FindTrace { .. } => "find trace",
+            ToNode::Delivery(_) => "delivery",
+            ToNode::Console => "console",
         },
         Message::Call(..) => "call",
         Message::Fetch(_) => "fetch answer",
@@ -268,7 +275,7 @@ pub(super) fn messages() -> Vec<Message> {
     let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
     vec![
         Message::Leading(vec![claim]),
-        shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call }))),
+        shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call, assumed: Vec::new() }))),
         record(CustomerEvent::Outcome(outcome)),
         record(CustomerEvent::Event(event)),
         shard(ShardRequest::Profile { tenant: tenant(), customer: customer("c") }),
@@ -338,6 +345,15 @@ pub(super) fn messages() -> Vec<Message> {
             },
         ),
         Message::Fetch(7),
+        Message::Meta(MetaRequest::Spending(tenant())),
+        Message::Node(ToNode::ListTraces(tenant())),
+        Message::Node(ToNode::FindTrace { tenant: tenant(), id: "i".to_owned() }),
+        Message::Node(ToNode::Delivery(DeliveryQuery {
+            tenant: tenant(),
+            now: Timestamp(1),
+            offer: Some(OfferKey(6)),
+        })),
+        Message::Node(ToNode::Console),
     ]
 }
 
@@ -357,6 +373,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 MetaAnswer::Grants(_) => "grants",
                 MetaAnswer::Holdings(_) => "holdings",
                 MetaAnswer::Over(_) => "over",
+                MetaAnswer::Spending(_) => "spending",
             },
             Answer::ReplicaSurvey(_) => "remains",
             Answer::Learned(..) => "learned",
@@ -369,6 +386,9 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Answer::Called(..) => "called",
             Answer::Traces(_) => "traces",
             Answer::Kept(_) => "kept",
+            Answer::TraceSummaries(_) => "trace summaries",
+            Answer::Delivery(_) => "delivery",
+            Answer::Console(_) => "console",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",
@@ -518,6 +538,9 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         }])),
         Ok(Answer::Kept(7)),
     ]
+    .into_iter()
+    .chain(insights::answers().map(Ok))
+    .collect()
 }
 
 /// Returns a result with all its parts. The bytes of a `Decision` are stored too, and have golden bytes of their own.

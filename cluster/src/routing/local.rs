@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{LeaderClient, Message, Request, Retry};
 use crate::catalogue::roster::Roster;
 use crate::catalogue::view::Views;
+use crate::delivery::Delivery;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
@@ -50,6 +51,10 @@ pub(crate) struct Local {
     pub(crate) entropy: Arc<dyn Entropy>,
     /// The traces of decisions made here.
     pub(crate) traces: Traces,
+    /// The sample of the decisions made here.
+    pub(crate) delivery: Arc<Delivery>,
+    /// See [`Config::console_url`](crate::types::config::Config::console_url).
+    pub(crate) console_url: Option<String>,
     pub(crate) large_answers: LargeAnswers,
     /// Set if this node follows calls.
     pub(crate) spans: OnceLock<Arc<dyn SpanPropagator>>,
@@ -175,6 +180,7 @@ impl Request for MetaRequest {
             MetaRequest::Budget { .. }
             | MetaRequest::Everywhere(..)
             | MetaRequest::Grants
+            | MetaRequest::Spending(_)
             | MetaRequest::Holdings
             | MetaRequest::Over(_) => Retry::Read,
         }

@@ -5,6 +5,7 @@ use proffer_engine::codec;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::command::Position;
 
+use crate::delivery::DeliveryReport;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::learning::{Counted, Mark};
@@ -13,7 +14,7 @@ use crate::requests::Decided;
 use crate::routing::directory::LeadershipGossip;
 use crate::routing::{PeerCall, ToLeader, ToNode};
 use crate::storage::identity::Reach;
-use crate::traces::KeptTrace;
+use crate::traces::{KeptTrace, TraceSummary};
 use crate::types::error::Error;
 use crate::types::group::Group;
 
@@ -94,6 +95,12 @@ pub(crate) enum Answer {
     Traces(Vec<KeptTrace>),
     /// The answer is too large for the control lane. It is kept under this number.
     Kept(u64),
+    /// The newest traces of a tenant.
+    TraceSummaries(Vec<TraceSummary>),
+    /// The sums of sampled decisions.
+    Delivery(DeliveryReport),
+    /// The URL of the node's console, if it serves one.
+    Console(Option<String>),
 }
 
 impl TryFrom<Answer> for ShardAnswer {

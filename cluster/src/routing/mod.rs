@@ -34,6 +34,7 @@ use arc_swap::ArcSwapOption;
 use proffer_engine::codec;
 use tokio::time::Instant;
 
+use crate::delivery::DeliveryQuery;
 use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::shard_request::{Lookup, ShardRequest, TrafficClass};
 use crate::routing::directory::Directory;
@@ -156,13 +157,18 @@ impl LeaderClient {
 fn way_of(message: &Message) -> (Lane, Class) {
     match message {
         Message::Call(..) => (Lane::Control, Class::Call),
-        Message::Fetch(_) | Message::Node(ToNode::ExportTraces(_)) => (Lane::Bulk, Class::Call),
+        Message::Fetch(_)
+        | Message::Node(
+            ToNode::ExportTraces(_) | ToNode::FindTrace { .. } | ToNode::Delivery(DeliveryQuery { offer: None, .. }),
+        ) => (Lane::Bulk, Class::Call),
         // What a profile holds does not fit between heartbeats.
         Message::Shard(
             _,
             ShardRequest::Write { class: TrafficClass::Bulk(_), .. } | ShardRequest::Lookup(_, Lookup::Transfer { .. }),
         )
-        | Message::Meta(MetaRequest::Change(_) | MetaRequest::Budget { .. } | MetaRequest::Grants)
+        | Message::Meta(
+            MetaRequest::Change(_) | MetaRequest::Budget { .. } | MetaRequest::Grants | MetaRequest::Spending(_),
+        )
         | Message::Node(ToNode::Fetch { .. }) => (Lane::Bulk, Class::Own),
         Message::Shard(_, _)
         | Message::Meta(_)

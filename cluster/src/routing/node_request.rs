@@ -1,4 +1,6 @@
-//! The requests of backups, health checks, recoveries and kept traces. They concern a node or its replicas, so they pass no inbox.
+//! The requests of backups, health checks, recoveries, kept traces and samples. They concern a node or its replicas, so they pass no inbox.
+
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
@@ -8,9 +10,11 @@ use tokio::time::Instant;
 
 use super::message::Condition;
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
+use crate::delivery::DeliveryQuery;
+use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::RETRY_AFTER_START_MS;
+use crate::types::limits::{LISTED_TRACES_MAX, RETRY_AFTER_START_MS};
 
 /// A request to the leader of any group. A random number identifies a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -38,6 +42,14 @@ pub(crate) enum ToNode {
     ExportTraces(ExportTraces),
     /// Forget the traces of these customers.
     ForgetTraces { tenant: TenantId, customers: Vec<CustomerId> },
+    /// Summarise the newest traces of a tenant.
+    ListTraces(TenantId),
+    /// Return the trace with this id.
+    FindTrace { tenant: TenantId, id: String },
+    /// Return the sums of sampled decisions.
+    Delivery(DeliveryQuery),
+    /// Return the URL of the node's console.
+    Console,
 }
 
 /// A request for the traces that a shard's leader keeps of some customers, each up to a time.
@@ -127,6 +139,19 @@ impl ToNode {
                 local.traces.forget(&tenant, &customers);
                 Ok(Answer::Heard)
             }
+            ToNode::ListTraces(tenant) => {
+                let kept = local.traces.of(&tenant);
+                let summarise = move || kept.iter().take(LISTED_TRACES_MAX).filter_map(KeptTrace::summary).collect();
+                local.background.run(&tenant, summarise).await.map(Answer::TraceSummaries)
+            }
+            ToNode::FindTrace { tenant, id } => {
+                Ok(Answer::Traces(local.traces.of(&tenant).into_iter().filter(|kept| kept.id == id).take(1).collect()))
+            }
+            ToNode::Delivery(query) => {
+                let (delivery, tenant) = (Arc::clone(&local.delivery), query.tenant.clone());
+                local.background.run(&tenant, move || delivery.read(&query)).await.map(Answer::Delivery)
+            }
+            ToNode::Console => Ok(Answer::Console(local.console_url.clone())),
         }
     }
 }

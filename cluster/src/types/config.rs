@@ -36,6 +36,8 @@ pub struct Config {
     pub peer_address: String,
     /// The address of this node's HTTP interface, given to callers that ask where a node is.
     pub http_address: String,
+    /// The URL of this node's console, if it serves one.
+    pub console_url: Option<String>,
     /// Nodes of one zone fail together; replicas of a shard are spread over zones.
     pub zone: String,
 }
@@ -78,6 +80,7 @@ impl Default for Config {
             node: "n1".to_owned(),
             peer_address: "127.0.0.1:7170".to_owned(),
             http_address: "127.0.0.1:7070".to_owned(),
+            console_url: None,
             zone: String::new(),
         }
     }

@@ -232,6 +232,20 @@ pub const TRACE_BYTES_ANSWERED: usize = 96 * 1024 - 64;
 pub const TRACES_KEPT: usize = 1_000;
 /// Their bytes together, 16 MiB as text.
 pub const TRACE_BYTES_KEPT: usize = 12 * 1024 * 1024;
+/// Traces in a list of the newest.
+pub const LISTED_TRACES_MAX: usize = 100;
+/// A sampled decision takes so many times its processor time to pay off. Explaining samples thus uses 0.5 % of one processor.
+pub const SAMPLE_PAYOFF_PER_COST: u32 = 200;
+/// The shortest payoff time of a sampled decision. It covers the copy that the shard makes, which is not timed.
+pub const SAMPLE_PAYOFF_MIN: Duration = Duration::from_millis(100);
+/// So many unpaid samples halve the chance of the next one.
+pub const SAMPLES_PER_HALVING: u32 = 4;
+/// Counts for each offer in a bucket of samples. A full bucket counts further rules, caps and policies as `other`.
+pub const DELIVERY_COUNTS_PER_OFFER: usize = 3;
+/// Further counts in a bucket, so that a small catalogue keeps all its reasons.
+pub const DELIVERY_COUNTS_SPARE: usize = 1_024;
+/// Time that a node has to answer a question to all nodes. The answer then goes without it.
+pub const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Traces in the export of a profile.
 pub const EXPORTED_TRACES_MAX: usize = 100;
 /// Their bytes together, 4 MiB as text. Older ones are only named.

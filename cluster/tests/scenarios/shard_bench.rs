@@ -231,7 +231,7 @@ impl Bench {
 }
 
 pub(super) fn decision(number: usize, call: Call) -> ShardRequest {
-    ShardRequest::Decide(Arc::new(DecideRequest { request: request(customer(number)), call }))
+    ShardRequest::Decide(Arc::new(DecideRequest { request: request(customer(number)), call, assumed: Vec::new() }))
 }
 
 pub(super) fn put<const N: usize>(number: usize, attributes: [(&str, Value); N]) -> ShardOp {

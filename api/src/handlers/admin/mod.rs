@@ -7,11 +7,12 @@ pub mod cluster;
 mod doctor;
 pub mod probes;
 mod quotas;
+mod session;
 mod tenants;
 
 use proffer_engine::fields::record::Field;
 
-use crate::auth::access::{ADMIN, Access, Content, MONITOR, OPERATE, Takes, bulk, route, write};
+use crate::auth::access::{ADMIN, ANY_ROLE, Access, Content, MONITOR, OPERATE, STAFF, Takes, bulk, route, write};
 use crate::gate::Routes;
 use crate::response::schema_of;
 use crate::wire::audit::{AuditPage, SignedHead};
@@ -29,7 +30,7 @@ pub(crate) fn probe_routes(routes: Routes) -> Routes {
     )
 }
 
-/// Adds the routes of a tenant's API keys and audit trail.
+/// Adds the routes of the caller, and of a tenant's API keys and audit trail.
 pub(crate) fn tenant_routes(routes: Routes) -> Routes {
     routes
         .on(
@@ -67,6 +68,18 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
                 .says("The last entry of that, signed")
                 .answers(&[200], Content::Read(SignedHead::shape)),
             audit::head,
+        )
+        .on(
+            route("GET", "/api/v1/whoami", ANY_ROLE)
+                .says("The caller's name, tenant and roles")
+                .tells::<session::Caller<'_>>(),
+            session::whoami,
+        )
+        .on(
+            route("GET", "/api/v1/consoles", STAFF)
+                .says("The address of each node's console")
+                .tells::<session::Consoles>(),
+            session::consoles,
         )
 }
 

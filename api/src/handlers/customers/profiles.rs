@@ -247,9 +247,9 @@ pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(no_content())
 }
 
-/// `DELETE …/traces`: those of the customer that the asked node keeps.
+/// `DELETE …/traces`: those of the customer, on every reachable node.
 pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
-    ctx.handle().traces().forget(ctx.tenant(), &[CustomerId::new(ctx.param("customerId"))]);
+    ctx.handle().forget_traces(ctx.tenant(), &[CustomerId::new(ctx.param("customerId"))], ctx.deadline).await;
     Ok(no_content())
 }
 

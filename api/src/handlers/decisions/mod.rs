@@ -18,6 +18,7 @@ use crate::response::schema_of;
 use crate::wire::adobe::{AdobeAnswer, AdobeRequest};
 use crate::wire::batch::BatchDecisions;
 use crate::wire::event::Event;
+use crate::wire::recommend::Recommend;
 use crate::wire::respond::{Release, Respond};
 
 /// Adds the routes of this folder.
@@ -53,6 +54,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             why_not::why_not,
         )
         .on(
+            customer("POST", "/api/v1/why-not", READ)
+                .reading_customers()
+                .says("The same for a whole request, with its context and assumed attributes")
+                .query(&["offerId"])
+                .needs(&["offerId"])
+                .takes(Takes::Whole(Recommend::shape))
+                .tells::<why_not::WhyNot<'_>>(),
+            why_not::why_not_for_body,
+        )
+        .on(
             bulk("POST", "/api/v1/replay", READ)
                 .reading_customers()
                 .says("Decides again what a trace holds, and says whether it comes to the same")
@@ -69,7 +80,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             what_if::what_if,
         )
         .on(
-            route("GET", "/api/v1/traces", CUSTOMERS).says("The last traces of this node").tells::<traces::List<'_>>(),
+            route("GET", "/api/v1/traces", CUSTOMERS)
+                .says("The newest traces of all nodes")
+                .tells::<traces::List<'_>>(),
             traces::list,
         )
         .on(

@@ -85,9 +85,9 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let at = if dry_run { instant(&body, &ctx.view, ctx.now()) } else { None };
     let call = Call { idempotency, supersedes, dry_run, trace: body.trace, page, at, ..Call::until(ctx.deadline) };
-    let funnels = if body.debug { Box::pin(slot_funnels(&ctx, &request, &call)).await? } else { Vec::new() };
+    let funnels = if body.debug { Box::pin(slot_funnels(&ctx, &body, &request, &call)).await? } else { Vec::new() };
     let (slots, channel) = (request.slots.clone(), request.channel);
-    let decided = ctx.handle().decide(request, call).await?;
+    let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
     let id = if dry_run { None } else { Some(seal(&ctx, &decided, &named)) };
     let record = decided.trace.as_ref().map(|record| traces::seal(&ctx.app.config.token_keys, record));
     let mut removed = None;
@@ -130,12 +130,17 @@ pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<
 }
 
 /// The funnel of each slot as if it were asked for alone, for `debug`.
-async fn slot_funnels(ctx: &RequestContext, request: &Request, whole: &Call) -> Result<Vec<Funnel>, Problem> {
+async fn slot_funnels(
+    ctx: &RequestContext,
+    body: &Recommend,
+    request: &Request,
+    whole: &Call,
+) -> Result<Vec<Funnel>, Problem> {
     let mut funnels = Vec::with_capacity(request.slots.len());
     for slot in &request.slots {
         let alone = Request { slots: vec![*slot], ..request.clone() };
         let call = Call { dry_run: true, page: whole.page, at: whole.at, ..Call::until(ctx.deadline) };
-        funnels.push(ctx.handle().decide(alone, call).await?.decision.funnel);
+        funnels.push(ctx.handle().decide_assuming(alone, call, body.assumed()).await?.decision.funnel);
     }
     Ok(funnels)
 }

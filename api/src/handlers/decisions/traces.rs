@@ -1,19 +1,25 @@
 //! `POST /replay`, `GET /traces`: decisions again, from what they read.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::ports::offload::{self, Pool};
-use proffer_cluster::traces::KeptTrace;
+use proffer_cluster::requests::Gathered;
+use proffer_cluster::traces::TraceSummary;
+use proffer_cluster::types::limits::LISTED_TRACES_MAX;
 use proffer_engine::calendar::iso;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::request::SlotTarget;
 use proffer_engine::record;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::limits::PAGE_TRACES_MAX;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::traces;
+use crate::wire::answer::{Words, empty_reason};
+use crate::wire::node::NodeName;
 
 record! {
     /// A trace to decide again.
@@ -103,40 +109,98 @@ pub(super) struct Entry<'a> {
     customer_id: &'a str,
     decided_at: String,
     revision: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    trace: Option<String>,
+    /// The signed record, for `replay` and `what-if`.
+    trace: String,
 }
 
-impl<'a> Entry<'a> {
-    fn of(kept: &'a KeptTrace) -> Self {
-        Entry {
-            id: &kept.id,
-            customer_id: &kept.customer.0,
-            decided_at: iso(kept.at),
-            revision: kept.revision.0,
-            trace: None,
+/// A traced decision in brief. Names are those of the current catalogue, and null for what was deleted since.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedTrace<'a> {
+    id: &'a str,
+    customer_id: &'a str,
+    decided_at: String,
+    revision: u64,
+    /// The node that decided, and keeps the trace.
+    node: NodeName,
+    channel: Option<&'a str>,
+    decision_flow_key: Option<&'a str>,
+    /// The placements that the request named.
+    placements: Vec<Option<&'a str>>,
+    /// The activities that the request named.
+    activities: Vec<Option<&'a str>>,
+    /// The names of the proposed offers, by rank.
+    offers: Vec<Option<&'a str>>,
+    /// The reason why the answer, or one of its slots, is empty.
+    empty: Option<&'static str>,
+    budget_limited: bool,
+    /// A model could not score, or the decision kept losing units to others.
+    degraded: bool,
+}
+
+impl<'a> ListedTrace<'a> {
+    fn new(catalog: &'a TenantCatalog, node: u64, summary: &'a TraceSummary) -> Self {
+        let (mut placements, mut activities) = (Vec::new(), Vec::new());
+        for slot in &summary.slots {
+            match *slot {
+                SlotTarget::Placement(key) => {
+                    placements.push(catalog.placements().get(key).and_then(|row| row.body.key.as_deref()))
+                }
+                SlotTarget::Activity(key) => {
+                    activities.push(catalog.activities().get(key).and_then(|row| row.body.key.as_deref()))
+                }
+            }
+        }
+        ListedTrace {
+            id: &summary.id,
+            customer_id: &summary.customer.0,
+            decided_at: iso(summary.at),
+            revision: summary.revision.0,
+            node: NodeName(node),
+            channel: summary.channel.and_then(|channel| Words { catalog, compact: false }.channel(channel)),
+            decision_flow_key: summary.flow.and_then(|flow| Some(catalog.flows().get(flow)?.body.key.as_str())),
+            placements,
+            activities,
+            offers: summary.offers.iter().map(|offer| Some(catalog.offers().get(*offer)?.body.name.as_str())).collect(),
+            empty: summary.empty.map(empty_reason),
+            budget_limited: summary.is_budget_limited,
+            degraded: summary.is_degraded,
         }
     }
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "KeptTraces")]
+#[serde(rename_all = "camelCase")]
 pub(super) struct List<'a> {
-    items: Vec<Entry<'a>>,
+    items: Vec<ListedTrace<'a>>,
+    /// Nodes that did not answer. Their traces are missing.
+    unreachable_nodes: Vec<NodeName>,
 }
 
-/// `GET /api/v1/traces`: those that this node keeps, newest first.
+/// `GET /api/v1/traces`: the newest of all nodes, newest first.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let kept = ctx.handle().traces().of(ctx.tenant());
-    let items = kept.iter().take(PAGE_TRACES_MAX).map(Entry::of).collect();
-    Ok(json(StatusCode::OK, &List { items }))
+    let Gathered { answers, unreachable } = ctx.handle().list_traces(ctx.tenant(), ctx.deadline).await;
+    let mut all: Vec<_> =
+        answers.iter().flat_map(|(node, kept)| kept.iter().map(move |summary| (*node, summary))).collect();
+    all.sort_by_key(|(_, summary)| Reverse(summary.at));
+    let newest = all.into_iter().take(LISTED_TRACES_MAX);
+    let items = newest.map(|(node, summary)| ListedTrace::new(&ctx.view.catalog, node, summary)).collect();
+    Ok(json(StatusCode::OK, &List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
 }
 
-/// `GET /api/v1/traces/{id}`.
+/// `GET /api/v1/traces/{id}`, from whichever node keeps it.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
-    let kept = ctx.handle().traces().of(ctx.tenant()).into_iter().find(|kept| kept.id == id);
-    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} on this node")))?;
-    let trace = Some(traces::seal(&ctx.app.config.token_keys, &kept.record));
-    Ok(json(StatusCode::OK, &Entry { trace, ..Entry::of(&kept) }))
+    let answers = ctx.handle().find_trace(ctx.tenant(), id, ctx.deadline).await.answers;
+    let kept = answers.into_iter().find_map(|(_, kept)| kept);
+    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?} on a node that answers")))?;
+    let entry = Entry {
+        id: &kept.id,
+        customer_id: &kept.customer.0,
+        decided_at: iso(kept.at),
+        revision: kept.revision.0,
+        trace: traces::seal(&ctx.app.config.token_keys, &kept.record),
+    };
+    Ok(json(StatusCode::OK, &entry))
 }

@@ -1,4 +1,4 @@
-//! `GET /why-not`: why a customer is, or is not, proposed an offer. A dry run with an explanation, read for one offer.
+//! `/why-not`: why a customer is, or is not, proposed an offer. A dry run with an explanation, read for one offer.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,9 +13,11 @@ use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
 use proffer_engine::profile::decision::{Decision, EmptyReason, RemovalReason};
+use proffer_engine::profile::pages::PageKey;
 use proffer_engine::value::Value;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::decisions::recommend;
 use crate::handlers::warnings;
 use crate::problem::Problem;
 use crate::response::json;
@@ -67,13 +69,24 @@ pub(super) struct WhyNot<'a> {
 /// `GET /api/v1/why-not?customerId&offerId`.
 pub async fn why_not(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = body(&ctx).and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view).map_err(of_query)?, body)));
-    let (offer, (request, body)) = both(offer(&ctx), request)?;
+    answer(&ctx, request).await
+}
+
+/// `POST /api/v1/why-not?offerId`, with the body of a `simulate`.
+pub async fn why_not_for_body(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body = ctx.json().and_then(|value| recommend::read(&value, Slots::Any, &ctx));
+    answer(&ctx, body.and_then(|body| Ok((resolve(&body, Slots::Any, &ctx.view)?, body)))).await
+}
+
+async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Problem>) -> HandlerResult {
+    let (offer, (request, body)) = both(offer(ctx), request)?;
     let request = Request { explain: Explain::Full { limit: u32::MAX }, ..request };
     ctx.note_customer(&request.customer);
     let at = instant(&body, &ctx.view, ctx.now());
-    let call = Call { dry_run: true, at, focus: Some(offer), ..Call::until(ctx.deadline) };
-    let decided = ctx.handle().decide(request, call).await?;
-    let warnings = warnings::of_decision(&ctx, &decided).await;
+    let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
+    let call = Call { dry_run: true, at, page, focus: Some(offer), ..Call::until(ctx.deadline) };
+    let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
+    let warnings = warnings::of_decision(ctx, &decided).await;
     Ok(write(&decided, &body, offer, warnings))
 }
 

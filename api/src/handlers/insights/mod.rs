@@ -1,12 +1,16 @@
-//! Budgets, learned propensities, uplift and the results of experiments.
+//! Delivery, troubles, budgets, learned propensities, uplift and the results of experiments.
 
 pub mod budget;
+mod delivery;
 mod experiments;
+mod forecast;
 mod learned;
 mod propensity;
+mod search;
+mod troubles;
 mod uplift;
 
-use crate::auth::access::{READ, route};
+use crate::auth::access::{READ, bulk, route};
 use crate::gate::Routes;
 
 /// Adds the routes of this folder.
@@ -45,5 +49,25 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .query(&["offerId", "limit", "cursor"])
                 .tells::<learned::Answer<'_>>(),
             learned::get,
+        )
+        .on(
+            route("GET", "/api/v1/offers/{id}/delivery", READ)
+                .says("How often an offer is proposed, why it is not, and how long its budgets last")
+                .tells::<delivery::Delivery<'_>>(),
+            delivery::get,
+        )
+        .on(
+            bulk("GET", "/api/v1/troubles", READ)
+                .says("Offers that are stopped or never proposed, and budgets that end early or late")
+                .query(&["limit"])
+                .tells::<troubles::Troubles<'_>>(),
+            troubles::list,
+        )
+        .on(
+            route("GET", "/api/v1/offer-search", READ)
+                .says("Finds offers by a part of their name")
+                .query(&["text", "excluded", "limit"])
+                .tells::<search::FoundOffers<'_>>(),
+            search::offers,
         )
 }

@@ -21,7 +21,7 @@ use crate::inbox::meta::Admitted;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::meta::job::{Acknowledgement, Duties, Job, Part, Space};
 use crate::meta::membership_coordinator::Queued;
-use crate::requests::Changed;
+use crate::requests::{Changed, Spending};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{
@@ -174,6 +174,7 @@ impl MetaLeader {
                 self.next_job += 1;
             }
             MetaRequest::Budget { tenant, offer } => reply.send(Ok(MetaAnswer::Rows(self.rows(&tenant, offer)))),
+            MetaRequest::Spending(tenant) => reply.send(Ok(MetaAnswer::Spending(self.spending(&tenant)))),
             MetaRequest::Holdings => reply.send(Ok(MetaAnswer::Holdings(self.holdings()))),
             MetaRequest::Grants => {
                 reply.send(Ok(MetaAnswer::Grants(Grants::of(self.state.ledger(), UNSEEN_GRANTS_MAX))))
@@ -232,6 +233,28 @@ impl MetaLeader {
                 reports: account.reports().map(|(shard, report)| (shard, *report)).collect(),
             })
             .collect()
+    }
+
+    /// Returns a tenant's open accounts, by cap, as the shards last reported them. O(accounts × shards), once in [`HOLDINGS_KEPT_MS`].
+    fn spending(&mut self, tenant: &TenantId) -> Vec<Spending> {
+        let now = Instant::now();
+        self.spending.retain(|_, (at, _)| now < *at + Duration::from_millis(HOLDINGS_KEPT_MS));
+        if !self.spending.contains_key(tenant) {
+            self.spending.insert(tenant.clone(), (now, self.sum_spending(tenant)));
+        }
+        self.spending[tenant].1.clone()
+    }
+
+    fn sum_spending(&self, tenant: &TenantId) -> Vec<Spending> {
+        let number = self.state.number(tenant);
+        let accounts = self.state.ledger().accounts();
+        let open =
+            accounts.filter(|(id, account)| Some(id.tenant) == number && account.state() != AccountState::Closed);
+        open.map(|(id, account)| {
+            let spent = account.reports().fold(0, |sum, (_, report)| report.spent.saturating_add(sum));
+            Spending { cap: id.cap, span: account.span(), limit: account.limit(), spent }
+        })
+        .collect()
     }
 
     pub(super) fn handle_outcome(&mut self, part: Part, outcome: MetaOutcome, revision: Revision) {

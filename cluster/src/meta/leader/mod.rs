@@ -14,7 +14,7 @@ use std::time::Duration;
 use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::{self, Catalog, CommandV1};
-use proffer_engine::keys::Revision;
+use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
@@ -34,6 +34,7 @@ use crate::meta::job::{Job, Part, notices_of};
 use crate::meta::lease_granter::{LeaseGranter, Leases};
 use crate::meta::membership_coordinator::{MembershipCoordinator, Whereabouts};
 use crate::ports::clock::Clock;
+use crate::requests::Spending;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
@@ -93,6 +94,8 @@ pub(crate) struct MetaLeader {
     last_round: Instant,
     /// The global accounts all together, and when they were summed up.
     holdings: Option<(Instant, Holdings)>,
+    /// The same for the budgets of each tenant that has asked.
+    spending: BTreeMap<TenantId, (Instant, Vec<Spending>)>,
     /// The log took nothing: the cluster's own commands are not proposed again before.
     quiet_until: Instant,
 }
@@ -127,6 +130,7 @@ impl MetaLeader {
             unheard: BTreeSet::new(),
             last_round: Instant::now(),
             holdings: None,
+            spending: BTreeMap::new(),
             quiet_until: Instant::now(),
         }
     }

@@ -1,0 +1,52 @@
+//! `GET /whoami` and `GET /consoles`: what a console needs to know before it shows a screen.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::response::json;
+use crate::wire::node::NodeName;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Caller<'a> {
+    /// The name of the key, or the subject of the token.
+    name: &'a str,
+    tenant: &'a str,
+    roles: Vec<&'static str>,
+    /// The tenant's time zone.
+    time_zone: &'a str,
+}
+
+/// `GET /api/v1/whoami`.
+pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
+    let caller = Caller {
+        name: &ctx.identity.name,
+        tenant: &ctx.tenant().0,
+        roles: ctx.identity.roles.iter().map(|role| role.as_str()).collect(),
+        time_zone: &ctx.view.catalog.settings().time_zone,
+    };
+    Ok(json(StatusCode::OK, &caller))
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct Consoles {
+    /// The node that answers.
+    node: NodeName,
+    /// The nodes that can be reached and serve a console.
+    items: Vec<Console>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct Console {
+    node: NodeName,
+    url: String,
+}
+
+/// `GET /api/v1/consoles`.
+pub async fn consoles(ctx: Arc<RequestContext>) -> HandlerResult {
+    let answers = ctx.handle().consoles(ctx.deadline).await.answers.into_iter();
+    let items = answers.filter_map(|(node, url)| Some(Console { node: NodeName(node), url: url? })).collect();
+    Ok(json(StatusCode::OK, &Consoles { node: NodeName(ctx.handle().report().node), items }))
+}

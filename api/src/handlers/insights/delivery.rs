@@ -1,0 +1,186 @@
+//! `GET /offers/{id}/delivery`: how often an offer is proposed, why it is not, and how long its budgets last.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, Fate, Window};
+use proffer_cluster::requests::{AccountReport, Spending};
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::profile::decision::{RemovalReason, Removed};
+use proffer_engine::time::Timestamp;
+
+use super::forecast::{Forecast, forecasts};
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::problem::Problem;
+use crate::response::json;
+use crate::wire::answer::Words;
+use crate::wire::node::NodeName;
+use crate::wire::value::{Number, round_significant};
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Delivery<'a> {
+    offer_id: &'a str,
+    offer_name: &'a str,
+    /// The last decision that proposed it. This is exact, but a node forgets it after a week, or when it stops.
+    last_proposed_at: Option<String>,
+    hour: DeliveryWindow,
+    day: DeliveryWindow,
+    week: DeliveryWindow,
+    budgets: Vec<Forecast>,
+    /// Nodes that did not answer. Their decisions are missing.
+    unreachable_nodes: Vec<NodeName>,
+}
+
+/// The decisions of a stretch of time. All numbers but `sample` are estimates from the sample.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct DeliveryWindow {
+    /// The time of the first sampled decision.
+    since: Option<String>,
+    /// The number of sampled decisions that knew the offer.
+    sample: u32,
+    /// The decisions that knew the offer.
+    decisions: u64,
+    /// Those in which it was a candidate: active, in the inventory, and with a creative.
+    candidate: u64,
+    /// Those that proposed it.
+    proposed: u64,
+    /// The reasons of the others, most frequent first.
+    reasons: Vec<DeliveryReason>,
+    /// The propositions in each bucket of time, oldest first. The last bucket is not over.
+    series: Vec<DeliveryBucket>,
+}
+
+/// A reason why an offer was not proposed.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DeliveryReason {
+    /// A stage of `explain`, `holdout` or `other`.
+    stage: &'static str,
+    rule_id: Option<String>,
+    /// The name of the rule, policy or cap, else a phrase.
+    detail: String,
+    /// False if it kept the offer from becoming a candidate.
+    is_candidate: bool,
+    sample: u32,
+    decisions: u64,
+    /// Its share of the decisions that knew the offer, from 0 to 1.
+    share: Number,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct DeliveryBucket {
+    from: String,
+    proposed: u64,
+}
+
+/// `GET /api/v1/offers/{id}/delivery`.
+pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (catalog, id, now) = (&*ctx.view.catalog, ctx.param("id"), ctx.now());
+    let offer = catalog.offers().by_id(id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
+    let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: Some(offer.key) };
+    let (gathered, budget) = tokio::join!(
+        biased;
+        ctx.handle().delivery(query, ctx.deadline),
+        ctx.handle().budget(ctx.tenant(), offer.key, false, ctx.deadline)
+    );
+    let mut accounts: Vec<_> = budget?.accounts.iter().map(spending).collect();
+    accounts.sort_by_key(|account| account.cap);
+    let reports = || gathered.answers.iter().map(|(_, report)| report);
+    let window = |window| {
+        let buckets = reports().flat_map(|report| &report.buckets).filter(|bucket| bucket.window == window);
+        describe(catalog, offer.key, window, &buckets.collect::<Vec<_>>(), now)
+    };
+    let answer = Delivery {
+        offer_id: &offer.id,
+        offer_name: &offer.body.name,
+        last_proposed_at: reports().flat_map(|report| &report.last_proposed).map(|(_, at)| *at).max().map(iso),
+        hour: window(Window::Hour),
+        day: window(Window::Day),
+        week: window(Window::Week),
+        budgets: forecasts(&ctx.view, offer, &accounts, now),
+        unreachable_nodes: gathered.unreachable.iter().copied().map(NodeName).collect(),
+    };
+    Ok(json(StatusCode::OK, &answer))
+}
+
+fn spending(account: &AccountReport) -> Spending {
+    let spent = account.shards.iter().fold(0, |sum, shard| shard.spent.saturating_add(sum));
+    Spending { cap: account.cap, span: account.span, limit: account.limit, spent }
+}
+
+fn describe(
+    catalog: &TenantCatalog,
+    offer: OfferKey,
+    window: Window,
+    buckets: &[&Bucket],
+    now: Timestamp,
+) -> DeliveryWindow {
+    let starts = (window.start(now).0..=now.0).step_by(window.bucket_ms() as usize);
+    let mut series: BTreeMap<_, _> = starts.map(|start| (Timestamp(start), 0.0)).collect();
+    for bucket in buckets {
+        let proposed = sum(bucket.of(offer), |fate| fate == Fate::Proposed);
+        *series.entry(window.bucket_start(bucket.since)).or_default() += proposed.decisions;
+    }
+    let all = Bucket::sum(buckets.iter().copied());
+    let counts = all.as_ref().map_or(&[][..], |all| all.of(offer));
+    let total = sum(counts, |_| true);
+    DeliveryWindow {
+        since: all.as_ref().map(|all| iso(all.since)),
+        sample: total.samples,
+        decisions: total.decisions as u64,
+        candidate: sum(counts, is_candidate).decisions as u64,
+        proposed: sum(counts, |fate| fate == Fate::Proposed).decisions as u64,
+        reasons: reasons(catalog, counts),
+        series: series
+            .into_iter()
+            .map(|(from, proposed)| DeliveryBucket { from: iso(from), proposed: proposed as u64 })
+            .collect(),
+    }
+}
+
+/// Adds up the counts of some fates.
+pub(super) fn sum(counts: &[((OfferKey, Fate), Count)], wanted: impl Fn(Fate) -> bool) -> Count {
+    let mut sum = Count::default();
+    counts.iter().filter(|((_, fate), _)| wanted(*fate)).for_each(|(_, count)| sum += *count);
+    sum
+}
+
+/// Returns false if the offer was not active, out of its schedule or excluded.
+pub(super) fn is_running(fate: Fate) -> bool {
+    !matches!(fate, Fate::Removed(RemovalReason::Status | RemovalReason::Schedule | RemovalReason::EmergencyExcluded))
+}
+
+/// Returns true if the offer counted towards the funnel's `totalCandidates`.
+fn is_candidate(fate: Fate) -> bool {
+    is_running(fate) && !matches!(fate, Fate::Removed(RemovalReason::Inventory | RemovalReason::Creative))
+}
+
+/// Puts one offer's counts into words, most frequent first.
+pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Count)]) -> Vec<DeliveryReason> {
+    let (words, total) = (Words { catalog, compact: false }, sum(counts, |_| true));
+    let describe = |&((offer, fate), count): &((OfferKey, Fate), Count)| {
+        let entry = match fate {
+            Fate::Proposed => None,
+            Fate::Withheld => words.with_reason(offer, "holdout", "the customer is held out".into()),
+            Fate::Removed(reason) => words.removed_entry(&Removed { offer, reason }),
+            Fate::Other => words.with_reason(offer, "other", "there was no room to count this reason".into()),
+        }?;
+        Some(DeliveryReason {
+            stage: entry.stage,
+            rule_id: entry.rule_id.map(str::to_owned),
+            detail: entry.detail.into_owned(),
+            is_candidate: is_candidate(fate),
+            sample: count.samples,
+            decisions: count.decisions as u64,
+            share: Number(round_significant(f64::from(count.decisions) / f64::from(total.decisions))),
+        })
+    };
+    let mut reasons: Vec<_> = counts.iter().filter_map(describe).collect();
+    reasons.sort_by_key(|reason| std::cmp::Reverse(reason.decisions));
+    reasons
+}

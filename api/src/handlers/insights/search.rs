@@ -1,0 +1,46 @@
+//! `GET /offer-search`: finds offers by a part of their name.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_engine::model::Status;
+
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::pages::limit;
+use crate::response::json;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct FoundOffers<'a> {
+    /// The first `limit` matches: those with exactly this id or name, then active offers, then the others, each newest first.
+    items: Vec<FoundOffer<'a>>,
+    /// The number of all matches.
+    total: usize,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct FoundOffer<'a> {
+    id: &'a str,
+    name: &'a str,
+    status: &'static str,
+    emergency_excluded: bool,
+}
+
+/// `GET /api/v1/offer-search?text&excluded&limit`. O(offers · log).
+pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (limit, only_excluded) = (limit(&ctx)?, ctx.query.flag("excluded")?);
+    let text = ctx.query.get("text").unwrap_or_default().trim();
+    let lower = text.to_lowercase();
+    let all = ctx.view.catalog.offers().iter().rev().filter(|offer| offer.body.emergency_excluded || !only_excluded);
+    let mut found: Vec<_> =
+        all.filter(|offer| offer.id == text || offer.body.name.to_lowercase().contains(&lower)).collect();
+    found
+        .sort_by_cached_key(|offer| (offer.id != text && offer.body.name != text, offer.body.status != Status::Active));
+    let items = found.iter().take(limit).map(|offer| FoundOffer {
+        id: &offer.id,
+        name: &offer.body.name,
+        status: offer.body.status.as_str(),
+        emergency_excluded: offer.body.emergency_excluded,
+    });
+    Ok(json(StatusCode::OK, &FoundOffers { items: items.collect(), total: found.len() }))
+}

@@ -1,0 +1,145 @@
+//! `GET /troubles`: the offers that need somebody's attention.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::TenantView;
+use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, DeliveryReport, Fate, Window};
+use proffer_cluster::requests::{Gathered, Spending};
+use proffer_engine::keys::OfferKey;
+use proffer_engine::model::offer::{Offer, OfferKind};
+use proffer_engine::model::{Entity, Status};
+use proffer_engine::profile::decision::RemovalReason::{Contended, Coupled, Outscored};
+use proffer_engine::time::Timestamp;
+
+use super::delivery::{DeliveryReason, is_running, reasons, sum};
+use super::forecast::{Forecast, Pace, forecasts};
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::pages::limit;
+use crate::limits::NEVER_PROPOSED_SAMPLES_MIN;
+use crate::response::json;
+use crate::wire::node::NodeName;
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Troubles<'a> {
+    /// The first `limit` troubles, in the order of their kinds.
+    items: Vec<Trouble<'a>>,
+    /// The number of all troubles.
+    total: usize,
+    /// Nodes that did not answer. While there is one, no offer counts as never proposed.
+    unreachable_nodes: Vec<NodeName>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Trouble<'a> {
+    kind: TroubleKind,
+    offer_id: &'a str,
+    offer_name: &'a str,
+    /// The budget, for the kinds that concern one.
+    budget: Option<Forecast>,
+    /// The most frequent reason of the last day, for an offer that no decision proposed.
+    reason: Option<DeliveryReason>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+enum TroubleKind {
+    Stopped,
+    BudgetSpent,
+    BudgetEarly,
+    NeverQualifies,
+    BudgetLate,
+    NeverChosen,
+}
+
+/// `GET /api/v1/troubles?limit=`. O(offers · log).
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (limit, now) = (limit(&ctx)?, ctx.now());
+    let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: None };
+    let (gathered, accounts) = tokio::join!(
+        biased;
+        ctx.handle().delivery(query, ctx.deadline),
+        ctx.handle().spending(ctx.tenant(), ctx.deadline)
+    );
+    let (accounts, last_day) = (accounts?, LastDay::of(&gathered, now));
+    let active = ctx.view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active);
+    let mut found = Vec::new();
+    for offer in active {
+        found.extend(
+            troubles_of(&ctx.view, offer, &accounts, &last_day, now).map(|(kind, budget)| (kind, offer, budget)),
+        );
+    }
+    found.sort_by_key(|(kind, ..)| *kind);
+    let total = found.len();
+    let items = found.into_iter().take(limit).map(|(kind, offer, budget)| {
+        let counts: Vec<_> =
+            last_day.counts(offer.key).iter().copied().filter(|((_, fate), _)| is_running(*fate)).collect();
+        let is_never_proposed = matches!(kind, TroubleKind::NeverQualifies | TroubleKind::NeverChosen);
+        let reason = reasons(&ctx.view.catalog, &counts).into_iter().next().filter(|_| is_never_proposed);
+        Trouble { kind, offer_id: &offer.id, offer_name: &offer.body.name, budget, reason }
+    });
+    let unreachable_nodes = gathered.unreachable.iter().copied().map(NodeName).collect();
+    Ok(json(StatusCode::OK, &Troubles { items: items.collect(), total, unreachable_nodes }))
+}
+
+/// Returns the troubles of an active offer. A stopped offer has no others.
+fn troubles_of(
+    view: &TenantView,
+    offer: &Entity<OfferKey, Offer>,
+    accounts: &[Spending],
+    last_day: &LastDay,
+    now: Timestamp,
+) -> impl Iterator<Item = (TroubleKind, Option<Forecast>)> + use<> {
+    let is_stopped = offer.body.emergency_excluded;
+    let never_proposed = last_day.never_proposed(offer.key).filter(|_| offer.body.kind == OfferKind::General);
+    let own = if is_stopped { Some(TroubleKind::Stopped) } else { never_proposed };
+    let of_budget = move |budget: Forecast| {
+        let kind = match budget.pace {
+            Pace::Spent => TroubleKind::BudgetSpent,
+            Pace::Early => TroubleKind::BudgetEarly,
+            Pace::Late => TroubleKind::BudgetLate,
+            Pace::Fine | Pace::Unknown => return None,
+        };
+        (!is_stopped).then_some((kind, Some(budget)))
+    };
+    own.map(|kind| (kind, None))
+        .into_iter()
+        .chain(forecasts(view, offer, accounts, now).into_iter().filter_map(of_budget))
+}
+
+/// The last day of all nodes.
+struct LastDay {
+    /// `None` if a node's decisions are missing, or there were none.
+    samples: Option<Bucket>,
+    proposed: BTreeSet<OfferKey>,
+}
+
+impl LastDay {
+    fn of(gathered: &Gathered<DeliveryReport>, now: Timestamp) -> Self {
+        let reports = || gathered.answers.iter().map(|(_, report)| report);
+        let last_proposed = reports().flat_map(|report| &report.last_proposed);
+        LastDay {
+            samples: Bucket::sum(reports().flat_map(|report| &report.buckets))
+                .filter(|_| gathered.unreachable.is_empty()),
+            proposed: last_proposed.filter(|(_, at)| *at >= Window::Day.start(now)).map(|(offer, _)| *offer).collect(),
+        }
+    }
+
+    fn counts(&self, offer: OfferKey) -> &[((OfferKey, Fate), Count)] {
+        self.samples.as_ref().map_or(&[], |samples| samples.of(offer))
+    }
+
+    /// Tells an offer that never reached the ranking from one that always lost it.
+    fn never_proposed(&self, offer: OfferKey) -> Option<TroubleKind> {
+        let counts = self.counts(offer);
+        if self.proposed.contains(&offer) || sum(counts, is_running).samples < NEVER_PROPOSED_SAMPLES_MIN {
+            return None;
+        }
+        let ranked =
+            sum(counts, |fate| matches!(fate, Fate::Withheld | Fate::Removed(Outscored | Coupled | Contended)));
+        Some(if ranked.samples == 0 { TroubleKind::NeverQualifies } else { TroubleKind::NeverChosen })
+    }
+}

@@ -1,0 +1,68 @@
+//! Questions about the whole cluster, for people: samples, traces, budgets and consoles.
+
+use futures_util::future::join_all;
+use proffer_engine::keys::TenantId;
+use tokio::time::{Instant, timeout_at};
+
+use crate::client::handle::Handle;
+use crate::delivery::{DeliveryQuery, DeliveryReport};
+use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
+use crate::requests::{Gathered, Spending};
+use crate::routing::{Answer, ToNode};
+use crate::traces::{KeptTrace, TraceSummary};
+use crate::types::error::Error;
+use crate::types::group::Group;
+use crate::types::limits::GATHER_TIMEOUT;
+
+impl Handle {
+    /// Returns each node's sums of sampled decisions.
+    pub async fn delivery(&self, query: DeliveryQuery, deadline: Instant) -> Gathered<DeliveryReport> {
+        let read = |answer| if let Answer::Delivery(report) = answer { Some(report) } else { None };
+        self.gather(ToNode::Delivery(query), read, deadline).await
+    }
+
+    /// Returns each node's newest traces of a tenant.
+    pub async fn list_traces(&self, tenant: &TenantId, deadline: Instant) -> Gathered<Vec<TraceSummary>> {
+        let read = |answer| if let Answer::TraceSummaries(summaries) = answer { Some(summaries) } else { None };
+        self.gather(ToNode::ListTraces(tenant.clone()), read, deadline).await
+    }
+
+    /// Asks each node for a trace.
+    pub async fn find_trace(&self, tenant: &TenantId, id: &str, deadline: Instant) -> Gathered<Option<KeptTrace>> {
+        let read = |answer| if let Answer::Traces(mut traces) = answer { Some(traces.pop()) } else { None };
+        self.gather(ToNode::FindTrace { tenant: tenant.clone(), id: id.to_owned() }, read, deadline).await
+    }
+
+    /// Returns the URL of each node's console, if it serves one.
+    pub async fn consoles(&self, deadline: Instant) -> Gathered<Option<String>> {
+        let read = |answer| if let Answer::Console(url) = answer { Some(url) } else { None };
+        self.gather(ToNode::Console, read, deadline).await
+    }
+
+    /// Returns a tenant's open accounts, sorted by cap, as the shards last reported them.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn spending(&self, tenant: &TenantId, deadline: Instant) -> Result<Vec<Spending>, Error> {
+        let answer =
+            self.inner.leader_client.call(Group::Meta, &MetaRequest::Spending(tenant.clone()), deadline).await?;
+        if let MetaAnswer::Spending(accounts) = answer { Ok(accounts) } else { Err(Error::Unknown) }
+    }
+
+    /// Sends a request to every node, this one included. It waits at most [`GATHER_TIMEOUT`].
+    async fn gather<T>(&self, request: ToNode, read: fn(Answer) -> Option<T>, deadline: Instant) -> Gathered<T> {
+        let (client, patience) = (&self.inner.leader_client, deadline.min(Instant::now() + GATHER_TIMEOUT));
+        let mut nodes = self.other_nodes();
+        nodes.push(client.directory.own());
+        nodes.sort_unstable();
+        let asked = nodes.iter().map(|node| timeout_at(patience, client.call_node(*node, request.clone(), patience)));
+        let mut gathered = Gathered { answers: Vec::new(), unreachable: Vec::new() };
+        for (node, answer) in nodes.iter().zip(join_all(asked).await) {
+            match answer.ok().and_then(Result::ok).and_then(read) {
+                Some(answer) => gathered.answers.push((*node, answer)),
+                None => gathered.unreachable.push(*node),
+            }
+        }
+        gathered
+    }
+}

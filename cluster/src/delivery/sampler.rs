@@ -1,0 +1,148 @@
+//! Chooses the decisions to explain, so that explaining stays within its share of a processor.
+//!
+//! A sample puts its tenant in debt, and time pays the debt off. Every [`SAMPLES_PER_HALVING`] samples of debt halve the chance of the next one.
+//! A sample's weight is the inverse of its chance, so sums of weights are unbiased (Horvitz and Thompson, 1952).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use proffer_engine::keys::TenantId;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::lock;
+use crate::types::limits::{SAMPLE_PAYOFF_MIN, SAMPLE_PAYOFF_PER_COST, SAMPLES_PER_HALVING};
+
+/// The chance of a sample never falls below 2 to the minus this.
+const HALVINGS_MAX: u32 = 31;
+
+/// The debts of all tenants on one node.
+#[derive(Default)]
+pub(super) struct Sampler {
+    debts: Mutex<BTreeMap<TenantId, Debt>>,
+    /// Samples that are not counted yet. They are every tenant's debt, which bounds their number when the background threads fall behind.
+    open: AtomicU32,
+}
+
+struct Debt {
+    /// The time at which the samples so far are paid off.
+    paid_at: Instant,
+    /// The payoff time of the dearest recent sample. It is the unit of debt, so one dear sample does not silence many cheap ones.
+    unit: Duration,
+    /// Decisions so far. Its hash is the next draw.
+    draws: u64,
+}
+
+/// A decision that was chosen. Dropping it settles its cost.
+pub(crate) struct Sample {
+    sampler: Arc<Sampler>,
+    pub(super) tenant: TenantId,
+    /// The number of decisions that it stands for.
+    pub(super) weight: u32,
+    /// Its processor time, once it is counted. One whose call fails still pays the minimum, for the shard's copy.
+    pub(super) cost: Duration,
+}
+
+impl Sampler {
+    pub(super) fn draw(self: &Arc<Self>, tenant: &TenantId) -> Option<Sample> {
+        let (now, mut debts) = (Instant::now(), lock(&self.debts));
+        let debt = match debts.get_mut(tenant) {
+            Some(debt) => debt,
+            None => debts.entry(tenant.clone()).or_insert(Debt { paid_at: now, unit: SAMPLE_PAYOFF_MIN, draws: 0 }),
+        };
+        let owed = debt.paid_at.saturating_duration_since(now).div_duration_f32(debt.unit) as u32;
+        let halvings = (owed.saturating_add(self.open.load(Relaxed)) / SAMPLES_PER_HALVING).min(HALVINGS_MAX);
+        debt.draws += 1;
+        if xxh3_64(&debt.draws.to_le_bytes()).leading_zeros() < halvings {
+            return None;
+        }
+        self.open.fetch_add(1, Relaxed);
+        Some(Sample { sampler: Arc::clone(self), tenant: tenant.clone(), weight: 1 << halvings, cost: Duration::ZERO })
+    }
+}
+
+impl Drop for Sample {
+    fn drop(&mut self) {
+        self.sampler.open.fetch_sub(1, Relaxed);
+        let (now, mut debts) = (Instant::now(), lock(&self.sampler.debts));
+        // Tenants in debt share the node's rate.
+        let others = debts.iter().filter(|(tenant, debt)| **tenant != self.tenant && debt.paid_at > now).count();
+        let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (others as u32 + 1);
+        if let Some(debt) = debts.get_mut(&self.tenant) {
+            debt.paid_at = debt.paid_at.max(now) + payoff;
+            debt.unit = payoff.max(debt.unit * 15 / 16);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COST: Duration = Duration::from_millis(2);
+
+    /// Returns the weights of the samples among `calls` decisions, which all come at one instant.
+    fn decide(sampler: &Arc<Sampler>, tenant: &str, calls: usize) -> Vec<u32> {
+        let tenant = TenantId::new(tenant);
+        let count = |mut sample: Sample| {
+            sample.cost = COST;
+            sample.weight
+        };
+        (0..calls).filter_map(|_| sampler.draw(&tenant).map(count)).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_tenant_has_every_decision_counted() {
+        let sampler = Arc::default();
+        for _ in 0..20 {
+            assert_eq!(decide(&sampler, "quiet", 3), [1; 3]);
+            tokio::time::advance(Duration::from_secs(2)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_tenants_share_one_percent_and_their_weights_add_up() {
+        let (sampler, seconds) = (Arc::default(), 600);
+        let mut weights = [Vec::new(), Vec::new()];
+        for _ in 0..seconds * 10 {
+            weights[0].extend(decide(&sampler, "large", 100));
+            weights[1].extend(decide(&sampler, "small", 2));
+            tokio::time::advance(Duration::from_millis(100)).await;
+        }
+        let spent = COST * (weights[0].len() + weights[1].len()) as u32;
+        assert!(spent < Duration::from_secs(seconds) / 100, "{spent:?}");
+        for (weights, calls) in weights.iter().zip([1_000 * seconds, 20 * seconds]) {
+            let estimate = f64::from(weights.iter().sum::<u32>()) / calls as f64;
+            assert!(weights.len() > 700 && (0.9..1.1).contains(&estimate), "{} samples: {estimate}", weights.len());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_call_of_a_burst_counts_no_more_than_the_last() {
+        let (sampler, mut by_place) = (Arc::default(), [0_u32; 3]);
+        for _ in 0..30_000 {
+            by_place.iter_mut().for_each(|sum| *sum += decide(&sampler, "pages", 1).iter().sum::<u32>());
+            tokio::time::advance(Duration::from_millis(100)).await;
+        }
+        assert!(by_place.iter().all(|sum| (27_000..33_000).contains(sum)), "{by_place:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_samples_wait_for_a_background_thread_that_is_starved() {
+        let (sampler, tenant) = (Arc::<Sampler>::default(), TenantId::new("busy"));
+        let waiting: Vec<_> = (0..1_000_000).filter_map(|_| sampler.draw(&tenant)).collect();
+        assert!(waiting.len() < 90, "{}", waiting.len());
+        drop(waiting);
+        tokio::time::advance(90 * SAMPLE_PAYOFF_MIN).await;
+        assert_eq!(sampler.draw(&tenant).map(|sample| sample.weight), Some(1), "it recovers");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_that_fail_are_not_all_sampled() {
+        let (sampler, tenant) = (Arc::<Sampler>::default(), TenantId::new("refused"));
+        assert!((0..10_000).filter_map(|_| sampler.draw(&tenant)).count() < 60);
+    }
+}
