@@ -56,8 +56,10 @@ pub const DEFAULT_SHARDS: u16 = 16;
 pub struct Composition {
     /// Address of the HTTP interface.
     pub listen: SocketAddr,
-    /// Address of an interface of its own for operators, who are not served at the other then.
+    /// Address for operators. It serves everything, and `listen` then serves only clients.
     pub admin: Option<SocketAddr>,
+    /// True if the operators' address, or the only one, serves the console.
+    pub has_console: bool,
     /// The certificate presented to clients and operators. Without it, they are served without TLS.
     pub certificate: Option<Pair>,
     /// Address for other nodes.
@@ -102,6 +104,7 @@ impl Composition {
         Composition {
             listen,
             admin: None,
+            has_console: true,
             certificate: None,
             peer: SocketAddr::new(listen.ip(), 0),
             peer_files: None,
@@ -192,6 +195,7 @@ pub struct Node {
     /// The address for clients, followed by the address for operators if that is different.
     addresses: Vec<SocketAddr>,
     scheme: &'static str,
+    console_url: Option<String>,
     handle: Handle,
     servers: Vec<Server>,
     pending_key: PendingFirstKey,
@@ -217,34 +221,32 @@ impl Node {
         let certificate = certificate.transpose()?;
         let scheme = if certificate.is_some() { "https" } else { "http" };
         let connections = Arc::new(Connections::new(room_for_clients()?));
-        let roles = match composition.admin {
-            None => vec![(composition.listen, ListenerRole::Whole, Arc::clone(&connections))],
-            Some(admin) => {
-                // Clients who take all of theirs leave these.
-                let operators = Arc::new(Connections::new(OPERATOR_CONNECTIONS_MAX));
-                vec![
-                    (composition.listen, ListenerRole::Clients, Arc::clone(&connections)),
-                    (admin, ListenerRole::Operators, operators),
-                ]
-            }
-        };
+        let role = if composition.admin.is_some() { ListenerRole::Clients } else { ListenerRole::Whole };
+        let clients = (composition.listen, "--listen HOST:PORT", role, Arc::clone(&connections));
+        // Clients who take all of their connections leave these.
+        let spare = || Arc::new(Connections::new(OPERATOR_CONNECTIONS_MAX));
+        let operators = composition.admin.map(|admin| (admin, "--admin HOST:PORT", ListenerRole::Whole, spare()));
         let mut listeners = Vec::new();
-        for (listen, role, connections) in roles {
-            let option = if role == ListenerRole::Operators { "--admin HOST:PORT" } else { "--listen HOST:PORT" };
+        for (listen, option, role, connections) in [clients].into_iter().chain(operators) {
             let listener = TcpListener::bind(listen).await.map_err(|error| bind::explain(&error, listen, option))?;
             listeners.push((listener.local_addr()?, listener, role, connections));
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
-        let serve =
-            |(_, listener, role, connections)| serve(listener, certificate.clone(), connections, switch.behind(role));
+        let serve = |(_, listener, role, connections)| {
+            serve(listener, certificate.clone(), connections, switch.behind(role, composition.has_console))
+        };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
         let memory_limit = composition.memory_limit;
-        match recover(composition, addresses[0], connections, &switch, clock, entropy).await {
+        let console = addresses.last().filter(|_| composition.has_console);
+        let console_url = console.map(|bound| {
+            format!("{scheme}://{}{}", advertised(*bound, composition.advertise.as_deref()), proffer_console::PATH)
+        });
+        match recover(composition, (addresses[0], console_url.clone()), connections, &switch, clock, entropy).await {
             Ok((handle, interface, pending_key)) => {
                 switch.open(interface);
                 let mut tasks = JoinSet::new();
                 tasks.spawn(memory::watch(handle.clone(), memory_limit));
-                Ok(Node { addresses, scheme, handle, servers, pending_key, _tasks: tasks })
+                Ok(Node { addresses, scheme, console_url, handle, servers, pending_key, _tasks: tasks })
             }
             Err(error) => {
                 servers.iter().for_each(|server| server.ended.abort());
@@ -261,6 +263,11 @@ impl Node {
     /// Returns the URL for operators, if they have a separate one.
     pub fn admin_url(&self) -> Option<String> {
         self.addresses.get(1).map(|address| format!("{}://{address}", self.scheme))
+    }
+
+    /// Returns the URL of the console, unless it is turned off.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console_url.as_deref()
     }
 
     /// Returns if it turns out that the node must not go on, with why.
@@ -294,7 +301,7 @@ impl Node {
 /// Brings the cluster's part of this node up, and what answers for it.
 async fn recover(
     composition: Composition,
-    address: SocketAddr,
+    (address, console_url): (SocketAddr, Option<String>),
     connections: Arc<Connections>,
     switch: &StartupSwitch<Interface>,
     clock: Arc<SystemClock>,
@@ -361,6 +368,7 @@ async fn recover(
         is_open: first_key.is_open(),
         peer_address: peer_address(peer, advertise.as_deref(), advertise_peer.as_deref()),
         http_address: advertised(address, advertise.as_deref()),
+        console_url,
         zone,
         level,
         ..cluster::Config::default()

@@ -85,3 +85,9 @@ pub const BACKGROUND_NICENESS: i32 = 10;
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// Zeros that are written ahead of the log's end at a time, in bytes.
 pub const PADDING_BYTES: usize = 256 * 1024;
+/// Different visitors of a demo. After so many, they come again.
+pub const DEMO_VISITORS: usize = 20_000;
+/// Visits that a demo makes without a pause, to fill the console's screens.
+pub const DEMO_FIRST_VISITS: usize = 1_000;
+/// Pause between the later visits.
+pub const DEMO_VISIT_PAUSE: Duration = Duration::from_millis(500);

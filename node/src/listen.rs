@@ -68,23 +68,15 @@ impl Responder for Router {
 /// The set of endpoints that an address serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListenerRole {
-    /// Everything.
+    /// Everything. With `--admin`, this is the operators' address.
     Whole,
-    /// The endpoints for channels and authors.
+    /// Only the endpoints for channels and authors.
     Clients,
-    /// The endpoints for operators.
-    Operators,
 }
 
 impl ListenerRole {
     fn shows(self, path: &str) -> bool {
-        let is_probe = ["/livez", "/readyz"].contains(&path);
-        let is_for_operators = path == "/metrics" || path.starts_with("/cluster/");
-        match self {
-            ListenerRole::Whole => true,
-            ListenerRole::Clients => !is_for_operators,
-            ListenerRole::Operators => is_probe || is_for_operators,
-        }
+        self == ListenerRole::Whole || !(path == "/metrics" || path.starts_with("/cluster/"))
     }
 }
 
@@ -106,9 +98,9 @@ impl<N: Responder> StartupSwitch<N> {
         let _ = self.node.set(node);
     }
 
-    /// Returns the service that exposes the endpoints of `role`.
-    pub(crate) fn behind(&self, role: ListenerRole) -> ListenerService<N> {
-        ListenerService { switch: self.clone(), role }
+    /// Returns the service that exposes the endpoints of `role`. The console needs all of them.
+    pub(crate) fn behind(&self, role: ListenerRole, has_console: bool) -> ListenerService<N> {
+        ListenerService { switch: self.clone(), role, has_console: has_console && role == ListenerRole::Whole }
     }
 }
 
@@ -117,6 +109,7 @@ impl<N: Responder> StartupSwitch<N> {
 pub(crate) struct ListenerService<N> {
     switch: StartupSwitch<N>,
     role: ListenerRole,
+    has_console: bool,
 }
 
 impl<N: Responder> Responder for ListenerService<N> {
@@ -124,6 +117,11 @@ impl<N: Responder> Responder for ListenerService<N> {
         let (path, starting) = (request.uri().path(), &self.switch.starting);
         if let Some(problem) = ambiguity(&request) {
             return starting.finish(&request, ([(header::CONNECTION, "close")], *problem));
+        }
+        if self.has_console
+            && let Some(file) = proffer_console::answer(&request)
+        {
+            return file.map(Body::from);
         }
         match self.switch.node.get() {
             _ if !self.role.shows(path) => starting.finish(&request, Problem::not_found(path)),
@@ -433,28 +431,31 @@ mod tests {
         assert!(TcpStream::connect(address).await.is_err(), "it takes no new connections");
     }
 
-    #[test]
-    fn operators_are_served_in_one_place_and_probes_in_both() {
-        for (path, clients, operators) in [
-            ("/api/v1/offers", true, false),
-            ("/cluster/status", false, true),
-            ("/metrics", false, true),
-            ("/livez", true, true),
-            ("/readyz", true, true),
+    #[tokio::test]
+    async fn only_the_operators_address_serves_the_cluster_and_the_console() {
+        let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
+        let paths = ["/api/v1/offers", "/livez", "/cluster/status", "/metrics"];
+        switch.open(paths.into_iter().fold(Router::new(), |router, path| router.route(path, get(async || "yes"))));
+        for (role, has_console, expected) in [
+            (ListenerRole::Whole, true, [200, 200, 200, 200, 200]),
+            (ListenerRole::Whole, false, [200, 200, 200, 200, 404]),
+            (ListenerRole::Clients, true, [200, 200, 404, 404, 404]),
         ] {
-            assert_eq!(
-                [ListenerRole::Clients, ListenerRole::Operators].map(|role| role.shows(path)),
-                [clients, operators],
-                "{path}"
-            );
-            assert!(ListenerRole::Whole.shows(path));
+            for (path, expected) in paths.into_iter().chain(["/console"]).zip(expected) {
+                let request = Request::get(path).header("Host", "x").body(Body::empty()).unwrap();
+                assert_eq!(
+                    switch.behind(role, has_console).respond(request).await.status(),
+                    expected,
+                    "{role:?} {path}"
+                );
+            }
         }
     }
 
     #[tokio::test]
     async fn refusals_of_the_listener_have_a_request_id() {
         let service =
-            StartupSwitch::<Router>::new(Starting::new(Arc::new(SystemEntropy))).behind(ListenerRole::Clients);
+            StartupSwitch::<Router>::new(Starting::new(Arc::new(SystemEntropy))).behind(ListenerRole::Clients, true);
         for (request, status) in [(Request::get("/livez"), 400), (Request::get("/metrics").header("Host", "x"), 404)] {
             let response = service.respond(request.body(Body::empty()).unwrap()).await;
             assert_eq!(response.status(), status);
@@ -467,7 +468,7 @@ mod tests {
         let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let ask = async |path: &str| {
             let request = Request::builder().uri(path).header("Host", "x").body(Body::empty()).unwrap();
-            switch.behind(ListenerRole::Whole).respond(request).await.status()
+            switch.behind(ListenerRole::Whole, true).respond(request).await.status()
         };
         assert_eq!((ask("/livez").await, ask("/readyz").await), (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
         assert_eq!(ask("/api/v1/offers").await, StatusCode::SERVICE_UNAVAILABLE);

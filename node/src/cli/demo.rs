@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cli::{serve, table};
 use crate::client::{Client, Target};
 use crate::compose::{Composition, Node};
-use crate::demo::{coffee, open_bandit};
+use crate::demo::{coffee, open_bandit, visitors};
 use crate::first_key::DEV_KEY;
 
 /// Arguments of `proffer demo`.
@@ -64,8 +64,17 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         std::io::stdout(),
         "Still serving. Ask it yourself (Ctrl-C ends it):\n\n  curl -s '{url}/api/v1/recommend?explain=true' -H 'X-API-Key: {DEV_KEY}' \\\n    -H 'Content-Type: application/json' \\\n    -d '{example}'\n"
     )?;
-    serve::stop_signal().await?;
+    let stopped = serve::stop_signal();
+    invite(&url)?;
+    let visitors = (args.data == Data::Rewards).then(|| tokio::spawn(visitors::run(vec![client])));
+    stopped.await?;
+    visitors.inspect(|visitors| visitors.abort());
     node.stop().await
+}
+
+/// Prints the address of the console's page for newcomers, as a line of its own.
+pub(super) fn invite(url: &str) -> std::io::Result<()> {
+    writeln!(std::io::stdout(), "Or open the console:\n{url}{}#/demo", proffer_console::PATH)
 }
 
 /// The members of a file. Faults name the file and the line.
@@ -83,6 +92,7 @@ async fn show_rewards(client: &Client, members: Option<Vec<Value>>) -> anyhow::R
     let generated = || (0..coffee::DEMO_MEMBERS).map(|number| coffee::member(SEED, number)).collect();
     let members = members.unwrap_or_else(generated);
     coffee::load(client, &members).await?;
+    visitors::prepare(client).await?;
     let mut out = std::io::stdout().lock();
     writeln!(out, "10 offers, {} members. The best offers for three of them, and why:\n", members.len())?;
     for (member, channel) in members.iter().zip(["web", "email", "mobile"]) {

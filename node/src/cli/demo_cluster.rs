@@ -8,9 +8,9 @@ use proffer_launcher::Entrance;
 use tokio::time::sleep;
 
 use crate::bind;
-use crate::cli::{cluster, serve};
+use crate::cli::{cluster, demo, serve};
 use crate::compose::DEFAULT_SHARDS;
-use crate::demo::coffee;
+use crate::demo::{coffee, visitors};
 use crate::first_key::DEV_KEY;
 use crate::limits::{CLUSTER_NODES_MAX, CLUSTER_POLL, CLUSTER_READY_MAX};
 use crate::processes::{NodeProcess, addresses, stop_all, wait_whole};
@@ -40,11 +40,15 @@ pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
         biased;
         stopped = serve::stop_signal() => stopped,
         shown = show(&args, directory.path(), &mut nodes) => match shown {
-            Ok(()) => tokio::select! {
-                biased;
-                stopped = serve::stop_signal() => stopped,
-                watched = watch(&mut nodes) => watched,
-            },
+            Ok(()) => {
+                let visitors = visitors::run(nodes.iter().map(|node| node.client.clone()).collect());
+                tokio::select! {
+                    biased;
+                    stopped = serve::stop_signal() => stopped,
+                    watched = watch(&mut nodes) => watched,
+                    () = visitors => Ok(()),
+                }
+            }
             Err(error) => Err(error),
         },
     };
@@ -69,6 +73,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;
     let members: Vec<_> = (0..coffee::DEMO_MEMBERS).map(|number| coffee::member(SEED, number)).collect();
     coffee::load(&client, &members).await?;
+    visitors::prepare(&client).await?;
     let status = client.call(hyper::Method::GET, "/cluster/status", &serde_json::Value::Null).await?;
     let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
     let mut out = std::io::stdout().lock();
@@ -91,13 +96,9 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     for node in &*nodes {
         writeln!(out, "  kill -9 {}    # {}", node.process.pid(), node.url())?;
     }
-    writeln!(
-        out,
-        "\nWatch it with `proffer cluster status --url {}`.\nData and logs: {}. Ctrl-C ends it.",
-        last.url(),
-        directory.display()
-    )?;
-    Ok(out.flush()?)
+    writeln!(out, "\nData and logs: {}. Ctrl-C ends it.", directory.display())?;
+    writeln!(out, "Watch it with `proffer cluster status --url {}`.", last.url())?;
+    Ok(demo::invite(nodes[0].url())?)
 }
 
 /// Says of each node that ends; returns when none is left.

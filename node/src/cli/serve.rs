@@ -33,9 +33,12 @@ pub struct ServeArgs {
     /// Address of the HTTP interface; port 0 picks a free one.
     #[arg(long, default_value = "127.0.0.1:7070")]
     pub listen: SocketAddr,
-    /// Address for operators. If set, /cluster and /metrics are served there instead of at --listen.
+    /// Address for operators. If set, /cluster, /metrics and the console are served only there. It serves /api/v1 too.
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
+    /// Serve the web console at /console.
+    #[arg(long, value_enum, default_value = "on")]
+    pub console: ConsoleArg,
     /// PEM certificate that enables TLS for clients. `proffer certs init` creates one. Changes to the file take effect within ten seconds.
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
@@ -130,6 +133,15 @@ pub struct ServeArgs {
     #[cfg(feature = "otel")]
     #[command(flatten)]
     pub spans: SpansArgs,
+}
+
+/// See [`ServeArgs::console`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum ConsoleArg {
+    /// Serve it at --admin, or else at --listen.
+    On,
+    /// Do not serve it.
+    Off,
 }
 
 /// See [`ServeArgs::durability`].
@@ -299,6 +311,7 @@ impl ServeArgs {
         Ok(Composition {
             listen: self.listen,
             admin: self.admin,
+            has_console: self.console == ConsoleArg::On,
             certificate,
             peer,
             peer_files,
@@ -363,6 +376,9 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // Whoever reads that it listens may stop it at once.
     let stopped = stop_signal();
     announce(&node, args.dev)?;
+    if let Some(url) = node.console_url() {
+        eprintln!("the console is at {url}");
+    }
     let refused = tokio::select! {
         biased;
         stopped = stopped => stopped.map(|()| None)?,

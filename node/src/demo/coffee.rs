@@ -41,7 +41,7 @@ const OFFERS: [Sample; 10] = [
 ];
 
 /// One draw of a stream: a function of (seed, member, purpose), never of the order of draws.
-fn draw(seed: u64, member: usize, purpose: &str) -> u64 {
+pub(super) fn draw(seed: u64, member: usize, purpose: &str) -> u64 {
     xxh3_64_with_seed(format!("{purpose} {member}").as_bytes(), seed)
 }
 

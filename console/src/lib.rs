@@ -1,0 +1,123 @@
+//! # proffer-console
+//!
+//! Serves the files of the web console from memory (docs/adr/0049). The console itself is in `web/`.
+//! It is a client of the API, so this crate knows nothing of the cluster.
+
+use std::io::Read;
+
+use flate2::read::GzDecoder;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+
+/// The path of the console's page.
+pub const PATH: &str = "/console";
+
+/// Allows only the node's own files and calls. Trusted Types without a policy make the browser refuse every string as markup.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+struct File {
+    name: &'static str,
+    content_type: &'static str,
+    etag: &'static str,
+    gzip: &'static [u8],
+}
+
+const FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+
+impl File {
+    fn decompress(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        GzDecoder::new(self.gzip).read_to_end(&mut bytes).expect("the build compressed it");
+        bytes
+    }
+}
+
+/// Returns the response to a request for one of the console's files; `None` for any other request.
+pub fn answer<B>(request: &Request<B>) -> Option<Response<Vec<u8>>> {
+    let name = match request.uri().path().strip_prefix(PATH)? {
+        "" | "/" => "index.html",
+        path => path.strip_prefix('/')?,
+    };
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let file = FILES.iter().find(|file| is_read && file.name == name)?;
+    let mut response = Response::new(Vec::new());
+    if items(request.headers(), header::IF_NONE_MATCH).any(|etag| etag == file.etag) {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    } else if items(request.headers(), header::ACCEPT_ENCODING).any(|coding| coding == "gzip") {
+        *response.body_mut() = file.gzip.to_vec();
+        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    } else {
+        *response.body_mut() = file.decompress();
+    }
+    for (name, value) in [
+        (header::CONTENT_TYPE, file.content_type),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        // The browser asks each time, so an upgraded node never runs old scripts.
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::ETAG, file.etag),
+        (header::VARY, "Accept-Encoding"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    Some(response)
+}
+
+/// Returns the comma-separated items of a header.
+fn items(headers: &HeaderMap, name: header::HeaderName) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn get(path: &str, headers: &[(&str, &str)]) -> Option<Response<Vec<u8>>> {
+        let request = headers.iter().fold(Request::get(path), |request, (name, value)| request.header(*name, *value));
+        answer(&request.body(()).unwrap())
+    }
+
+    #[test]
+    fn the_page_is_compressed_on_request_and_not_sent_twice() {
+        let plain = get("/console", &[]).unwrap();
+        assert!(plain.body().starts_with(b"<!doctype html>"));
+        assert!(!plain.headers()["content-security-policy"].to_str().unwrap().contains("unsafe"));
+        let compressed = get("/console/", &[("accept-encoding", "br, gzip")]).unwrap();
+        assert!(compressed.headers()["content-encoding"] == "gzip" && compressed.body().len() < plain.body().len());
+        let etag = plain.headers()["etag"].to_str().unwrap();
+        let again = get("/console", &[("if-none-match", etag)]).unwrap();
+        assert_eq!((again.status(), again.body().len()), (StatusCode::NOT_MODIFIED, 0));
+        assert_eq!(get("/console/app.js", &[("if-none-match", etag)]).unwrap().status(), StatusCode::OK);
+    }
+
+    #[test]
+    fn other_paths_and_methods_are_left_to_the_api() {
+        for path in ["/", "/consoleapp.js", "/console/none.js", "/console/../Cargo.toml", "/api/v1/consoles"] {
+            assert!(get(path, &[]).is_none(), "{path}");
+        }
+        assert!(answer(&Request::post("/console").body(()).unwrap()).is_none());
+    }
+
+    #[test]
+    fn the_console_stays_small() {
+        let raw: usize = FILES.iter().map(|file| file.decompress().len()).sum();
+        let compressed: usize = FILES.iter().map(|file| file.gzip.len()).sum();
+        assert!(raw <= 150_000 && compressed <= 60_000, "{raw} bytes, {compressed} compressed");
+    }
+
+    #[test]
+    fn no_script_parses_markup_or_stores_a_key_on_disk() {
+        for file in FILES {
+            let text = String::from_utf8(file.decompress()).unwrap();
+            for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "DOMParser", "localStorage", ".cookie"] {
+                assert!(!text.contains(word), "{} names {word}", file.name);
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+// Uses the console in Chromium, against a demo of three nodes with hostile names. The tests run in order, and the last one kills a node.
+// They write a picture of each screen to the folder `PICTURES`, if that is set.
+
+import assert from "node:assert/strict";
+import { after, afterEach, before, test } from "node:test";
+
+import axe from "axe-core";
+
+import { DEV_KEY, api, eventually, startBrowser, startDemo } from "./demo.js";
+
+const MARKUP = `<img src=x onerror=alert(1)>"'</script><b id=injected>`;
+const ROLES = ["channel", "viewer", "editor", "admin", "operator", "monitor", "customer-reader"];
+const READERS = ["viewer", "editor", "admin"];
+
+let browser, demo, origin, hostile;
+const keys = {};
+/** What no test may cause: a violation of the policy, an error of a script, a dialog, or a request to another host. */
+const faults = [];
+
+before(async () => {
+  [demo, browser] = await Promise.all([startDemo("demo-cluster", "--port", "0"), startBrowser()]);
+  origin = demo.nodes[0].url;
+  for (const role of ROLES) {
+    const path = ["operator", "monitor"].includes(role) ? "/cluster/tenants/default/api-keys" : "/api/v1/api-keys";
+    keys[role] = (await api(origin, path, { name: `${role} ${MARKUP}`, roles: [role] })).key;
+  }
+  const create = async (kind, body) => (await api(origin, `/api/v1/${kind}?wait=all`, { name: MARKUP, ...body })).id;
+  await api(origin, "/api/v1/settings", { tracePercent: 100, timeZone: "Asia/Tokyo" }, "PUT");
+  await create("channels", {});
+  const offer = await create("offers", { status: "active", tags: [MARKUP], caps: [{ scope: "global", limit: 500 }] });
+  const config = { attribute: `customer[${JSON.stringify(MARKUP)}]`, operator: "eq", value: MARKUP };
+  await create("qualification-rules", { ruleType: "attribute_condition", scope: "offer", scopeId: offer, config });
+  const inventory = { id: "all", type: "inventory", phase: 1, position: 0, config: {} };
+  const flow = await create("decision-flows", { key: "hostile", draftConfig: { version: 2, nodes: [inventory] } });
+  await api(origin, "/api/v1/decision-flows/publish?wait=all", { id: flow });
+  await api(origin, `/api/v1/profiles/${encodeURIComponent(MARKUP)}`, { attributes: { [MARKUP]: MARKUP }, segments: [MARKUP] }, "PUT");
+  const answer = await api(origin, "/api/v1/recommend?trace=true", { customerId: MARKUP, channel: MARKUP, decisionFlowKey: "hostile", limit: 20 });
+  assert.ok(answer.decisions.some(({ offerName }) => offerName === MARKUP));
+  hostile = { offer, flow, trace: answer.meta.trace.id };
+  await api(origin, "/api/v1/settings", { tracePercent: 5 }, "PUT");
+});
+
+after(() => Promise.all([browser?.close(), demo?.stop()]));
+
+afterEach(async () => {
+  await Promise.all(browser.contexts().map((context) => context.close()));
+  assert.deepEqual(faults.splice(0), []);
+});
+
+async function newPage(options = {}) {
+  const page = await (await browser.newContext({ viewport: { width: 1280, height: 900 }, ...options })).newPage();
+  page.setDefaultTimeout(15_000);
+  await page.exposeFunction("reportViolation", (violation) => faults.push(violation));
+  await page.addInitScript(() =>
+    addEventListener("securitypolicyviolation", (event) => reportViolation(`${event.violatedDirective}: ${event.sourceFile}`)),
+  );
+  page.on("pageerror", (error) => faults.push(error.stack));
+  page.on("dialog", (dialog) => faults.push(`a dialog: ${dialog.message()}`) && dialog.dismiss());
+  page.on("request", (request) => demo.nodes.some(({ url }) => request.url().startsWith(`${url}/`)) || faults.push(request.url()));
+  return page;
+}
+
+async function signIn(page, key) {
+  await page.getByLabel("API key").fill(key);
+  await page.keyboard.press("Enter");
+  await page.getByRole("button", { name: "Sign out" }).waitFor();
+  return page;
+}
+
+/** Opens a view on a node, and signs in. */
+async function open(view, { key = DEV_KEY, node = origin, ...options } = {}) {
+  const page = await newPage(options);
+  await page.goto(`${node}/console#/${view}`);
+  return signIn(page, key);
+}
+
+const click = (page, role, name) => page.getByRole(role, { name, exact: true }).click();
+const sees = (page, text) => page.locator("main").getByText(text).first().waitFor();
+const confirm = (page, verb) => click(page.getByRole("dialog"), "button", verb);
+
+/** Waits until the page has loaded. Then it looks for markup from outside, runs axe, and writes a picture if it has a name. */
+async function inspect(page, picture) {
+  await page.waitForFunction(() => !document.querySelector("[aria-busy]"));
+  assert.equal(await page.locator("#injected, img[src=x]").count(), 0);
+  if (await page.evaluate(() => !globalThis.axe)) await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => axe.run({ preload: false }));
+  assert.deepEqual(
+    violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)),
+    [],
+    page.url(),
+  );
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${page.url()} is wider than the window`);
+  if (picture && process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${picture}.png`, fullPage: true });
+}
+
+/** Each view: its name, its fragment, the roles that may use it, and a text that they see. */
+const views = () => [
+  ["overview", "", READERS, "Budget ends early"],
+  ["demo", "demo", READERS, "Watch an offer run"],
+  ["why", `why?${new URLSearchParams({ customer: MARKUP, offer: hostile.offer, flow: "hostile", channel: MARKUP })}`, READERS, "Candidates"],
+  ["offers", "offers", READERS, MARKUP],
+  ["delivery", `offers?id=${hostile.offer}`, READERS, "Why it wins or loses"],
+  ["stop", `stop?id=${hostile.offer}`, READERS, "Stop this offer now"],
+  ["cluster", "cluster", ["operator", "monitor"], "Of 3 nodes, one may fail"],
+  ["first-call", "call", ROLES, "The same call in your code"],
+  ["flows", "change", READERS, MARKUP],
+  ["change", "change?flow=rewards", READERS, "maxCandidates"],
+  ["traces", "traces", ["channel", "admin", "customer-reader"], MARKUP],
+  ["trace", `traces?id=${hostile.trace}`, ["channel", "admin", "customer-reader"], MARKUP],
+  ["effect", "effect", READERS, "Against zero"],
+];
+
+async function visitAll(page, roles, prefix) {
+  for (const [name, fragment, allowed, text] of views()) {
+    await page.evaluate((hash) => (location.hash = hash), `#/${fragment}`);
+    await sees(page, roles.some((role) => allowed.includes(role)) ? text : `Your key has: ${roles.join(", ")}.`);
+    await inspect(page, `${prefix}-${name}`);
+    assert.deepEqual(await page.locator(".notice.bad").allTextContents(), [], name);
+  }
+}
+
+for (const role of ROLES) {
+  test(`the role ${role} sees each screen, or the role that it lacks`, async () => visitAll(await open("", { key: keys[role] }), [role], role));
+}
+
+test("each screen is readable in the dark", async () => visitAll(await open("", { colorScheme: "dark" }), ROLES, "dark"));
+
+test("each screen fits a phone", async () => visitAll(await open("", { viewport: { width: 390, height: 800 } }), ROLES, "phone"));
+
+test("the reference of the API breaks no policy", async () => {
+  const page = await newPage();
+  const policy = (await page.goto(`${origin}/api/v1/docs`)).headers()["content-security-policy"];
+  assert.ok(policy.startsWith("default-src 'none'") && !policy.includes("unsafe"), policy);
+  await page.getByText("/api/v1/troubles").click();
+  await sees(page, "For the roles viewer");
+});
+
+test("a wrong key is refused, and a right one is stored only on request", async () => {
+  const page = await newPage();
+  await page.goto(`${origin}/console`);
+  await page.getByLabel("API key").fill("wrong");
+  await page.keyboard.press("Enter");
+  await sees(page, "does not accept this key");
+  await inspect(page, "sign-in");
+  const stored = () => page.evaluate(() => [localStorage.length, sessionStorage.length, document.cookie]);
+  await signIn(page, keys.viewer);
+  assert.deepEqual(await stored(), [0, 0, ""]);
+  await sees(page, "Why does a customer");
+  await page.getByText("Times are in Asia/Tokyo").waitFor();
+  await page.reload();
+  await page.getByLabel("Keep the key").check();
+  await signIn(page, keys.viewer);
+  await page.reload();
+  await click(page, "button", "Sign out");
+  assert.deepEqual(await stored(), [0, 0, ""]);
+});
+
+test("a newcomer learns in three clicks why a customer misses an offer, and what would change it", async () => {
+  await api(origin, "/api/v1/profiles/ann", { attributes: { income: 42000, age: 30 } }, "PUT");
+  const page = await newPage();
+  await page.goto(demo.consoleUrl);
+  await page.getByLabel("Customer id").click();
+  await page.keyboard.type("ann");
+  await page.getByLabel("Offer", { exact: true }).click();
+  await page.keyboard.type("beans");
+  await click(page, "button", "Why?");
+  await sees(page, 'The rule "Beans need an income above 50,000" stops it.');
+  await sees(page, "42000");
+  await inspect(page, "why-not");
+  await page.getByText("Change an attribute").click();
+  await page.getByLabel("Profile attributes").fill("income = 60000");
+  await click(page, "button", "Why?");
+  // Its rank depends on what the demo has learned.
+  await sees(page, /ann would get "5 off a bag of beans", in place|The customer qualifies/);
+  await inspect(page, "why-assumed");
+  await page.getByText("The calls of this screen").click();
+  assert.match(await page.locator("footer pre").textContent(), /\$PROFFER_KEY.*"assume":{"income":60000}/s);
+});
+
+test("the first call marks a wrong member, and leads on to the impression", async () => {
+  const page = await open("call", { key: keys.channel });
+  await page.getByLabel("customerId").fill("first-call");
+  await page.getByLabel("channel", { exact: true }).fill("nowhere");
+  await click(page, "button", "Send");
+  assert.equal(await page.locator("mark").textContent(), '"channel": "nowhere"');
+  await inspect(page, "first-call-refused");
+  await page.getByLabel("channel", { exact: true }).fill("web");
+  await click(page, "button", "Send");
+  await click(page, "link", "report the impression");
+  await sees(page, "POST /api/v1/respond");
+  await click(page, "button", "Send");
+  await sees(page, '"recorded": true');
+});
+
+test("a draft is tried, published and rolled back", async () => {
+  const page = await open("change?flow=rewards");
+  await click(page, "button", "Try the draft");
+  await page.getByText(/decisions would change/).waitFor({ timeout: 120_000 });
+  await inspect(page, "change-tried");
+  const count = async () => (await api(origin, "/api/v1/simulate", { customerId: "member-1", channel: "web" })).count;
+  await click(page, "button", "Publish the draft");
+  await confirm(page, "Publish");
+  await sees(page, "Version 2 is live");
+  assert.equal(await count(), 2);
+  await click(page, "button", "Roll back to 1");
+  await confirm(page, "Roll back");
+  await sees(page, "Rolled back.");
+  assert.equal(await count(), 3);
+});
+
+test("a decision of any node is replayed", async () => {
+  for (const { url } of demo.nodes) {
+    const page = await open(`traces?id=${hostile.trace}`, { node: url });
+    await click(page, "button", "Replay");
+    await sees(page, "The replay gives the same bytes.");
+  }
+});
+
+test("an edit does not overwrite a colleague's", async () => {
+  const page = await open(`offers?id=${hostile.offer}`, { key: keys.editor });
+  await page.getByLabel("Priority").fill("7");
+  await api(origin, `/api/v1/offers/${hostile.offer}`, { priority: 99 }, "PUT");
+  await click(page, "button", "Save");
+  await page.locator(".notice.bad").waitFor();
+  await click(page, "button", "Pause");
+  await sees(page, "Paused.");
+  const { priority, status } = await api(origin, `/api/v1/offers/${hostile.offer}`);
+  assert.deepEqual([priority, status], [99, "paused"]);
+});
+
+test("an operator transfers a shard, runs the doctor and drains a node", async () => {
+  const page = await open("cluster", { key: keys.operator });
+  const leader = async () => (await api(origin, "/cluster/shards")).shards.find(({ shard }) => shard === 0).leader;
+  const next = (await leader()) === "n2" ? "n3" : "n2";
+  await page.getByLabel("Shard", { exact: true }).selectOption("0");
+  await page.getByLabel("New leader").selectOption(next);
+  await click(page, "button", "Transfer");
+  await eventually("the transfer", async () => (await leader()) === next);
+  await click(page, "button", "Run the doctor");
+  await sees(page, "The doctor found nothing wrong.");
+  await inspect(page, "cluster-doctor");
+  await click(page, "button", "Drain n3");
+  await confirm(page, "Drain n3");
+  await sees(page, "draining");
+  await click(page, "button", "Undrain n3");
+  await page.getByRole("button", { name: "Drain n3", exact: true }).waitFor();
+});
+
+for (const paused of ["a follower", "the catalogue's leader"]) {
+  test(`a stop by keyboard gets its receipt while ${paused} is paused, and no node proposes the offer`, async () => {
+    const { metaLeader, nodes } = await api(origin, "/cluster/status");
+    const leader = demo.nodes.find(({ url }) => url.endsWith(nodes.find(({ node }) => node === metaLeader).httpAddress));
+    const [asked, follower] = demo.nodes.filter((node) => node !== leader);
+    const pausedNode = paused === "a follower" ? follower : leader;
+    const [{ id }] = (await api(origin, "/api/v1/offer-search?text=brunch")).items;
+    /** Asks a node for 16 customers who qualify. Returns the number of those who get the offer. */
+    const proposals = async ({ url }) => {
+      const ask = (number) =>
+        eventually("a decision", () =>
+          api(url, "/api/v1/recommend", { customerId: `eligible-${number}`, channel: "web", decisionFlowKey: "hostile" }),
+        );
+      const answers = await Promise.all(Array.from({ length: 16 }, (_, number) => ask(number)));
+      for (const { customerId, recommendationId } of answers)
+        await eventually("a release", () => api(url, "/api/v1/release", { customerId, recommendationId }));
+      return answers.filter(({ decisions }) => decisions.some(({ offerId }) => offerId === id)).length;
+    };
+    for (let number = 0; number < 16; number++)
+      await api(origin, `/api/v1/profiles/eligible-${number}`, { attributes: { age: 30, membershipYears: 5 } }, "PUT");
+    for (const node of demo.nodes) assert.ok((await proposals(node)) > 0);
+
+    const page = await open(`stop?id=${id}`, { key: keys.editor, node: asked.url });
+    await sees(page, "Stop this offer now");
+    process.kill(pausedNode.pid, "SIGSTOP");
+    try {
+      await page.keyboard.press("Tab");
+      await page.keyboard.press("Enter");
+      await sees(page, "Receipt: no node can offer it any more.");
+      await inspect(page, "stop-receipt");
+    } finally {
+      process.kill(pausedNode.pid, "SIGCONT");
+    }
+    // The node that was paused is asked first, before it can have caught up.
+    for (const node of new Set([pausedNode, ...demo.nodes])) assert.equal(await proposals(node), 0);
+
+    await click(page, "button", "Lift the stop");
+    await confirm(page, "Lift the stop");
+    await sees(page, "The stop is lifted.");
+  });
+}
+
+test("a page whose node dies links to the same view on the others", async () => {
+  const [view, dying] = [`offers?id=${hostile.offer}&window=hour`, demo.nodes[2]];
+  const page = await newPage();
+  await page.goto(`${dying.url}/console#/${view}`);
+  await Promise.all([page.waitForResponse("**/api/v1/consoles").then((answer) => answer.finished()), signIn(page, keys.viewer)]);
+  process.kill(dying.pid, "SIGKILL");
+  await page.getByRole("alert").getByText("This node does not answer.").waitFor();
+  await inspect(page, "outage");
+  await click(page, "link", "Open this view on n2");
+  await page.waitForURL(`${demo.nodes[1].url}/console#/${view}`);
+  await signIn(page, keys.viewer);
+  await sees(page, "No answer from n3");
+  await sees(await open("cluster"), "No node may fail. Down: n3.");
+});

@@ -1,0 +1,186 @@
+// Builds elements. Strings only ever become text nodes or the values of attributes.
+
+/**
+ * Adds attributes and children. A function is a listener. False, null and undefined leave an attribute out.
+ * @template {Element} E
+ * @param {E} element
+ * @param {Record<string, unknown>} attributes
+ * @param {Child} children
+ */
+function fill(element, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (typeof value === "function") element.addEventListener(name.slice("on".length), /** @type {EventListener} */ (value));
+    else if (value !== false && value != null) element.setAttribute(name, value === true ? "" : String(value));
+  }
+  return show(element, children);
+}
+
+/**
+ * Replaces the children of an element.
+ * @template {Element} E
+ * @param {E} element
+ * @param {...Child} children
+ */
+export function show(element, ...children) {
+  /** @type {(child: Child) => (Node | string)[]} */
+  const nodes = (child) => {
+    if (Array.isArray(child)) return child.flatMap(nodes);
+    if (child == null || typeof child === "boolean") return [];
+    return [child instanceof Node ? child : String(child)];
+  };
+  element.replaceChildren(...nodes(children));
+  return element;
+}
+
+/**
+ * Returns an HTML element: `h("a", { href: "#/" }, "Home")`.
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {Record<string, unknown>} attributes
+ * @param {...Child} children
+ */
+export const h = (tag, attributes = {}, ...children) => fill(document.createElement(tag), attributes, children);
+
+/** @type {(tag: string, attributes: Record<string, unknown>, ...children: Child[]) => SVGElement} */
+export const svg = (tag, attributes, ...children) => fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+
+/** Returns a query with its `?`, without the members that are empty. @param {Query} query */
+export function queryString(query) {
+  const given = Object.entries(query).filter(([, value]) => value != null && value !== "");
+  return given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+}
+
+/** Returns the fragment of a view. @type {(path: string, query?: Query) => string} */
+export const href = (path, query = {}) => `#/${path}${queryString(query)}`;
+
+/** Shows a view, also if it is the current one. @type {(path: string, query?: Query) => void} */
+export function go(path, query) {
+  history.pushState(null, "", href(path, query));
+  dispatchEvent(new Event("hashchange"));
+}
+
+/** @type {(text: Child, path: string, query?: Query) => HTMLElement} */
+export const link = (text, path, query) => h("a", { href: href(path, query) }, text);
+
+/** Returns a name from outside. Its writing direction cannot reach the text around it. @param {string} text */
+export const named = (text) => h("bdi", {}, text);
+
+/** @type {(...children: Child[]) => HTMLElement} */
+export const p = (...children) => h("p", {}, children);
+
+/** Returns a remark in small print. @type {(...children: Child[]) => HTMLElement} */
+export const hint = (...children) => h("p", { class: "soft" }, children);
+
+/** @type {(title: Child, ...children: Child[]) => HTMLElement} */
+export const card = (title, ...children) => h("section", { class: "card" }, h("h2", {}, title), children);
+
+/** @type {(...children: Child[]) => HTMLElement} */
+export const row = (...children) => h("div", { class: "row" }, children);
+
+/** @typedef {"good" | "warn" | "bad" | ""} Tone */
+
+/** @type {(tone: Tone, ...children: Child[]) => HTMLElement} */
+export const notice = (tone, ...children) => h("div", { class: `notice ${tone}` }, children);
+
+/** @type {(tone: Tone, text: string) => HTMLElement} */
+export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, text);
+
+/** @type {(summary: Child, ...children: Child[]) => HTMLDetailsElement} */
+export const details = (summary, ...children) => h("details", {}, h("summary", {}, summary), children);
+
+/** @type {(...children: Child[]) => HTMLElement} */
+export const code = (...children) => h("pre", { tabindex: 0 }, children);
+
+/** Returns a list of names and values. @param {[Child, Child][]} pairs */
+export const facts = (pairs) =>
+  h(
+    "dl",
+    {},
+    pairs.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
+  );
+
+/** Returns a row of large numbers. @param {[string, Child][]} pairs */
+export const figures = (pairs) =>
+  h(
+    "dl",
+    { class: "figures" },
+    pairs.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
+  );
+
+/**
+ * Returns a table. A heading that starts with `#` marks a column of numbers.
+ * @param {string} caption The table's name for screen readers.
+ * @param {string[]} headings
+ * @param {Child[][]} rows
+ */
+export function table(caption, headings, rows) {
+  const kinds = headings.map((heading) => heading.startsWith("#") && "number");
+  const head = h(
+    "tr",
+    {},
+    headings.map((heading, column) => h("th", { scope: "col", class: kinds[column] }, heading.replace(/^#/, ""))),
+  );
+  const body = rows.map((cells) =>
+    h(
+      "tr",
+      {},
+      cells.map((cell, column) => h("td", { class: kinds[column] }, cell)),
+    ),
+  );
+  const whole = h("table", {}, h("caption", { class: "unseen" }, caption), h("thead", {}, head), h("tbody", {}, body));
+  return h("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": caption }, whole);
+}
+
+let fieldCount = 0;
+
+/** Returns a control with its label. @type {(label: string, control: HTMLElement, help?: string) => HTMLElement} */
+export function field(label, control, help) {
+  control.id ||= `field-${++fieldCount}`;
+  if (help) control.setAttribute("aria-describedby", `${control.id}-help`);
+  return h("div", { class: "field" }, h("label", { for: control.id }, label), control, help && h("small", { id: `${control.id}-help` }, help));
+}
+
+/**
+ * Returns a list to choose from. A `value` that is not among the options is added, so that a link never silently asks something else.
+ * @param {string} name
+ * @param {[value: string, text: string][]} options
+ * @param {string | null} [value]
+ */
+export function select(name, options, value) {
+  const all = value && !options.some(([known]) => known === value) ? [...options, [value, value]] : options;
+  return h(
+    "select",
+    { name },
+    all.map(([own, text]) => h("option", { value: own, selected: own === value }, text)),
+  );
+}
+
+/** Returns the values of a form by name. @param {HTMLFormElement} form */
+export const valuesOf = (form) => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
+
+/** @type {(submit: (values: Record<string, string>) => void, ...children: Child[]) => HTMLFormElement} */
+export function form(submit, ...children) {
+  const element = h("form", {}, children);
+  element.addEventListener("submit", (event) => {
+    event.preventDefault();
+    submit(valuesOf(element));
+  });
+  return element;
+}
+
+/** Returns the button that submits a form. @param {string} text */
+export const submit = (text) => h("button", { class: "primary" }, text);
+
+/** Asks before a change. Resolves to true if the user agrees. @type {(question: Child, verb: string) => Promise<boolean>} */
+export const agree = (question, verb) =>
+  new Promise((resolve) => {
+    const onclose = () => {
+      dialog.remove();
+      resolve(dialog.returnValue === "yes");
+    };
+    const cancel = h("button", { autofocus: true, onclick: () => dialog.close() }, "Cancel");
+    const buttons = row(h("button", { class: "primary", onclick: () => dialog.close("yes") }, verb), cancel);
+    const dialog = h("dialog", { "aria-label": verb, onclose }, p(question), buttons);
+    document.querySelector("main")?.append(dialog);
+    dialog.showModal();
+  });

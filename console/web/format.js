@@ -1,0 +1,101 @@
+// Numbers, times and the API's terms, as people read them.
+
+import { session } from "./api.js";
+
+const NUMBER = new Intl.NumberFormat("en", { maximumFractionDigits: 2 });
+const FACTOR = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+
+/** @param {number} value */
+export const number = (value) => NUMBER.format(value);
+
+/** Formats a factor of a score. @param {number} value */
+export const factor = (value) => FACTOR.format(value);
+
+/** Formats a share from 0 to 1. @param {number | null | undefined} share */
+export const percent = (share) => (share == null ? "–" : `${factor(100 * share)}\u00a0%`);
+
+/** Formats a share that a sample gave, without false precision. @param {number} share */
+export const wholePercent = (share) => (share > 0 && share < 0.01 ? "<\u00a01\u00a0%" : percent(Math.round(100 * share) / 100));
+
+/** Formats a difference of two shares, in percentage points. @param {number} difference */
+export const points = (difference) => `${difference > 0 ? "+" : ""}${factor(100 * difference)}`;
+
+/** Returns `1 offer` or `2 offers`. @type {(amount: number, noun: string) => string} */
+export const count = (amount, noun) => `${number(amount)} ${noun}${amount === 1 ? "" : "s"}`;
+
+/** Returns `a, b or c`. @param {string[]} words */
+export const either = (words) => new Intl.ListFormat("en-GB", { type: "disjunction" }).format(words);
+
+/** Returns the tenant's time zone, or UTC if the browser does not know it. */
+export function timeZone() {
+  const zone = session.caller?.timeZone ?? "UTC";
+  try {
+    new Intl.DateTimeFormat("en", { timeZone: zone });
+    return zone;
+  } catch {
+    return "UTC";
+  }
+}
+
+/** Formats an instant in the tenant's time zone. @type {(at: string | number, style?: "short" | "medium" | "long") => string} */
+export const time = (at, timeStyle = "short") => new Date(at).toLocaleString("en-GB", { timeZone: timeZone(), dateStyle: "medium", timeStyle });
+
+/** The stages of a decision that can remove an offer. @type {Record<string, string>} */
+const STAGES = {
+  status: "Not active",
+  schedule: "Out of schedule",
+  emergency_exclusion: "Stopped",
+  inventory: "Not in the inventory",
+  creative: "No creative",
+  qualification: "Rule",
+  eligibility: "Eligibility",
+  filter: "Filter",
+  guardrail: "Guardrail",
+  opt_out: "Opt-out",
+  excluded: "Excluded by the request",
+  profile_cap: "Customer's cap",
+  global_cap: "Budget",
+  mandatory_per_day: "Mandatory limit",
+  contact_policy: "Contact policy",
+  score: "Zero score",
+  rank: "Outscored",
+  coupling: "Coupled slot",
+  contention: "Last unit taken",
+  holdout: "Holdout",
+};
+
+/** @param {string} stage */
+export const stageName = (stage) => STAGES[stage] ?? stage;
+
+/** The reasons of an empty answer or slot. @type {Record<string, string>} */
+const EMPTY = {
+  no_candidate: "no offer was left",
+  inactive: "the flow, activity, placement or channel is not active",
+  fallback_unavailable: "the fallback offer may not be shown",
+  coupling: "a coupled slot stayed empty",
+  limit: "earlier slots used up the limit",
+  holdout: "the customer is held out",
+};
+
+/** @param {string} reason */
+export const emptyReason = (reason) => EMPTY[reason] ?? reason;
+
+/** Reads what a user typed as JSON, or else as text: `5` is a number, `"5"` and `gold` are text. @param {string} text */
+export function parseValue(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text;
+  }
+}
+
+/** Says in a sentence how a budget will end. @param {Api["Forecast"]} budget */
+export function forecastSentence({ pace, spent, limit, until, runsOutAt }) {
+  const used = `${number(spent)} of ${number(limit)} used.`;
+  const end = until ? time(until) : "";
+  if (pace === "spent") return `${used} Nothing is left${end && ` until ${end}`}.`;
+  if (pace === "late") return `${used} At this pace, much is left over on ${end}.`;
+  if (!runsOutAt || pace === "unknown") return `${used} There is no forecast yet.`;
+  if (until && runsOutAt >= until) return `${used} At this pace it lasts until its end, ${end}.`;
+  return `${used} At this pace it runs out on ${time(runsOutAt)}${end && `. It should last until ${end}`}.`;
+}

@@ -1,0 +1,158 @@
+// Does it work? Experiments and uplift, with their intervals.
+
+import { READ, call } from "./api.js";
+import { intervalBar } from "./charts.js";
+import { badge, card, details, field, form, go, h, hint, link, named, notice, p, row, submit, table } from "./dom.js";
+import { number, percent, points } from "./format.js";
+import { offerLink, region } from "./widgets.js";
+
+const OFFERS_LISTED = 100;
+
+/** @type {Record<string, [import("./dom.js").Tone, string]>} */
+const BUCKETS = {
+  persuadable: ["good", "Persuades"],
+  sleeping_dog: ["bad", "Puts customers off"],
+  lost_cause: ["warn", "Does not help"],
+  sure_thing: ["", "They buy anyway"],
+  uncertain: ["", "Not sure yet"],
+};
+
+/** @param {{lower: number, upper: number}} interval */
+const pointRange = ({ lower, upper }) => `${points(lower)} to ${points(upper)}`;
+
+/** Returns the keys of the experiments that live flows and the settings run. @param {View} view */
+async function experimentKeys({ signal }) {
+  const [flows, settings] = await Promise.all([
+    call("get", "/api/v1/decision-flows", { query: { limit: 1000 }, signal }),
+    call("get", "/api/v1/settings", { signal }),
+  ]);
+  const keys = new Set(settings.globalHoldout ? ["global-holdout"] : []);
+  for (const flow of flows.items.filter(({ decisionFlowVersion }) => decisionFlowVersion)) {
+    /** @type {{draftConfig: {flowConfig?: {experiment?: {key?: string}}}}[]} */
+    const versions = Object((await call("get", "/api/v1/decision-flows/{id}/versions", { id: flow.id, signal })).items);
+    for (const { draftConfig } of versions) if (draftConfig.flowConfig?.experiment) keys.add(draftConfig.flowConfig.experiment.key ?? flow.key);
+  }
+  return [...keys];
+}
+
+/** Judges by the sequential interval, which stays valid however often somebody looks. @type {(results: Api["Results"], outcome: string) => Child} */
+function verdict({ sequential, lift }, outcome) {
+  if (!sequential || lift.absolute == null) return notice("", h("p", { class: "lead" }, "Not sure yet. An arm has too few customers."));
+  const { lower, upper } = sequential.liftInterval;
+  const isSure = lower > 0 || upper < 0;
+  // More of another outcome, such as a dismissal, may be no good news.
+  const tone = outcome !== "conversion" ? "" : lower > 0 ? "good" : "bad";
+  return notice(
+    isSure ? tone : "warn",
+    h("p", { class: "lead" }, isSure ? [`It ${lower > 0 ? "raises" : "lowers"} the rate of `, named(outcome), "."] : "Not sure yet."),
+    p(
+      `The rate differs by ${points(lift.absolute)} points. With 95 % confidence: ${pointRange(sequential.liftInterval)}. You may look as often as you like.`,
+    ),
+    p(intervalBar(sequential.liftInterval, Math.max(-lower, upper))),
+  );
+}
+
+/** @type {(view: View, key: string, outcome: string) => Promise<Child>} */
+async function experiment({ signal }, key, outcome) {
+  const results = await call("get", "/api/v1/experiments/{key}/results", { id: key, query: { outcome }, signal });
+  const arms = Object.entries(results.arms).map(([name, arm]) => [
+    name,
+    number(arm.customers),
+    number(arm.converted),
+    percent(arm.rate),
+    arm.rateInterval ? `${percent(arm.rateInterval.lower)} to ${percent(arm.rateInterval.upper)}` : "–",
+    arm.revenuePerCustomer == null ? "–" : number(arm.revenuePerCustomer),
+  ]);
+  const flows = results.flows.map(({ decisionFlowKey, holdoutPercent, enabled }) =>
+    hint(
+      "Flow ",
+      link(named(decisionFlowKey), "change", { flow: decisionFlowKey }),
+      enabled ? ` holds out ${holdoutPercent} %. To end that, change its draft.` : " no longer holds anybody out.",
+    ),
+  );
+  return [
+    results.complete || notice("warn", p(`Shards ${results.unreachableShards.join(", ")} did not answer. Their customers are missing.`)),
+    verdict(results, outcome),
+    table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95 % interval", "#Revenue a customer"], arms),
+    flows,
+    results.notes.length > 0 &&
+      details(
+        "Notes on the method",
+        results.notes.map((note) => p(note)),
+      ),
+  ];
+}
+
+/** @type {(view: View, model: Api["AlgorithmModel"]) => Promise<Child>} */
+async function uplift({ signal }, model) {
+  const { offers, leastCustomers, outcome, nextCursor } = await call("get", "/api/v1/algorithm-models/{id}/uplift", {
+    id: model.id,
+    query: { limit: OFFERS_LISTED },
+    signal,
+  });
+  const range = Math.max(0, ...offers.flatMap(({ interval }) => (interval ? [-interval.lower, interval.upper] : [])));
+  const rows = offers.map((offer) => {
+    const putOff = offer.strata.filter(({ bucket }) => bucket === "sleeping_dog").map(({ bins }) => JSON.stringify(bins));
+    return [
+      offerLink(offer),
+      [
+        badge(...(BUCKETS[offer.bucket] ?? BUCKETS.uncertain)),
+        putOff.length > 0 && h("div", { class: "soft" }, `It puts off the customers in bins ${putOff.join(", ")}.`),
+      ],
+      `${number(offer.treatment.customers)} / ${number(offer.control.customers)}`,
+      offer.tau == null ? "–" : points(offer.tau),
+      offer.interval ? pointRange(offer.interval) : "–",
+      offer.interval && intervalBar(offer.interval, range),
+    ];
+  });
+  return [
+    offers.length
+      ? table(`Uplift of ${model.name}`, ["Offer", "Verdict", "#Treated / held out", "#Uplift", "#95 % interval", "Against zero"], rows)
+      : p("It has counted no customer yet."),
+    hint(
+      "Uplift is the change in the rate of ",
+      named(outcome),
+      `, in points. It needs ${leastCustomers} customers in each arm.`,
+      nextCursor && ` These are the first ${OFFERS_LISTED} offers.`,
+    ),
+  ];
+}
+
+/** @type {ConsoleScreen} */
+export const effect = {
+  path: "effect",
+  title: "Does it work?",
+  needs: [READ],
+  render(view) {
+    const outcome = view.params.get("outcome") || "conversion";
+    return [
+      form((values) => go("effect", values), row(field("The outcome that counts", h("input", { name: "outcome", value: outcome })), submit("Show"))),
+      region(view, async () => {
+        const [keys, models] = await Promise.all([
+          experimentKeys(view),
+          call("get", "/api/v1/algorithm-models", { query: { limit: 1000 }, signal: view.signal }),
+        ]);
+        const uplifts = models.items.filter(({ modelType }) => modelType === "uplift");
+        return [
+          keys.map((key) =>
+            card(
+              ["Experiment ", named(key)],
+              region(view, () => experiment(view, key, outcome)),
+            ),
+          ),
+          keys.length > 0 ||
+            card(
+              "No experiment yet",
+              p("Give a flow a holdout, or set globalHoldout in the settings. Proffer then compares treated customers with those who got no offer."),
+            ),
+          uplifts.map((model) =>
+            card(
+              ["Uplift by offer: ", named(model.name)],
+              region(view, () => uplift(view, model)),
+            ),
+          ),
+        ];
+      }),
+    ];
+  },
+};

@@ -1,0 +1,264 @@
+// Why? One customer in one place: what they get, and what removed each other offer.
+
+import { CUSTOMERS, OPERATE, READ, call, hasStatus, may } from "./api.js";
+import { card, details, facts, field, figures, form, go, h, hint, link, named, notice, p, row, select, submit, table } from "./dom.js";
+import { count, emptyReason, factor, number, parseValue, stageName, time, timeZone } from "./format.js";
+import { channelField, missingRoles, offerField, offerLink, region } from "./widgets.js";
+
+/** Reads lines such as `age = 30`. @type {(text: string | null, label: string) => Record<string, unknown> | undefined} */
+function readLines(text, label) {
+  const pairs = (text ?? "")
+    .split("\n")
+    .filter((line) => line.trim())
+    .map((line) => {
+      const [, name, value] = /^\s*([^=]*[^=\s])\s*=(.*)$/s.exec(line) ?? [];
+      if (!name) throw new Error(`${label}: write each line as name = value. This one is not: ${line}`);
+      return [name, parseValue(value.trim())];
+    });
+  return pairs.length ? Object.fromEntries(pairs) : undefined;
+}
+
+/** Returns the body of the dry run that the URL describes. @param {URLSearchParams} params */
+function requestOf(params) {
+  const given = (/** @type {string} */ name) => params.get(name) || undefined;
+  const activity = given("activity");
+  return {
+    customerId: given("customer")?.trim() ?? "",
+    channel: given("channel"),
+    placement: given("placement"),
+    activities: activity && [activity],
+    decisionFlowKey: given("flow"),
+    at: given("at"),
+    assume: readLines(params.get("assume"), "Profile attributes"),
+    attributes: readLines(params.get("attributes"), "Request attributes"),
+    context: readLines(params.get("context"), "Context"),
+    segments: given("segments")
+      ?.split(",")
+      .map((segment) => segment.trim())
+      .filter(Boolean),
+  };
+}
+
+/** @param {View} view */
+async function question(view) {
+  const { params, signal } = view;
+  const options = { query: { limit: 1000 }, signal };
+  const [channels, placements, activities, flows] = await Promise.all([
+    call("get", "/api/v1/channels", options),
+    call("get", "/api/v1/placements", options),
+    call("get", "/api/v1/activities", options),
+    call("get", "/api/v1/decision-flows", options),
+  ]);
+  /** @type {(label: string, name: string, none: string, values: string[]) => Child} */
+  const choice = (label, name, none, values) => {
+    const all = [...new Set(values)].map((value) => /** @type {[string, string]} */ ([value, value]));
+    return (all.length > 0 || params.has(name)) && field(label, select(name, [["", none], ...all], params.get(name)));
+  };
+  /** @type {(label: string, name: string, help: string) => Child} */
+  const lines = (label, name, help) => field(label, h("textarea", { name, rows: 3 }, params.get(name)), help);
+  // A link may give a time that the browser's picker cannot show, such as tomorrow-09:00.
+  const isLocalTime = /^(\d{4}-\d\d-\d\dT\d\d:\d\d)?$/.test(params.get("at") ?? "");
+  const changes = details(
+    "Change an attribute, the time or the context",
+    row(
+      lines("Profile attributes", "assume", "One on each line: age = 30. Nothing is stored."),
+      lines("Request attributes", "attributes", "For example: basket = 80"),
+      lines("Context", "context", "For example: device = phone"),
+    ),
+    row(
+      field("More segments", h("input", { name: "segments", value: params.get("segments") }), "Separated by commas"),
+      field(
+        "Time",
+        h("input", { name: "at", type: isLocalTime ? "datetime-local" : "text", value: params.get("at") }),
+        `In ${timeZone()}. Empty means now.`,
+      ),
+    ),
+  );
+  changes.open = ["assume", "attributes", "context", "segments", "at"].some((name) => params.has(name));
+  return form(
+    (values) => go("why", values),
+    row(
+      field("Customer id", h("input", { name: "customer", required: true, value: params.get("customer") })),
+      offerField(view, "Offer (optional)", params.get("offer")),
+      channelField(channels.items, params.get("channel") ?? (params.has("customer") ? "" : undefined)),
+      choice(
+        "Placement",
+        "placement",
+        "None",
+        placements.items.map((placement) => placement.key ?? placement.id),
+      ),
+      choice(
+        "Activity",
+        "activity",
+        "None",
+        activities.items.map((activity) => activity.key ?? activity.id),
+      ),
+      choice(
+        "Flow",
+        "flow",
+        "Automatic",
+        flows.items.filter((flow) => flow.decisionFlowVersion).map((flow) => flow.key),
+      ),
+    ),
+    changes,
+    row(submit("Why?")),
+  );
+}
+
+/** Answers the question about one offer. @param {View} view */
+async function verdict({ params, signal }) {
+  const text = params.get("offer")?.trim();
+  const { items, total } = await call("get", "/api/v1/offer-search", { query: { text, limit: 20 }, signal });
+  const exact = items.filter(({ id, name }) => id === text || name === text);
+  const matches = exact.length ? exact : items;
+  if (matches.length !== 1) {
+    const again = matches.map(({ id, name, status }) =>
+      h("li", {}, link(named(name), "why", { ...Object.fromEntries(params), offer: id }), ` (${status}, ${id})`),
+    );
+    return notice("warn", total ? [p(`${count(total, "offer")} have such a name. Which one?`), h("ul", {}, again)] : p("No offer has such a name."));
+  }
+  const [{ id }] = matches;
+  const {
+    proposed,
+    summary: [first, ...reasons],
+    warnings = [],
+  } = await call("post", "/api/v1/why-not", { query: { offerId: id }, body: requestOf(params), signal });
+  return notice(
+    proposed ? "good" : "warn",
+    h("p", { class: "lead" }, first),
+    [...reasons, ...warnings].map((sentence) => p(sentence)),
+    hint(
+      proposed || "This is the first obstacle. Change the question to see whether another follows. ",
+      link("See it for all customers", "offers", { id }),
+    ),
+  );
+}
+
+/** @param {number} weight */
+const exponent = (weight) => h("sup", {}, h("span", { class: "unseen" }, " to the power of "), factor(weight));
+
+/** @param {Api["RecommendAnswer"]["decisions"]} decisions */
+function chosenTable(decisions) {
+  const rows = decisions.map((chosen) => {
+    if (!("offerName" in chosen)) return [chosen.rank, link(chosen.offerId, "offers", { id: chosen.offerId }), factor(chosen.score)];
+    const scores = chosen.explanation?.rankingScores;
+    const remark = [chosen.placement ?? chosen.activity, chosen.mandatory && "mandatory", chosen.fallback && "fallback", scores?.model].filter(
+      Boolean,
+    );
+    /** @type {(value: number, weight: number) => Child} */
+    const weighted = (value, weight) => (weight ? [factor(value), weight !== 1 && exponent(weight)] : "–");
+    const factors = scores && [
+      .../** @type {const} */ (["propensity", "relevance", "impact", "emphasis", "uplift"]).map((name) =>
+        weighted(scores[name], scores.weights[name]),
+      ),
+      ...[scores.match, scores.fatigue, scores.boost].map(factor),
+    ];
+    return [
+      chosen.rank,
+      [offerLink(chosen), remark.length > 0 && h("small", { class: "soft" }, ` ${remark.join(", ")}`)],
+      h("b", {}, factor(chosen.score)),
+      ...(factors ?? []),
+    ];
+  });
+  const factors = ["#Propensity", "#Relevance", "#Impact", "#Priority", "#Uplift", "#Match", "#Fatigue", "#Boost"];
+  return [
+    table("Proposed offers", ["#Rank", "Offer", "#Score", ...factors], rows),
+    hint(
+      "The factors multiply to the score, unless the flow has its own expression or a creative has a weight. A raised number is a factor's weight.",
+    ),
+  ];
+}
+
+/** @param {View} view */
+async function decision({ params, signal }) {
+  const query = { explain: true, anonymous: may(CUSTOMERS) ? null : true };
+  const answer = await call("post", "/api/v1/simulate", { query, body: requestOf(params), signal });
+  const { meta, explanation, decisions, decisionFlowKey, decisionFlowVersion } = answer;
+  const removed = (explanation?.removed ?? []).map((entry) => [
+    offerLink(entry),
+    stageName(entry.stage),
+    [named(entry.detail), entry.compared?.map((compared) => h("div", { class: "soft" }, compared.detail))],
+    may(CUSTOMERS) && link("What is missing?", "why", { ...Object.fromEntries(params), offer: entry.offerId }),
+  ]);
+  const empty = meta.empty ?? answer.slots?.find((slot) => slot.empty)?.empty;
+  return [
+    card(
+      ["What ", named(answer.customerId), " would get"],
+      explanation?.warnings?.map((warning) => notice("warn", p(warning))),
+      decisions.length ? chosenTable(decisions) : p("Nothing", empty && `: ${emptyReason(empty)}`, "."),
+      !decisions.length && !answer.channel && !answer.slots?.length && hint("The question names no channel. Choose one above."),
+      figures([
+        ["Candidates", number(meta.totalCandidates)],
+        ["After rules", number(meta.afterQualification)],
+        ["After caps and opt-outs", number(meta.afterSuppression)],
+        ["After contact policies", number(meta.afterContactPolicy)],
+      ]),
+      hint(
+        decisionFlowKey ? ["Flow ", named(decisionFlowKey), `, version ${decisionFlowVersion}.`] : "The base flow.",
+        meta.experiment && [" Experiment ", named(meta.experiment.key), `: ${meta.experiment.arm}.`],
+        params.get("at") && ` Asked for ${params.get("at")}.`,
+        " A dry run takes and records nothing.",
+      ),
+    ),
+    removed.length > 0 &&
+      card(
+        "Removed offers",
+        table("Removed offers", ["Offer", "Removed by", "Reason", "More"], removed),
+        hint("A long list holds only the offers that came furthest. Name an offer above to ask about any other."),
+      ),
+  ];
+}
+
+/** @param {View} view */
+async function profile({ params, signal }) {
+  const id = requestOf(params).customerId;
+  const place = may(OPERATE) ? await call("get", "/cluster/locate", { query: { customerId: id }, signal }) : null;
+  const where = place && hint(`Shard ${place.shard}, led by ${place.leader ?? "nobody"}.`);
+  const stored = await call("get", "/api/v1/profiles/{customerId}", { id, signal }).catch((error) =>
+    hasStatus(error, 404) ? null : Promise.reject(error),
+  );
+  if (!stored) return notice("warn", p("No profile has the id ", named(id), ". The answers are those for an unknown customer."), where);
+  const { attributes, metrics, segments, optOuts, exposures } = stored;
+  /** @type {(values: object, prefix: string) => [Child, Child][]} */
+  const listed = (values, prefix) => Object.entries(values).map(([name, value]) => [named(prefix + name), h("code", {}, JSON.stringify(value))]);
+  return h(
+    "div",
+    { class: "card" },
+    details(
+      ["The stored profile of ", named(stored.customerId)],
+      facts([
+        ...listed(attributes, ""),
+        ...listed(metrics, "metric "),
+        ["Segments", segments.join(", ") || "none"],
+        ["Opt-outs", optOuts.map(({ scope, id }) => (id ? `${scope} ${id}` : scope)).join(", ") || "none"],
+        ["Exposures", [number(exposures.count), exposures.lastAt && `, the last on ${time(exposures.lastAt)}`]],
+      ]),
+      where,
+    ),
+  );
+}
+
+/** Returns the answers, or the one fault of the question. @param {View} view */
+async function answers(view) {
+  const missing = missingRoles("Asking about a stored customer", [CUSTOMERS]);
+  if (missing) return [notice("warn", p(missing), p("This is the answer for a customer without a profile.")), await decision(view)];
+  const [chosen, stored, focus] = await Promise.all([decision(view), profile(view), view.params.get("offer")?.trim() && verdict(view)]);
+  return [focus, stored, chosen];
+}
+
+/** @type {ConsoleScreen} */
+export const why = {
+  path: "why",
+  title: "Why?",
+  needs: [READ],
+  render: (view) => [
+    h(
+      "div",
+      { class: "card" },
+      region(view, () => question(view)),
+    ),
+    view.params.has("traced") &&
+      notice("", p("This asks again now, without the traced request's attributes and further slots. A replay repeats the decision itself.")),
+    view.params.get("customer") && region(view, () => answers(view)),
+  ],
+};

@@ -1,0 +1,93 @@
+//! Visitors of the coffee house. They keep asking for offers and react to them, so that the console has something to show.
+
+use anyhow::Context;
+use proffer_cluster::ports::clock::Clock;
+use proffer_engine::calendar::iso;
+use proffer_engine::time::DAY_MS;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{coffee, create, respond, retrying};
+use crate::adapters::clock::SystemClock;
+use crate::client::Client;
+use crate::limits::{DEMO_FIRST_VISITS, DEMO_VISIT_PAUSE, DEMO_VISITORS};
+
+/// Seed of the visitors. They are other people than the members, whose caps stay unused.
+const SEED: u64 = 11;
+/// The offer that visitors like best.
+const FAVOURITE: &str = "Weekend brunch for two";
+
+/// Adds to [`coffee::load`] what the console shows: traces, a holdout, a draft, and a budget with an end date.
+///
+/// # Errors
+/// When the node refuses anything.
+pub async fn prepare(client: &Client) -> anyhow::Result<()> {
+    let put = async |path: &str, body: Value| retrying(async || client.put(path, &body).await).await;
+    put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards"})).await?;
+    let in_a_week = iso(SystemClock.wall().plus_ms(7 * DAY_MS));
+    put(&format!("/offers/{}", FAVOURITE.replace(' ', "%20")), json!({"schedule": {"endDate": in_a_week}})).await?;
+    create(
+        client,
+        "algorithm-models",
+        json!({"name": "Effect of offers", "modelType": "uplift", "status": "active", "config": {"features": [
+        {"expression": "customer.age", "bins": [{"to": 50}]}]}}),
+    )
+    .await?;
+
+    let mut config = retrying(async || client.get("/decision-flows/rewards").await).await?["draftConfig"].take();
+    let mut trial = config.clone();
+    trial["flowConfig"] = json!({"experiment": {"enabled": true, "key": "app-trial", "holdoutPercent": 30, "controlGroupAction": "no_offers"}});
+    *node_setting(&mut trial, "score", "upliftModelKey")? = json!("effect-of-offers");
+    let flow =
+        create(client, "decision-flows", json!({"key": "app", "name": "App, with a holdout", "draftConfig": trial}))
+            .await?;
+    retrying(async || client.post("/decision-flows/publish", &json!({"id": flow})).await).await?;
+
+    *node_setting(&mut config, "rank", "maxCandidates")? = json!(2);
+    put("/decision-flows/rewards?wait=all", json!({"draftConfig": config})).await.map(drop)
+}
+
+/// Returns a member of the configuration of a flow's node.
+fn node_setting<'a>(flow: &'a mut Value, node: &str, member: &str) -> anyhow::Result<&'a mut Value> {
+    let found = flow["nodes"].as_array_mut().into_iter().flatten().find(|known| known["id"] == node);
+    Ok(&mut found.with_context(|| format!("the flow has no node {node}"))?["config"][member])
+}
+
+/// Sends visitors to the nodes in turn: the first ones at once, then a few each second. It runs until it is dropped.
+pub async fn run(clients: Vec<Client>) {
+    for (number, client) in (0..).zip(clients.iter().cycle()) {
+        // The user may have killed this node, or changed the catalogue.
+        let visited = visit(client, number).await.inspect_err(|error| tracing::debug!(%error, "a visit failed"));
+        if number >= DEMO_FIRST_VISITS || visited.is_err() {
+            sleep(DEMO_VISIT_PAUSE).await;
+        }
+    }
+}
+
+/// One visitor sees the best offer. One in three buys the favourite, and one in ten another. One in twenty buys without an offer.
+async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
+    let visitor = number % DEMO_VISITORS;
+    let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];
+    let (member, customer) = (coffee::member(SEED, visitor), format!("visitor-{visitor}"));
+    let profile = json!({"attributes": member["attributes"], "segments": member["segments"]});
+    client.put(&format!("/profiles/{customer}"), &profile).await?;
+    let request = json!({"customerId": customer, "channel": channel, "decisionFlowKey": flow});
+    let answer = client.post("/recommend", &request).await?;
+    let shown = &answer["decisions"][0];
+    let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
+    let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{number}")});
+    let has_bought = if shown.is_null() {
+        purchase["offerId"] = json!(FAVOURITE);
+        buys(20)
+    } else {
+        let decision = &answer["recommendationId"];
+        respond(client, &answer, &shown["rank"], "impression", &format!("shown-{number}")).await?;
+        client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
+        (purchase["recommendationId"], purchase["rank"]) = (decision.clone(), shown["rank"].clone());
+        buys(if shown["offerName"] == FAVOURITE { 3 } else { 10 })
+    };
+    if has_bought {
+        client.post("/respond", &purchase).await?;
+    }
+    Ok(())
+}
