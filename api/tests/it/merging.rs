@@ -136,4 +136,9 @@ async fn an_export_has_the_traces_of_both_ids_and_none_of_who_was_given_the_old_
     node.clock.advance(Duration::from_secs(1));
     recommend(&node, "anonymous").await;
     assert_eq!(traces().await, 1, "that is somebody else");
+    recommend(&node, "phone").await;
+    assert_eq!(merge(&node, "ann", "phone").await.status, StatusCode::OK);
+    assert_eq!(traces().await, 2);
+    assert_eq!(node.call("DELETE", "/api/v1/profiles/ann/traces", "").await.status, StatusCode::NO_CONTENT);
+    assert_eq!(traces().await, 0, "also those from before a merge");
 }

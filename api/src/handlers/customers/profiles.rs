@@ -247,9 +247,14 @@ pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(no_content())
 }
 
-/// `DELETE …/traces`: those of the customer, on every reachable node.
+/// `DELETE …/traces`: those of the customer and of the ids merged into it, on every reachable node.
 pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
-    ctx.handle().forget_traces(ctx.tenant(), &[CustomerId::new(ctx.param("customerId"))], ctx.deadline).await;
+    let named = CustomerId::new(ctx.param("customerId"));
+    let found = ctx.handle().find_profile(ctx.tenant(), &named, ctx.deadline).await?;
+    let histories = found.profile.iter().filter(|_| found.customer == named).flat_map(|profile| &profile.interactions);
+    let merged = histories.flat_map(|history| history.merges.joined()).map(|joined| joined.from.clone());
+    let ids: Vec<_> = merged.chain([named.clone()]).collect();
+    ctx.handle().forget_traces(ctx.tenant(), &ids, ctx.deadline).await;
     Ok(no_content())
 }
 

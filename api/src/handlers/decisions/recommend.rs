@@ -68,11 +68,15 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     body.trace |= ctx.query.flag("trace")?;
     let named = CustomerId(body.customer_id.0.clone());
     ctx.note_customer(&named);
-    let customer = if ctx.query.flag("anonymous")? {
+    let is_anonymous = ctx.query.flag("anonymous")?;
+    // A large trace is kept on the node, where it pushes out those of customers.
+    if !is_anonymous || body.trace {
+        check_reads_customers(&ctx.identity.roles)?;
+    }
+    let customer = if is_anonymous {
         // No call can store a profile under the empty id.
         CustomerId::new("")
     } else {
-        check_reads_customers(&ctx.identity.roles)?;
         named.clone()
     };
     let request = Request { customer, ..resolve(&body, slots, &ctx.view)? };

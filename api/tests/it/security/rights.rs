@@ -79,7 +79,11 @@ async fn an_anonymous_simulation_reads_no_profile() {
     shop.rule(json!({"expression": "coalesce(customer.age, attributes.age) < 18"})).await;
     assert!(shop.offers_for(json!({"age": 41})).await.is_empty());
     let body = json!({"customerId": "ann", "attributes": {"age": 9}});
-    assert_eq!(shop.attempt(&key_of(Role::Viewer), "POST", "simulate?anonymous", body).await.json()["count"], 1);
+    assert_eq!(
+        shop.attempt(&key_of(Role::Viewer), "POST", "simulate?anonymous", body.clone()).await.json()["count"],
+        1
+    );
+    assert_eq!(shop.attempt(&key_of(Role::Viewer), "POST", "simulate?anonymous&trace", body).await.status, 403);
 }
 
 #[tokio::test]
