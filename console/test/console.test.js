@@ -228,6 +228,40 @@ test("an edit does not overwrite a colleague's", async () => {
   assert.deepEqual([priority, status], [99, "paused"]);
 });
 
+test("the limit field edits the offer's own cap, and refuses 1.000", async () => {
+  const page = await open(`offers?id=${hostile.offer}`, { key: keys.editor });
+  const limit = page.getByLabel("Most impressions in all");
+  await limit.fill("1.000");
+  assert.equal(await limit.evaluate((input) => input.checkValidity()), false);
+  await limit.fill("1000");
+  await click(page, "button", "Save");
+  await sees(page, "of 1,000 impressions used");
+  assert.equal((await api(origin, `/api/v1/offers/${hostile.offer}/delivery`)).budgets.length, 1);
+});
+
+test("a link hides neither control characters nor assumptions, and rounds no number", async () => {
+  const body = '{"customerId": "ann\x7f\u202e", "context": {"id": 9007199254740993}}';
+  const page = await open(`call?${new URLSearchParams({ route: "recommend", body })}`);
+  await sees(page, /curl .*"ann\\u007f\\u202e".*9007199254740993/s);
+  await page.goto(`${origin}/console#/why?${new URLSearchParams({ customer: "ann", channel: "web", assume: "\n\n\n\ncustomer.income = 9" })}`);
+  await sees(page, '{"income":9}');
+});
+
+test("a late lift does not undo a colleague's stop, and a receipt ends with its stop", async () => {
+  const page = await open(`stop?id=${hostile.offer}`, { key: keys.editor });
+  const exclude = (emergencyExcluded) => api(origin, `/api/v1/offers/${hostile.offer}`, { emergencyExcluded }, "PUT");
+  await click(page, "button", "Stop this offer now");
+  await click(page, "button", "Lift the stop");
+  await exclude(true);
+  await confirm(page, "Lift the stop");
+  await page.locator(".notice.bad").waitFor();
+  assert.equal((await api(origin, `/api/v1/offers/${hostile.offer}`)).emergencyExcluded, true);
+  await click(page, "button", "Stop this offer now");
+  await sees(page, "Receipt: no node");
+  await exclude(false);
+  await sees(page, "Its receipt no longer holds.");
+});
+
 test("an operator transfers a shard, runs the doctor and drains a node", async () => {
   const page = await open("cluster", { key: keys.operator });
   const leader = async () => (await api(origin, "/cluster/shards")).shards.find(({ shard }) => shard === 0).leader;

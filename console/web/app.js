@@ -61,6 +61,7 @@ function sessionPanel({ name, tenant, roles }) {
   const live = h("input", { type: "checkbox", checked: session.isLive, onchange: () => (session.isLive = live.checked) });
   const leave = () => {
     signOut();
+    document.querySelector("#late")?.replaceChildren();
     route();
   };
   return h(

@@ -1,6 +1,13 @@
 // Builds elements. Strings only ever become text nodes or the values of attributes.
 
 /**
+ * Writes control characters as `\uXXXX`. A customer's id could otherwise reverse the sentence around it, or edit a command that is pasted into a shell.
+ * @param {string} text
+ */
+export const visible = (text) =>
+  text.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
+/**
  * Adds attributes and children. A function is a listener. False, null and undefined leave an attribute out.
  * @template {Element} E
  * @param {E} element
@@ -26,7 +33,7 @@ export function show(element, ...children) {
   const nodes = (child) => {
     if (Array.isArray(child)) return child.flatMap(nodes);
     if (child == null || typeof child === "boolean") return [];
-    return [child instanceof Node ? child : String(child)];
+    return [child instanceof Node ? child : visible(String(child))];
   };
   element.replaceChildren(...nodes(children));
   return element;

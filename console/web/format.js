@@ -82,20 +82,24 @@ export const emptyReason = (reason) => EMPTY[reason] ?? reason;
 
 /** Reads what a user typed as JSON, or else as text: `5` is a number, `"5"` and `gold` are text. @param {string} text */
 export function parseValue(text) {
+  // A long integer keeps its digits, so that the node can refuse it in its own words.
+  /** @type {(name: string, value: unknown, context?: {source: string}) => unknown} */
+  const exact = (_, value, context) =>
+    context && Number.isInteger(value) && !Number.isSafeInteger(value) ? Object(JSON).rawJSON(context.source) : value;
   try {
-    return JSON.parse(text);
+    return JSON.parse(text, exact);
   } catch {
     return text;
   }
 }
 
 /** Says in a sentence how a budget will end. @param {Api["Forecast"]} budget */
-export function forecastSentence({ pace, spent, limit, until, runsOutAt }) {
-  const used = `${number(spent)} of ${number(limit)} used.`;
+export function forecastSentence({ pace, unit, spent, limit, until, runsOutAt }) {
+  const used = `${number(spent)} of ${number(limit)} ${unit === "money" ? "spent today" : `${unit}s used`}.`;
   const end = until ? time(until) : "";
   if (pace === "spent") return `${used} Nothing is left${end && ` until ${end}`}.`;
-  if (pace === "late") return `${used} At this pace, much is left over on ${end}.`;
+  if (pace === "late") return `${used} At its average pace, much is left over on ${end}.`;
   if (!runsOutAt || pace === "unknown") return `${used} There is no forecast yet.`;
-  if (until && runsOutAt >= until) return `${used} At this pace it lasts until its end, ${end}.`;
-  return `${used} At this pace it runs out on ${time(runsOutAt)}${end && `. It should last until ${end}`}.`;
+  if (until && runsOutAt >= until) return `${used} At its average pace it lasts until its end, ${end}.`;
+  return `${used} At its average pace it runs out on ${time(runsOutAt)}${end && `, before its planned end on ${end}`}.`;
 }

@@ -33,7 +33,14 @@ async function state({ signal }, out, reload) {
   const [status, { shards }] = await Promise.all([call("get", "/cluster/status", { signal }), call("get", "/cluster/shards", { signal })]);
   /** @type {(node: string, verb: "drain" | "undrain") => Promise<Child>} */
   const operate = async (node, verb) => {
-    if (verb === "drain" && !(await agree(`Move all shards off ${node}? It keeps answering calls.`, `Drain ${node}`))) return false;
+    if (
+      verb === "drain" &&
+      !(await agree(
+        `${node} will hand over its leaderships, and its replicas if another node can take them. It keeps answering calls.`,
+        `Drain ${node}`,
+      ))
+    )
+      return false;
     return notice("good", p((await call("post", `/cluster/nodes/{node}/${verb}`, { id: node }).finally(reload)).message));
   };
   const nodes = status.nodes.map(({ node, isUp, standing, httpAddress, zone, leads, replicas }) => [

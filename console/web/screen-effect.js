@@ -45,9 +45,8 @@ function verdict({ sequential, lift }, outcome) {
   return notice(
     isSure ? tone : "warn",
     h("p", { class: "lead" }, isSure ? [`It ${lower > 0 ? "raises" : "lowers"} the rate of `, named(outcome), "."] : "Not sure yet."),
-    p(
-      `The rate differs by ${points(lift.absolute)} points. With 95 % confidence: ${pointRange(sequential.liftInterval)}. You may look as often as you like.`,
-    ),
+    p(`The rate differs by ${points(lift.absolute)} points. With 95 % confidence: ${pointRange(sequential.liftInterval)}.`),
+    hint("This interval stays valid however often you look, so it is wide at first. Those in the tables hold for one look at a planned time."),
     p(intervalBar(sequential.liftInterval, Math.max(-lower, upper))),
   );
 }

@@ -18,6 +18,11 @@ const ROUTES = {
   events: ["customerId", "type", "value", "idempotencyKey"],
 };
 
+/** The members of the shared request that a route refuses. @type {Record<string, string[]>} */
+const REFUSED = { recommend: ["activities", "assume", "at"], decisions: ["placement", "placements", "assume", "at"] };
+
+const freshKey = () => crypto.getRandomValues(new BigUint64Array(1))[0].toString(36);
+
 /** Returns the schemas that a member may match, without null. @param {Schema} schema */
 const variants = (schema) => (schema.anyOf ?? [schema]).filter(({ type }) => type !== "null");
 
@@ -48,7 +53,7 @@ function memberField(name, schema, value, suggestions) {
         text,
       )
     : h("input", { name, value: text, list: list?.id, placeholder, autocomplete: "off" });
-  return [field(name, control, schema.description?.replaceAll("`", "")), list];
+  return [field(name, control, [schema.description?.replaceAll("`", ""), placeholder && `As JSON: ${placeholder}`].filter(Boolean).join(" ")), list];
 }
 
 /** Returns names from the tenant's catalogue, by the member that takes them. @param {View} view */
@@ -73,6 +78,7 @@ async function catalogueValues({ signal }) {
 /** Writes a JSON value as Python. @type {(value: unknown) => string} */
 function python(value) {
   if (value === null) return "None";
+  if (Object(JSON).isRawJSON?.(value)) return JSON.stringify(value);
   if (typeof value === "boolean") return value ? "True" : "False";
   if (Array.isArray(value)) return `[${value.map(python).join(", ")}]`;
   if (typeof value !== "object") return JSON.stringify(value);
@@ -122,12 +128,11 @@ function refusal({ document: problem }, body, element) {
 /** Returns links to the calls that follow a decision. @param {Partial<Api["RecommendAnswer"]>} answer */
 function nextSteps({ customerId, recommendationId, count }) {
   if (!recommendationId || !count) return null;
-  const idempotencyKey = crypto.getRandomValues(new BigUint64Array(1))[0].toString(36);
   /** @type {(text: string, route: string, more?: Body) => Child} */
   const next = (text, route, more) => link(text, "call", { route, body: JSON.stringify({ customerId, recommendationId, ...more }) });
   return p(
     "Next: ",
-    next("report the impression", "respond", { rank: 1, outcome: "impression", idempotencyKey }),
+    next("report the impression", "respond", { rank: 1, outcome: "impression", idempotencyKey: freshKey() }),
     ", or ",
     next("release what was not shown", "release"),
     ".",
@@ -143,11 +148,13 @@ async function editor(view, route) {
   /** @type {Schema} */
   const { properties = {} } = components.schemas[operation.requestBody.content["application/json"].schema.$ref.split("/").pop()];
   const common = ROUTES[route];
-  const example = { customerId: "ann", channel: common.includes("channel") ? known.channel?.[0] : undefined };
+  const [channel, activities] = [known.channel?.[0], known.activities && parseValue(known.activities[0])];
+  const usual = { customerId: "ann", channel, activities, rank: 1, outcome: "impression", type: "purchase", idempotencyKey: freshKey() };
+  const example = Object.fromEntries(Object.entries(usual).filter(([name]) => common.includes(name)));
   /** @type {Body} */
   const given = Object(parseValue(view.params.get("body") ?? JSON.stringify(example)));
   const fields = (/** @type {string[]} */ names) => row(names.map((name) => memberField(name, properties[name], given[name], known[name])));
-  const rest = Object.keys(properties).filter((name) => !common.includes(name));
+  const rest = Object.keys(properties).filter((name) => !common.includes(name) && !REFUSED[route]?.includes(name));
   const more = details("More members", fields(rest));
   more.open = rest.some((name) => name in given);
 

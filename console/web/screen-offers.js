@@ -54,25 +54,33 @@ function shares({ sample, decisions, candidate, proposed, reasons, since }) {
   ];
 }
 
-/** @param {Api["Forecast"]} budget */
-const budgetCard = (budget) =>
+/** @type {(budget: Api["Forecast"], reserved: number) => Child} */
+const budgetCard = (budget, reserved) =>
   card(
     budget.unit === "money" ? "Budget of money" : ["Budget of ", named(budget.unit), "s"],
-    notice(TONES[budget.pace], p(forecastSentence(budget))),
+    notice(
+      TONES[budget.pace],
+      p(forecastSentence(budget)),
+      reserved > 0 && p(`Another ${number(reserved)} are reserved for propositions without an outcome. Nobody else gets those until they expire.`),
+    ),
     burnUp(budget),
     hint("Solid: the average pace so far. Dashed: the forecast. Dotted: an even plan. This is the cap ", h("code", {}, budget.key), "."),
   );
 
 /** @type {(view: View, id: string, window: typeof WINDOWS[number]) => Promise<Child>} */
 async function delivery({ signal }, id, window) {
-  const answer = await call("get", "/api/v1/offers/{id}/delivery", { id, signal });
+  const [answer, { accounts }] = await Promise.all([
+    call("get", "/api/v1/offers/{id}/delivery", { id, signal }),
+    call("get", "/api/v1/offers/{id}/budget", { id, signal }),
+  ]);
+  const reserved = (/** @type {string} */ cap) => accounts.filter(({ key }) => key === cap).reduce((sum, account) => sum + account.reserved, 0);
   return [
     missingNodes(answer.unreachableNodes),
     card(`Why it wins or loses, in the last ${window}`, shares(answer[window])),
     h(
       "div",
       { class: "columns" },
-      answer.budgets.map(budgetCard),
+      answer.budgets.map((budget) => budgetCard(budget, reserved(budget.key))),
       card(
         "Propositions",
         p(answer.lastProposedAt ? `Last proposed on ${time(answer.lastProposedAt, "medium")}.` : "No running node has proposed it in the last week."),
@@ -81,6 +89,29 @@ async function delivery({ signal }, id, window) {
       ),
     ),
   ];
+}
+
+/**
+ * Returns a field for each limit that the offer has over all customers, or for a first one. Each comes with the change that a new value makes.
+ * @param {Api["Offer"]} offer The changes are made to it.
+ * @returns {{label: string, value: number | null, isMoney?: boolean, help?: string, set: (limit: number) => void}[]}
+ */
+function limitsOf({ budget, caps }) {
+  /** @type {ReturnType<typeof limitsOf>} */
+  const limits = caps
+    .filter(({ scope }) => scope === "global")
+    .map((cap) => {
+      const per = typeof cap.per === "object" ? `in ${cap.per.hours} hours` : cap.per === "lifetime" ? "in all" : `a ${cap.per}`;
+      return { label: `Most ${cap.countOn}s ${per}`, value: cap.limit, set: (limit) => (cap.limit = limit) };
+    });
+  if (budget.maxDailyBudget != null) {
+    limits.push({ label: "Most money a day", value: budget.maxDailyBudget, isMoney: true, set: (limit) => (budget.maxDailyBudget = limit) });
+  }
+  if (budget.maxImpressions != null || !limits.length) {
+    const help = budget.maxImpressions == null ? "A new limit counts from now on." : undefined;
+    limits.push({ label: "Most impressions in all", value: budget.maxImpressions, help, set: (limit) => (budget.maxImpressions = limit) });
+  }
+  return limits;
 }
 
 /** Returns the offer's name, status and controls. @type {(view: View, id: string, out: HTMLElement, reload: () => Promise<void>) => Promise<Child>} */
@@ -96,8 +127,18 @@ async function controls({ signal }, id, out, reload) {
       changed.warnings?.map((warning) => p(warning)),
     );
   };
-  const save = (/** @type {Record<string, string>} */ { priority, limit }) =>
-    perform(out, () => put({ priority: Number(priority), budget: { ...offer.budget, maxImpressions: limit ? Number(limit) : null } }, "Saved."));
+  const save = (/** @type {Record<string, string>} */ values) => {
+    const changed = structuredClone(offer);
+    limitsOf(changed).forEach(({ set }, index) => values[index] && set(Number(values[index])));
+    perform(out, () => put({ priority: Number(values.priority), budget: changed.budget, caps: changed.caps }, "Saved."));
+  };
+  // A number field would read 1.000 as one.
+  const limitFields = limitsOf(offer).map(({ label, value, isMoney, help }, name) => {
+    const [pattern, title] = isMoney
+      ? ["[0-9]+([.][0-9]{1,2})?", "For example 1000.50, without separators"]
+      : ["[0-9]+", "Only digits, for example 1000"];
+    return field(label, h("input", { name, value, pattern, title, required: value != null, placeholder: "No limit", disabled: !may(WRITE) }), help);
+  });
   const disabled = !may(WRITE);
   return [
     offerHeading(offer),
@@ -105,10 +146,7 @@ async function controls({ signal }, id, out, reload) {
       save,
       row(
         field("Priority", h("input", { name: "priority", type: "number", min: 0, max: 100, required: true, value: offer.priority, disabled })),
-        field(
-          "Most impressions in all",
-          h("input", { name: "limit", type: "number", min: 0, value: offer.budget?.maxImpressions, placeholder: "No limit", disabled }),
-        ),
+        limitFields,
         h("button", { disabled }, "Save"),
         offer.status === "active" && action("Pause", WRITE, out, () => put({ status: "paused" }, "Paused.")),
         offer.status === "paused" && action("Resume", WRITE, out, () => put({ status: "active" }, "Active again.")),
@@ -129,17 +167,22 @@ export const offers = {
     if (!id) return offerSearch(view, "offers");
     const window = WINDOWS.find((known) => known === view.params.get("window")) ?? "day";
     const out = output();
+    let reloadFigures = async () => {};
+    const loadFigures = (/** @type {() => Promise<void>} */ reload) => {
+      reloadFigures = reload;
+      return delivery(view, id, window);
+    };
     const tab = (/** @type {string} */ own) =>
       h("a", { href: href("offers", { id, window: own }), "aria-current": own === window && "true" }, `Last ${own}`);
     return [
       h(
         "section",
         { class: "card" },
-        region(view, (reload) => controls(view, id, out, reload)),
+        region(view, (reload) => controls(view, id, out, () => reload().then(reloadFigures))),
         out,
       ),
       h("nav", { class: "row", "aria-label": "Time" }, WINDOWS.map(tab)),
-      region(view, () => delivery(view, id, window), 5_000),
+      region(view, loadFigures, 5_000),
     ];
   },
 };

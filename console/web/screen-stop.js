@@ -17,13 +17,14 @@ addEventListener("beforeunload", (event) => stopping.size > 0 && event.preventDe
 /**
  * Excludes an offer, and repeats that until a node confirms it. Only the 200 of this call proves that no node proposes the offer:
  * a read may show the exclusion while a node has not heard of it.
- * @type {(offer: Api["Offer"], out: HTMLElement) => Promise<Child>}
+ * @type {(offer: Api["Offer"], out: HTMLElement, confirmed: (revision: number) => void) => Promise<Child>}
  */
-async function exclude({ id, name }, out) {
+async function exclude({ id, name }, out, confirmed) {
   const begun = performance.now();
   for (;;) {
     try {
       const offer = await call("put", "/api/v1/offers/{id}", { id, body: { emergencyExcluded: true } });
+      confirmed(offer.revision);
       return receipt({ ...offer, name }, performance.now() - begun);
     } catch (error) {
       if (!(error instanceof Problem)) throw error;
@@ -58,12 +59,18 @@ const receipt = (offer, tookMs) =>
 function stopCard(view, id) {
   // A lift that waits for a node must not block a stop, so each has its own output.
   const [stopOut, liftOut] = [output(), output()];
-  const controls = region(view, async (reload) => {
+  /** The revision of the last stop that this screen has made. */
+  let stoppedAt = Infinity;
+  const load = async (/** @type {() => Promise<void>} */ reload) => {
     const offer = await call("get", "/api/v1/offers/{id}", { id, signal: view.signal });
+    if (!offer.emergencyExcluded && offer.revision > stoppedAt) {
+      stoppedAt = Infinity;
+      show(stopOut, notice("bad", p("Somebody has lifted your stop since. Its receipt no longer holds.")));
+    }
     const stopNow = async () => {
       show(liftOut);
       stopping.add(offer.id);
-      const result = await exclude(offer, stopOut).finally(() => stopping.delete(offer.id));
+      const result = await exclude(offer, stopOut, (revision) => (stoppedAt = revision)).finally(() => stopping.delete(offer.id));
       // The receipt does not wait for this read.
       reload();
       return result;
@@ -72,7 +79,10 @@ function stopCard(view, id) {
       if (stopping.has(offer.id)) throw new Error("A stop of this offer is still under way. Wait for its result.");
       if (!(await agree(["Customers will get ", named(offer.name), " again, if it is active."], "Lift the stop"))) return false;
       show(stopOut);
-      await call("put", "/api/v1/offers/{id}", { id: offer.id, query: { wait: "all" }, body: { emergencyExcluded: false } }).finally(reload);
+      stoppedAt = Infinity;
+      // A lift can wait in a paused node. The condition keeps it from undoing a stop that was made meanwhile.
+      const [headers, body] = [{ "If-Match": `"${offer.revision}"` }, { emergencyExcluded: false }];
+      await call("put", "/api/v1/offers/{id}", { id: offer.id, query: { wait: "all" }, headers, body }).finally(reload);
       return notice("", p("The stop is lifted."));
     };
     return [
@@ -87,9 +97,10 @@ function stopCard(view, id) {
         offer.emergencyExcluded && action("Lift the stop", WRITE, liftOut, lift),
       ),
       roleHint("Stopping an offer", [WRITE]),
+      hint(`Last change: ${time(offer.updatedAt, "medium")}, revision ${offer.revision}.`),
     ];
-  });
-  return h("section", { class: "card" }, controls, stopOut, liftOut, p(link("Choose another offer", "stop")));
+  };
+  return h("section", { class: "card" }, region(view, load, 3_000), stopOut, liftOut, p(link("Choose another offer", "stop")));
 }
 
 /** @param {View} view */

@@ -5,15 +5,18 @@ import { card, details, facts, field, figures, form, go, h, hint, link, named, n
 import { count, emptyReason, factor, number, parseValue, stageName, time, timeZone } from "./format.js";
 import { channelField, missingRoles, offerField, offerLink, region } from "./widgets.js";
 
-/** Reads lines such as `age = 30`. @type {(text: string | null, label: string) => Record<string, unknown> | undefined} */
-function readLines(text, label) {
+/**
+ * Reads lines such as `age = 30`. A name may have the prefix that rules give it.
+ * @type {(text: string | null, label: string, prefix: string) => Record<string, unknown> | undefined}
+ */
+function readLines(text, label, prefix) {
   const pairs = (text ?? "")
     .split("\n")
     .filter((line) => line.trim())
     .map((line) => {
       const [, name, value] = /^\s*([^=]*[^=\s])\s*=(.*)$/s.exec(line) ?? [];
       if (!name) throw new Error(`${label}: write each line as name = value. This one is not: ${line}`);
-      return [name, parseValue(value.trim())];
+      return [name.startsWith(prefix) ? name.slice(prefix.length) : name, parseValue(value.trim())];
     });
   return pairs.length ? Object.fromEntries(pairs) : undefined;
 }
@@ -29,9 +32,9 @@ function requestOf(params) {
     activities: activity && [activity],
     decisionFlowKey: given("flow"),
     at: given("at"),
-    assume: readLines(params.get("assume"), "Profile attributes"),
-    attributes: readLines(params.get("attributes"), "Request attributes"),
-    context: readLines(params.get("context"), "Context"),
+    assume: readLines(params.get("assume"), "Profile attributes", "customer."),
+    attributes: readLines(params.get("attributes"), "Request attributes", "attributes."),
+    context: readLines(params.get("context"), "Context", "context."),
     segments: given("segments")
       ?.split(",")
       .map((segment) => segment.trim())
@@ -55,7 +58,7 @@ async function question(view) {
     return (all.length > 0 || params.has(name)) && field(label, select(name, [["", none], ...all], params.get(name)));
   };
   /** @type {(label: string, name: string, help: string) => Child} */
-  const lines = (label, name, help) => field(label, h("textarea", { name, rows: 3 }, params.get(name)), help);
+  const lines = (label, name, help) => field(label, h("textarea", { name, rows: 3 }, params.get(name)?.trim()), help);
   // A link may give a time that the browser's picker cannot show, such as tomorrow-09:00.
   const isLocalTime = /^(\d{4}-\d\d-\d\dT\d\d:\d\d)?$/.test(params.get("at") ?? "");
   const changes = details(
@@ -75,8 +78,15 @@ async function question(view) {
     ),
   );
   changes.open = ["assume", "attributes", "context", "segments", "at"].some((name) => params.has(name));
+  // A placement has one channel, and an activity one placement.
+  const ask = (/** @type {Record<string, string>} */ values) => {
+    const places = placements.items.filter(({ key, id }) => (key ?? id) === values.placement);
+    const own = channels.items.filter(({ id }) => places.some(({ channelId }) => channelId === id)).map(({ name }) => name);
+    const channel = own.length === 0 || own.includes(values.channel) ? values.channel : own[0];
+    go("why", values.activity ? { ...values, placement: "" } : { ...values, channel });
+  };
   return form(
-    (values) => go("why", values),
+    ask,
     row(
       field("Customer id", h("input", { name: "customer", required: true, value: params.get("customer") })),
       offerField(view, "Offer (optional)", params.get("offer")),
@@ -238,12 +248,21 @@ async function profile({ params, signal }) {
   );
 }
 
+/** Lists what the question changes, so that a link cannot hide it. @param {URLSearchParams} params */
+function assumptions(params) {
+  const { assume, attributes, context, segments, at } = requestOf(params);
+  const given = Object.entries({ profile: assume, attributes, context, segments, time: at }).filter(([, value]) => value !== undefined);
+  const listed = given.map(([name, value]) => p(`${name}: `, h("code", {}, JSON.stringify(value))));
+  return listed.length > 0 && notice("", p(h("b", {}, "These answers assume:")), listed);
+}
+
 /** Returns the answers, or the one fault of the question. @param {View} view */
 async function answers(view) {
   const missing = missingRoles("Asking about a stored customer", [CUSTOMERS]);
-  if (missing) return [notice("warn", p(missing), p("This is the answer for a customer without a profile.")), await decision(view)];
+  if (missing)
+    return [notice("warn", p(missing), p("This is the answer for a customer without a profile.")), assumptions(view.params), await decision(view)];
   const [chosen, stored, focus] = await Promise.all([decision(view), profile(view), view.params.get("offer")?.trim() && verdict(view)]);
-  return [focus, stored, chosen];
+  return [assumptions(view.params), focus, stored, chosen];
 }
 
 /** @type {ConsoleScreen} */

@@ -1,8 +1,8 @@
 // Parts that several screens share: regions that load, buttons that write, and the choice of an offer.
 
 import { Problem, call, hasStatus, hasToken, may, session } from "./api.js";
-import { badge, card, code, field, h, hint, link, named, notice, p, select, show } from "./dom.js";
-import { either } from "./format.js";
+import { badge, card, code, field, h, hint, link, named, notice, p, select, show, visible } from "./dom.js";
+import { either, time } from "./format.js";
 
 /** Returns an error in words. @param {unknown} error */
 export function failure(error) {
@@ -94,14 +94,16 @@ export const output = () => h("div", { role: "status" });
 export async function perform(out, write, isRead) {
   if (out.dataset.working) return;
   out.dataset.working = "true";
-  const before = [...out.childNodes];
+  const [before, caller] = [[...out.childNodes], session.caller];
   show(out, hint("Working…"));
   const doubt = "The outcome is unknown: it may have happened. Look before you repeat it.";
   const isInDoubt = (/** @type {unknown} */ error) => !isRead && error instanceof Problem && error.document.outcome === "unknown";
   const result = await write().catch((error) => [failure(error), isInDoubt(error) && hint(doubt)]);
   delete out.dataset.working;
-  if (out.isConnected) show(out, result || before).scrollIntoView({ block: "nearest" });
-  else if (result && !isRead) showLate(result);
+  // A result stays on the screen while the cluster changes, so it says when it was true.
+  const dated = result && [result, h("small", { class: "soft" }, `As of ${time(Date.now(), "medium")}`)];
+  if (out.isConnected) show(out, dated || before).scrollIntoView({ block: "nearest" });
+  else if (dated && !isRead && session.caller === caller) showLate(dated);
 }
 
 /** Shows the result of a write whose screen the user has left. @param {Child} result */
@@ -186,7 +188,7 @@ export function snippet(what, text) {
   const copy = async () => {
     getSelection()?.selectAllChildren(block);
     // Only pages from https or from this machine have a clipboard.
-    const isCopied = await navigator.clipboard?.writeText(text).then(
+    const isCopied = await navigator.clipboard?.writeText(visible(text)).then(
       () => true,
       () => false,
     );
