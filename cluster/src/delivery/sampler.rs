@@ -28,12 +28,22 @@ pub(super) struct Sampler {
 }
 
 struct Debt {
-    /// The time at which the samples so far are paid off.
+    /// The unpaid samples at `since`. Their number falls evenly, to none at `paid_at`.
+    samples: f32,
+    since: Instant,
     paid_at: Instant,
-    /// The payoff time of the dearest recent sample. It is the unit of debt, so one dear sample does not silence many cheap ones.
-    unit: Duration,
     /// Decisions so far. Its hash is the next draw.
     draws: u64,
+}
+
+impl Debt {
+    /// Returns the unpaid samples. A sample adds one, whatever it costs: a dear one that added more would stop the sampling for minutes.
+    fn samples_at(&self, now: Instant) -> f32 {
+        if now >= self.paid_at {
+            return 0.0;
+        }
+        self.samples * (self.paid_at - now).div_duration_f32(self.paid_at - self.since)
+    }
 }
 
 /// A decision that was chosen. Dropping it settles its cost.
@@ -48,12 +58,12 @@ pub(crate) struct Sample {
 
 impl Sampler {
     pub(super) fn draw(self: &Arc<Self>, tenant: &TenantId) -> Option<Sample> {
-        let (now, mut debts) = (Instant::now(), lock(&self.debts));
+        let (mut debts, now) = (lock(&self.debts), Instant::now());
         let debt = match debts.get_mut(tenant) {
             Some(debt) => debt,
-            None => debts.entry(tenant.clone()).or_insert(Debt { paid_at: now, unit: SAMPLE_PAYOFF_MIN, draws: 0 }),
+            None => debts.entry(tenant.clone()).or_insert(Debt { samples: 0.0, since: now, paid_at: now, draws: 0 }),
         };
-        let owed = debt.paid_at.saturating_duration_since(now).div_duration_f32(debt.unit) as u32;
+        let owed = debt.samples_at(now) as u32;
         let halvings = (owed.saturating_add(self.open.load(Relaxed)) / SAMPLES_PER_HALVING).min(HALVINGS_MAX);
         debt.draws += 1;
         if xxh3_64(&debt.draws.to_le_bytes()).leading_zeros() < halvings {
@@ -67,13 +77,13 @@ impl Sampler {
 impl Drop for Sample {
     fn drop(&mut self) {
         self.sampler.open.fetch_sub(1, Relaxed);
-        let (now, mut debts) = (Instant::now(), lock(&self.sampler.debts));
+        let (mut debts, now) = (lock(&self.sampler.debts), Instant::now());
         // Tenants in debt share the node's rate.
         let others = debts.iter().filter(|(tenant, debt)| **tenant != self.tenant && debt.paid_at > now).count();
         let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (others as u32 + 1);
         if let Some(debt) = debts.get_mut(&self.tenant) {
+            (debt.samples, debt.since) = (debt.samples_at(now) + 1.0, now);
             debt.paid_at = debt.paid_at.max(now) + payoff;
-            debt.unit = payoff.max(debt.unit * 15 / 16);
         }
     }
 }
@@ -138,6 +148,14 @@ mod tests {
         drop(waiting);
         tokio::time::advance(90 * SAMPLE_PAYOFF_MIN).await;
         assert_eq!(sampler.draw(&tenant).map(|sample| sample.weight), Some(1), "it recovers");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dear_first_sample_does_not_stop_the_sampling() {
+        let sampler = Arc::<Sampler>::default();
+        sampler.draw(&TenantId::new("large")).unwrap().cost = 100 * COST;
+        let estimate: u32 = decide(&sampler, "large", 300_000).iter().sum();
+        assert!((150_000..600_000).contains(&estimate), "{estimate}");
     }
 
     #[tokio::test(start_paused = true)]
