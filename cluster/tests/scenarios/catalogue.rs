@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::catalog::{self, CommandV1, Op};
-use proffer_engine::keys::Revision;
+use proffer_engine::keys::{OfferKey, Revision, ShardId};
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
@@ -35,6 +36,7 @@ const LED: Leader = Leader { term: 1, replica: 1 };
 struct Bench {
     leader: MetaLeader,
     inbox: Arc<MetaInbox>,
+    shard: Arc<ShardInbox>,
     index: u64,
 }
 
@@ -55,9 +57,10 @@ impl Bench {
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let (views, clock) = (Arc::new(Views::new()), Arc::new(TokioClock::new()));
         views.expect(Revision(0));
+        let shard = Arc::new(ShardInbox::new());
         let context = Context {
             inbox: Arc::clone(&inbox),
-            shards: vec![Arc::new(ShardInbox::new())],
+            shards: vec![Arc::clone(&shard)],
             lease_holder: Arc::new(LeaseHolder::new(Arc::clone(&clock) as _, Arc::clone(&views))),
             views,
             background: Arc::new(Background::new(Arc::new(InlineOffload))),
@@ -69,7 +72,7 @@ impl Bench {
         };
         let mut leader = MetaLeader::new(context, state, founded);
         leader.set_leadership(Some(LED));
-        let mut bench = Bench { leader, inbox, index: 1 };
+        let mut bench = Bench { leader, inbox, shard, index: 1 };
         let _kept = bench.change([command(Op::CreateTenant)].into_iter().chain(commands).collect());
         while let Some(entry) = bench.run_batch() {
             bench.commit(&entry);
@@ -238,4 +241,32 @@ async fn a_call_that_comes_during_a_batch_gets_another_batch() {
     let _late = bench.change(vec![exclusion("one")]);
     assert!(bench.leader.next_entry().is_none() && bench.leader.wants_a_batch());
     assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "one");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_hears_of_a_grant_only_after_its_commit() {
+    let mut bench = Bench::new(vec![offer("capped", 50, vec![global_cap(100)])]).await;
+    let asked = bench.inbox.send(MetaRequest::Budget { tenant: tenant(), offer: OfferKey(0) }, soon()).unwrap();
+    assert!(bench.run_batch().is_none());
+    let Ok(Ok(MetaAnswer::Rows(rows))) = asked.await else { panic!("the ledger has no rows") };
+    let granted = rows[0].totals.get(&ShardId(0)).map_or(0, |totals| totals.granted);
+    let wish = EscrowReport {
+        account: rows[0].account,
+        granted_seen: granted,
+        returned: 0,
+        free: 0,
+        reserved: 0,
+        spent: granted,
+        wish: 5,
+        minted: 0,
+        version: 0,
+        soft: None,
+        as_of: Timestamp(NOON),
+    };
+    bench.shard.take_internal_unless_led();
+    bench.inbox.report(ShardId(0), 0, vec![wish]);
+    let entry = bench.run_batch().unwrap();
+    assert_eq!(bench.shard.take_internal_unless_led().len(), 0, "the entry may still be lost");
+    bench.commit(&entry);
+    assert_eq!(bench.shard.take_internal_unless_led().len(), 1);
 }
