@@ -1,4 +1,4 @@
-//! What the console reads: delivery, troubles, the search for offers, the caller, and dry runs with assumed attributes.
+//! Tests of the routes that the console reads: delivery, troubles, the search for offers, the caller, and dry runs with assumed attributes.
 
 use std::time::Duration;
 

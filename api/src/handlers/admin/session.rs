@@ -1,4 +1,4 @@
-//! `GET /whoami` and `GET /consoles`: what a console needs to know before it shows a screen.
+//! `GET /whoami` and `GET /consoles`: the caller's identity, and the addresses of the nodes' consoles.
 
 use std::sync::Arc;
 
