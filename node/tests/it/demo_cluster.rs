@@ -36,7 +36,9 @@ async fn the_demo_cluster_survives_a_node_says_which_and_takes_the_others_with_i
     let mut demo = Demo(command.spawn().expect("the binary runs"));
     let mut urls = Vec::new();
     let mut directory = None;
-    for line in BufReader::new(demo.0.stdout.take().expect("stdout is piped")).lines() {
+    // Both pipes stay open to the end: a demo that cannot write its next line ends.
+    let mut stdout = BufReader::new(demo.0.stdout.take().expect("stdout is piped"));
+    for line in (&mut stdout).lines() {
         let line = line.expect("stdout is text");
         let words: Vec<_> = line.split_whitespace().collect();
         if let ["curl", "-s", url, ..] = words[..] {
@@ -57,7 +59,6 @@ async fn the_demo_cluster_survives_a_node_says_which_and_takes_the_others_with_i
     assert_eq!(nodes.len(), 3);
     kill_process(nodes[2], Signal::KILL).expect("it runs");
     let mut said = String::new();
-    // Kept to the end: a demo that cannot say what it has to say ends.
     let mut stderr = BufReader::new(demo.0.stderr.take().expect("stderr is piped"));
     stderr.read_line(&mut said).expect("stderr is text");
     let gone = urls.iter().find(|url| said.contains(*url)).unwrap_or_else(|| panic!("{said:?} of {urls:?}"));
