@@ -178,3 +178,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections"
           runbook: docs/operations/runbooks.md#profferconnectionsfilling
+
+      - alert: ProfferBudgetEndsEarly
+        expr: proffer_paced_budgets{state="ends_early"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} paced budgets end hours before their time"
+          runbook: docs/operations/runbooks.md#profferbudgetendsearly
+
+      - alert: ProfferBudgetStaysUnused
+        expr: proffer_paced_budgets{state="stays_unused"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} paced budgets will stay partly unused"
+          runbook: docs/operations/runbooks.md#profferbudgetstaysunused

@@ -160,6 +160,16 @@ pub const WHAT_IF_PROFILES_MAX: u32 = 100_000;
 pub const WHAT_IF_PROFILES_PROGRESS: u64 = 200;
 /// Decisions that are made again at a time, off the threads that answer.
 pub const WHAT_IF_TRACES_AT_ONCE: usize = 32;
+/// Most days that a forecast looks ahead.
+pub const FORECAST_DAYS_MAX: i64 = 92;
+/// Most decisions a day that it assumes.
+pub const FORECAST_DECISIONS_MAX: u64 = 100_000_000_000;
+/// Most reasons, and most displaced offers, that it lists for one offer.
+pub const FORECAST_REASONS_MAX: usize = 5;
+/// It reports progress, and ends if its client is gone, after this much processor time.
+pub const FORECAST_SLICE: Duration = Duration::from_millis(250);
+/// The same after this many simulated decisions.
+pub const FORECAST_SLICE_VISITS: usize = 5_000;
 /// Once in so many calls those clients are forgotten that have all of their rate back.
 pub const RATES_FORGET_EVERY: usize = 4_096;
 /// Maximum number of changes of each kind that a dry run of an import lists.

@@ -58,10 +58,12 @@ pub mod types;
 
 pub use catalogue::view::TenantView;
 pub use client::handle::Handle;
+pub use inbox::shard_request::Notice;
 pub use maintenance::force_recover::begin_alone;
 pub use node::start::{launch, start};
 pub use ports::Ports;
 pub use raft::LOG_FILTER;
+pub use shard::escrow_client::EscrowClient;
 pub use types::config::{Begin, Config, Reads};
 pub use types::error::{Error, Outcome, StartError};
 pub use types::timing::Timing;

@@ -7,6 +7,7 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::decide::comparisons::Comparison;
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
@@ -408,10 +409,12 @@ pub struct AccountReport {
     pub in_flight: u64,
     /// The holdings of each shard. Shards that hold nothing are omitted.
     pub shards: Vec<ShardReport>,
+    /// Its pacing state, if it is paced.
+    pub pacer: Option<Pacer>,
 }
 
 /// The use of one global cap in one period, in units or micro-units of money.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Spending {
     /// The cap.
     pub cap: CapKey,
@@ -421,6 +424,10 @@ pub struct Spending {
     pub limit: u64,
     /// The confirmed units of all shards.
     pub spent: u64,
+    /// The same with the reserved units.
+    pub used: u64,
+    /// Its pacing state, if it is paced.
+    pub pacer: Option<Pacer>,
 }
 
 /// The answers of all nodes to one question.

@@ -27,7 +27,13 @@ before(async () => {
   const create = async (kind, body) => (await api(origin, `/api/v1/${kind}?wait=all`, { name: MARKUP, ...body })).id;
   await api(origin, "/api/v1/settings", { tracePercent: 100, timeZone: "Asia/Tokyo" }, "PUT");
   await create("channels", {});
-  const offer = await create("offers", { status: "active", tags: [MARKUP], caps: [{ scope: "global", limit: 500 }] });
+  const endDate = new Date(Date.now() + 7 * 86_400_000).toISOString().slice(0, 10);
+  const offer = await create("offers", {
+    status: "active",
+    tags: [MARKUP],
+    caps: [{ scope: "global", limit: 500, pacing: "value" }],
+    schedule: { endDate },
+  });
   const config = { attribute: `customer[${JSON.stringify(MARKUP)}]`, operator: "eq", value: MARKUP };
   await create("qualification-rules", { ruleType: "attribute_condition", scope: "offer", scopeId: offer, config });
   const inventory = { id: "all", type: "inventory", phase: 1, position: 0, config: {} };

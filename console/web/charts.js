@@ -87,3 +87,22 @@ export function burnUp({ from, until, runsOutAt, spent, limit, pace }) {
     label(time(end), WIDTH, HEIGHT - 4, "end"),
   );
 }
+
+/** Draws the use of a paced budget beside its plan, hour by hour. @param {Api["AccountPacing"]} pacing @param {Api["Forecast"]} budget */
+export function againstPlan({ history, endsAt }, { from, limit }) {
+  const [start, end] = [Date.parse(from), Math.max(Date.parse(endsAt), Date.now())];
+  const x = (/** @type {string} */ at) => 4 + ((WIDTH - 8) * Math.max(0, Date.parse(at) - start)) / (end - start || 1);
+  const y = (/** @type {number} */ used) => BOTTOM - (BOTTOM - TOP) * Math.min(1, used / (limit || 1));
+  const curve = (/** @type {string} */ kind, /** @type {"used" | "planned"} */ member) =>
+    svg("polyline", { class: kind, fill: "none", points: history.map((point) => `${x(point.at)},${y(point[member])}`).join(" ") });
+  return chart(
+    "Use of the budget beside its plan",
+    line("plan", 0, TOP, WIDTH, TOP),
+    label(`limit ${number(limit)}`, WIDTH, TOP - 6, "end"),
+    curve("plan", "planned"),
+    curve("line", "used"),
+    history.slice(-1).map((point) => svg("circle", { class: "fill", cx: x(point.at), cy: y(point.used), r: 4 })),
+    label(time(start), 0, HEIGHT - 4),
+    label(time(end), WIDTH, HEIGHT - 4, "end"),
+  );
+}

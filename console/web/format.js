@@ -59,6 +59,7 @@ const STAGES = {
   contact_policy: "Contact policy",
   score: "Zero score",
   rank: "Outscored",
+  paced: "Paced budget",
   coupling: "Coupled slot",
   contention: "Last unit taken",
   holdout: "Holdout",
@@ -98,8 +99,8 @@ export function forecastSentence({ pace, unit, spent, limit, until, runsOutAt })
   const used = `${number(spent)} of ${number(limit)} ${unit === "money" ? "spent today" : `${unit}s used`}.`;
   const end = until ? time(until) : "";
   if (pace === "spent") return `${used} Nothing is left${end && ` until ${end}`}.`;
-  if (pace === "late") return `${used} At its average pace, much is left over on ${end}.`;
+  if (pace === "late") return `${used} At its pace, much is left over on ${end}.`;
   if (!runsOutAt || pace === "unknown") return `${used} There is no forecast yet.`;
-  if (until && runsOutAt >= until) return `${used} At its average pace it lasts until its end, ${end}.`;
-  return `${used} At its average pace it runs out on ${time(runsOutAt)}${end && `, before its planned end on ${end}`}.`;
+  if (until && runsOutAt >= until) return `${used} At its pace it lasts until its end, ${end}.`;
+  return `${used} At its pace it runs out on ${time(runsOutAt)}${end && `, before its planned end on ${end}`}.`;
 }

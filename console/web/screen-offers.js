@@ -1,9 +1,9 @@
 // Offers in delivery: how often one is proposed, why it is not, and how long its budgets last.
 
 import { READ, WRITE, call, may } from "./api.js";
-import { burnUp, columns, shareBar } from "./charts.js";
+import { againstPlan, burnUp, columns, shareBar } from "./charts.js";
 import { badge, card, field, figures, form, go, h, hint, href, link, named, notice, p, row, submit, table } from "./dom.js";
-import { count, forecastSentence, number, stageName, time, wholePercent } from "./format.js";
+import { count, factor, forecastSentence, number, stageName, time, wholePercent } from "./format.js";
 import { action, missingNodes, offerField, offerHeading, output, perform, region, roleHint, statusBadge } from "./widgets.js";
 
 const WINDOWS = /** @type {const} */ (["hour", "day", "week"]);
@@ -54,17 +54,23 @@ function shares({ sample, decisions, candidate, proposed, reasons, since }) {
   ];
 }
 
-/** @type {(budget: Api["Forecast"], reserved: number) => Child} */
-const budgetCard = (budget, reserved) =>
+/** @type {(budget: Api["Forecast"], reserved: number, pacing?: Api["AccountPacing"] | null) => Child} */
+const budgetCard = (budget, reserved, pacing) =>
   card(
     budget.unit === "money" ? "Budget of money" : ["Budget of ", named(budget.unit), "s"],
     notice(
       TONES[budget.pace],
       p(forecastSentence(budget)),
+      pacing && p(`It is paced. The plan allows ${number(pacing.planned)} by now, and a unit is worth ${factor(pacing.unitWorth)} of score.`),
       reserved > 0 && p(`Another ${number(reserved)} are reserved for propositions without an outcome. Nobody else gets those until they expire.`),
     ),
-    burnUp(budget),
-    hint("Solid: the average pace so far. Dashed: the forecast. Dotted: an even plan. This is the cap ", h("code", {}, budget.key), "."),
+    pacing ? againstPlan(pacing, budget) : burnUp(budget),
+    hint(
+      pacing ? "Solid: reserved and spent. Dotted: the plan." : "Solid: the average pace so far. Dashed: the forecast. Dotted: an even plan.",
+      " This is the cap ",
+      h("code", {}, budget.key),
+      ".",
+    ),
   );
 
 /** @type {(view: View, id: string, window: typeof WINDOWS[number]) => Promise<Child>} */
@@ -74,13 +80,14 @@ async function delivery({ signal }, id, window) {
     call("get", "/api/v1/offers/{id}/budget", { id, signal }),
   ]);
   const reserved = (/** @type {string} */ cap) => accounts.filter(({ key }) => key === cap).reduce((sum, account) => sum + account.reserved, 0);
+  const pacing = (/** @type {string} */ cap) => accounts.find((account) => account.key === cap && account.pacing)?.pacing;
   return [
     missingNodes(answer.unreachableNodes),
     card(`Why it wins or loses, in the last ${window}`, shares(answer[window])),
     h(
       "div",
       { class: "columns" },
-      answer.budgets.map((budget) => budgetCard(budget, reserved(budget.key))),
+      answer.budgets.map((budget) => budgetCard(budget, reserved(budget.key), pacing(budget.key))),
       card(
         "Propositions",
         p(answer.lastProposedAt ? `Last proposed on ${time(answer.lastProposedAt, "medium")}.` : "No running node has proposed it in the last week."),

@@ -5,6 +5,9 @@ import { card, details, facts, field, figures, form, go, h, hint, link, named, n
 import { count, emptyReason, factor, number, parseValue, stageName, time, timeZone } from "./format.js";
 import { channelField, missingRoles, offerField, offerLink, region } from "./widgets.js";
 
+/** @type {(pacing?: Api["PacingEntry"] | null) => Child} */
+const pacedNote = (pacing) => pacing && h("div", { class: "soft" }, pacing.summary);
+
 /**
  * Reads lines such as `age = 30`. A name may have the prefix that rules give it.
  * @type {(text: string | null, label: string, prefix: string) => Record<string, unknown> | undefined}
@@ -165,7 +168,7 @@ function chosenTable(decisions) {
     ];
     return [
       chosen.rank,
-      [offerLink(chosen), remark.length > 0 && h("small", { class: "soft" }, ` ${remark.join(", ")}`)],
+      [offerLink(chosen), remark.length > 0 && h("small", { class: "soft" }, ` ${remark.join(", ")}`), pacedNote(scores?.pacing)],
       h("b", {}, factor(chosen.score)),
       ...(factors ?? []),
     ];
@@ -174,7 +177,7 @@ function chosenTable(decisions) {
   return [
     table("Proposed offers", ["#Rank", "Offer", "#Score", ...factors], rows),
     hint(
-      "The factors multiply to the score, unless the flow has its own expression or a creative has a weight. A raised number is a factor's weight.",
+      "The factors multiply to the score, unless the flow has its own expression, a creative has a weight or a budget is paced. A raised number is a factor's weight.",
     ),
   ];
 }
@@ -187,7 +190,7 @@ async function decision({ params, signal }) {
   const removed = (explanation?.removed ?? []).map((entry) => [
     offerLink(entry),
     stageName(entry.stage),
-    [named(entry.detail), entry.compared?.map((compared) => h("div", { class: "soft" }, compared.detail))],
+    [named(entry.detail), entry.compared?.map((compared) => h("div", { class: "soft" }, compared.detail)), pacedNote(entry.pacing)],
     may(CUSTOMERS) && link("What is missing?", "why", { ...Object.fromEntries(params), offer: entry.offerId }),
   ]);
   const empty = meta.empty ?? answer.slots?.find((slot) => slot.empty)?.empty;

@@ -3,6 +3,8 @@
 
 #![expect(clippy::disallowed_methods, reason = "a bench measures real time")]
 
+#[path = "budgets.rs"]
+mod budgets;
 #[path = "workload.rs"]
 mod workload;
 
@@ -13,12 +15,16 @@ use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::{Scratch, decide};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::{Learned, NOTHING, Tallies};
+use proffer_engine::model::offer::Pacing;
+use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::overlay::Overlay;
+use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
 
-use workload::{Extra, NoEscrow, Workload};
+use workload::{Extra, Workload};
 
 /// Decisions a row, unless the environment says otherwise.
 const DECISIONS: usize = 20_000;
@@ -42,7 +48,7 @@ struct Row {
 }
 
 /// Rows over the same catalogue follow each other.
-const ROWS: [Row; 26] = [
+const ROWS: [Row; 28] = [
     row("wide slot", 1_000, Workload::wide, None),
     row("30 activities, dedup", 1_000, Workload::thirty, None),
     row("wide slot", 10_000, Workload::wide, Some(6.0)),
@@ -53,6 +59,11 @@ const ROWS: [Row; 26] = [
     Row { strangers: true, ..row("nobody eligible", 10_000, Workload::wide, Some(8.0)) },
     row("30 activities, dedup", 10_000, Workload::thirty, Some(40.0)),
     row("30 activities, dedup, no counters", 10_000, thirty_uncounted, None),
+    Row {
+        extra: Extra::Budgets(Pacing::Asap),
+        ..row("wide slot, best 1,000 with budgets", 10_000, Workload::wide, None)
+    },
+    Row { extra: Extra::Budgets(Pacing::Value), ..row("wide slot, best 1,000 paced", 10_000, Workload::wide, None) },
     Row {
         extra: Extra::Expressions,
         ..row("10 % with an expression over offer.*", 10_000, Workload::wide, Some(60.0))
@@ -132,15 +143,19 @@ struct Bench {
     snapshot: Snapshot,
     customers: Vec<Profile>,
     strangers: Vec<Profile>,
+    /// A shard with the accounts of the budgets.
+    shard: ShardState,
 }
 
 impl Bench {
     fn new(offers: usize, extra: Extra) -> Self {
-        let load = Workload::new(offers, extra);
+        let mut load = Workload::new(offers, extra);
+        let shard =
+            if let Extra::Budgets(pacing) = extra { budgets::add(&mut load, pacing) } else { ShardState::new() };
         let snapshot = Snapshot::compile(&load.tenant, load.tenant_catalog(), load.revision());
         let customers = (0..CUSTOMERS).map(|seed| load.profile(seed)).collect();
         let strangers = (0..CUSTOMERS).map(|seed| load.stranger(seed)).collect();
-        Bench { load, snapshot, customers, strangers }
+        Bench { load, snapshot, customers, strangers, shard }
     }
 
     fn measure(&self, row: &Row, decisions: usize) {
@@ -150,13 +165,16 @@ impl Bench {
         let customers = if row.strangers { &self.strangers } else { &self.customers };
         let evidence = row.learned.then(|| evidence(&self.load));
         let learned = evidence.as_ref().unwrap_or(&NOTHING);
-        let mut last = None;
+        // As on a shard's leader, with nothing uncommitted.
+        let overlay = Overlay::new();
+        let reader = overlay.view(&self.shard);
+        let (escrow, mut last) = (reader.escrow(0), None);
         let mut run = |times: &mut Histogram<u64>| {
             for customer in customers.iter().cycle().take(decisions) {
                 let subject = Subject { profile: Some(customer), symbols: &self.load.symbols };
                 let start = Clock::now();
                 let decision =
-                    decide(&self.snapshot, subject, &mut binding, &NoEscrow, learned, &request, &at, 0, &mut scratch);
+                    decide(&self.snapshot, subject, &mut binding, &escrow, learned, &request, &at, 0, &mut scratch);
                 times.saturating_record(start.elapsed().as_nanos() as u64);
                 last = Some(decision);
             }

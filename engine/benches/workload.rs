@@ -10,6 +10,7 @@ use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog, Touched};
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{CapKey, CustomerId, Revision, TenantId};
+use proffer_engine::model::offer::Pacing;
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Used};
 use proffer_engine::profile::symbols::Symbols;
@@ -84,6 +85,8 @@ pub enum Extra {
     Models,
     /// All offers have the same priority and business value: whoever imports them without either has such a catalogue.
     Alike,
+    /// The best tenth of the offers has a daily budget.
+    Budgets(Pacing),
 }
 
 /// A tenant's catalogue with all that is asked of it.

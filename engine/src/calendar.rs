@@ -96,14 +96,20 @@ impl Calendar {
         let into_minute = i64::from(local.second()) * SECOND_MS + i64::from(local.millisecond());
         let minute = Timestamp(at.0 - into_minute);
         let valid = Span { from: minute.max(day.from), until: minute.plus_ms(MINUTE_MS).min(day.until) };
+        let (weekday, minute_of_day) = wall_clock(&local);
         CalendarFrame {
             valid,
-            weekday: local.weekday().to_sunday_zero_offset().unsigned_abs(),
-            minute_of_day: u16::from(local.hour().unsigned_abs()) * 60 + u16::from(local.minute().unsigned_abs()),
+            weekday,
+            minute_of_day,
             day,
             week: self.span_of(Period::Week, local.date()),
             month: self.span_of(Period::Month, local.date()),
         }
+    }
+
+    /// Returns the weekday (0 = Sunday) and the minute of the day at an instant. It is cheaper than a frame.
+    pub fn wall_clock(&self, at: Timestamp) -> (u8, u16) {
+        wall_clock(&self.local(at))
     }
 
     /// The instant an authored moment means: without offset in the tenant's zone, a date alone at its midnight. Local
@@ -209,6 +215,11 @@ impl Calendar {
 fn bundled() -> &'static TimeZoneDatabase {
     static ZONES: OnceLock<TimeZoneDatabase> = OnceLock::new();
     ZONES.get_or_init(TimeZoneDatabase::bundled)
+}
+
+fn wall_clock(local: &ZonedDateTime) -> (u8, u16) {
+    let minute = u16::from(local.hour().unsigned_abs()) * 60 + u16::from(local.minute().unsigned_abs());
+    (local.weekday().to_sunday_zero_offset().unsigned_abs(), minute)
 }
 
 /// The instant as ISO 8601 in UTC, for answers.

@@ -102,6 +102,16 @@ pub const COOLING_BUCKETS: i64 = 64;
 pub const OPEN_AHEAD_MS: i64 = 3_600 * SECOND_MS;
 /// A shard that found the pool empty counts as waiting for this long; if it still wants units it asks again.
 pub const STARVING_MS: i64 = 5 * SECOND_MS;
+/// Most slices of a pacing plan: the hours of a week.
+pub const PLAN_SLICES_MAX: usize = 168;
+/// Most decisions that a forecast simulates for one catalogue.
+pub const FORECAST_VISITS: u64 = 60_000;
+/// Most of them on one day.
+pub const FORECAST_DAY_VISITS: u64 = 10_000;
+/// About so many of them are explained.
+pub const FORECAST_EXPLAINED: u64 = 400;
+/// Most bytes of the recorded profiles behind one day's simulated customers. Larger profiles make a forecast coarser.
+pub const FORECAST_BYTES: usize = 32 << 20;
 
 // Authored input (catalog/). All are inclusive.
 

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use proffer_node::cli::{
-    Cli, Command, audit, backup, bench, catalog, certs, cluster, config, decide, demo, demo_cluster, import, keys,
-    manual, recover_meta, replay, serve, welcome,
+    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, config, decide, demo, demo_cluster, import,
+    keys, manual, recover_meta, replay, serve, welcome,
 };
 use proffer_node::log;
 #[cfg(feature = "otel")]
@@ -45,6 +45,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         Command::Serve(args) => serve::run(&args).await,
         Command::Import(args) => import::run(args).await,
         Command::Catalog(args) => catalog::run(args).await,
+        Command::Budgets(args) => budgets::run(args).await,
         Command::Decide(args) => decide::run(args).await,
         Command::Replay(args) => replay::run(args).await,
         Command::Demo(args) => demo::run(args).await,

@@ -22,7 +22,8 @@ const FRESH: u64 = 10;
 /// Run twice.
 const TWICE: u64 = 3;
 /// Planted faults that one of a few seeds has to find. `simulate --planted` looks for all.
-const FOUND_SOON: [InjectedFault; 4] = [
+const FOUND_SOON: [InjectedFault; 5] = [
+    InjectedFault::WorthAdded,
     InjectedFault::EscrowPerNode,
     InjectedFault::KeysForgottenOnFailover,
     InjectedFault::ExclusionNotAwaited,

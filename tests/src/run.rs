@@ -77,7 +77,7 @@ pub struct Report {
 }
 
 /// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
-pub const SOMETIMES: [&str; 11] = [
+pub const SOMETIMES: [&str; 12] = [
     "the catalogue's leader changed while units were in flight",
     "a shard's leader changed under load",
     "the last unit was sold while things went wrong",
@@ -85,6 +85,7 @@ pub const SOMETIMES: [&str; 11] = [
     "a repeated call was known",
     "an exclusion was acknowledged by another leader than it was sent to",
     "a period ended",
+    "pacing lowered a score",
     "another's snapshot took the place of a replica's state",
     "a node lost what it had acknowledged, and the others went on",
     "a node joined while things went wrong",
@@ -425,6 +426,7 @@ impl Run {
         let tally = self.workload.tally;
         self.reach("a call was answered elsewhere after an attempt was lost", tally.answered_after_doubt > 0);
         self.reach("a repeated call was known", tally.duplicates > 0);
+        self.reach("pacing lowered a score", tally.paced > 0);
         let leader = self.led.get(&Group::Meta).map_or(0, |(host, _)| *host);
         let is_paused = self.sim.hosts.iter().any(|host| host.is_paused(self.sim.now_ms));
         match (self.excluding, self.workload.excludes()) {

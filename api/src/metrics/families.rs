@@ -245,6 +245,14 @@ fn escrow(encoder: &mut MetricsEncoder<'_>, holdings: Option<&Holdings>) -> Resu
     )?;
     let rows = holdings.into_iter().flat_map(|of| {
         [
+            ([("state", "on_plan")], of.on_plan),
+            ([("state", "ends_early")], of.ending_early),
+            ([("state", "stays_unused")], of.staying_unused),
+        ]
+    });
+    encoder.gauges("proffer_paced_budgets", "Paced budgets of running offers, reported by the meta leader.", rows)?;
+    let rows = holdings.into_iter().flat_map(|of| {
+        [
             ([("place", "pool")], of.pool),
             ([("place", "in_flight")], of.in_flight),
             ([("place", "free")], of.free),

@@ -107,6 +107,7 @@ mod tests {
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/why-not"), "the same, for one offer");
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/replay"), "what was decided, again");
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/what-if"), "and what would be");
+        assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/forecast"), "the same, day after day");
         assert!(allowed.next().is_none());
     }
 }

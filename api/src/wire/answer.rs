@@ -20,6 +20,7 @@ use proffer_engine::value::Value;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use crate::wire::comparison::Compared;
+use crate::wire::pacing::PacingEntry;
 use crate::wire::value::{Computed, Json, Number, looks_like, round_score, round_significant};
 
 /// A whole answer.
@@ -176,6 +177,8 @@ struct RankingScores<'a> {
     weights: Weights,
     #[serde(skip_serializing_if = "Option::is_none")]
     optimized: Option<Number>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pacing: Option<PacingEntry<'a>>,
 }
 
 /// The score that this customer would get from the model that scores other customers.
@@ -321,6 +324,9 @@ pub struct RemovedEntry<'a> {
     /// The values that were compared, for the first 100 offers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub compared: Vec<Compared<'a>>,
+    /// The numbers behind the stage `paced`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pacing: Option<PacingEntry<'a>>,
 }
 
 /// Puts the catalogue's words to a decision's keys.
@@ -375,8 +381,9 @@ impl<'a> Words<'a> {
             mandatory: chosen.kind == PropositionKind::Mandatory,
             fallback: chosen.kind == PropositionKind::Fallback,
             expires_at: expires.map(iso),
-            explanation: factors
-                .map(|factors| EntryExplanation { ranking_scores: RankingScores::new(factors, self.catalog) }),
+            explanation: factors.map(|factors| EntryExplanation {
+                ranking_scores: RankingScores::new(factors, self.catalog, chosen.offer),
+            }),
         })))
     }
 
@@ -444,7 +451,9 @@ impl<'a> Words<'a> {
         decided
             .excluded
             .iter()
-            .filter_map(|(rank, reason)| self.removed_entry(&Removed { offer: offer(*rank), reason: *reason }))
+            .filter_map(|(rank, reason)| {
+                self.removed_entry(&Removed { offer: offer(*rank), reason: *reason, pacing: None })
+            })
             .collect()
     }
 
@@ -458,6 +467,7 @@ impl<'a> Words<'a> {
             rule_id: None,
             detail,
             compared: Vec::new(),
+            pacing: None,
         })
     }
 
@@ -486,6 +496,7 @@ impl<'a> Words<'a> {
             },
             RemovalReason::ZeroFactor => ("score", None, "a factor of its score is 0".into()),
             RemovalReason::Outscored => ("rank", None, "others scored higher".into()),
+            RemovalReason::Paced(cap) => ("paced", None, self.cap(removed.offer, cap)),
             RemovalReason::Coupled => ("coupling", None, "another slot of its atomic channel stayed empty".into()),
             RemovalReason::Filter { flow, node } => {
                 let version = self.catalog.current_version(flow);
@@ -505,6 +516,7 @@ impl<'a> Words<'a> {
             rule_id,
             detail,
             compared: Vec::new(),
+            pacing: removed.pacing.map(|paced| PacingEntry::new(self.catalog, removed.offer, paced)),
         })
     }
 
@@ -515,7 +527,7 @@ impl<'a> Words<'a> {
 }
 
 impl<'a> RankingScores<'a> {
-    fn new(factors: &Factors, catalog: &'a TenantCatalog) -> Self {
+    fn new(factors: &Factors, catalog: &'a TenantCatalog, offer: OfferKey) -> Self {
         let number = |factor| Number(round_significant(factor));
         let name = |model| catalog.models().get(model).and_then(|row| row.body.key.as_deref());
         let [propensity, relevance, impact, emphasis, uplift] = factors.weights.map(number);
@@ -534,6 +546,7 @@ impl<'a> RankingScores<'a> {
             boost: number(factors.boost),
             weights: Weights { propensity, relevance, impact, emphasis, uplift },
             optimized: factors.optimized.map(number),
+            pacing: factors.pacing.map(|paced| PacingEntry::new(catalog, offer, paced)),
         }
     }
 }

@@ -269,6 +269,11 @@ pub fn round_score(score: f64) -> f64 {
     if scaled.abs() < WHOLE_MAX { scaled.round() / 1e6 } else { score }
 }
 
+/// Writes a score for people, at two significant digits: `0.35`, `0.0041`, `1200`.
+pub fn about(score: f64) -> String {
+    format!("{score:.1e}").parse::<f64>().unwrap_or(score).to_string()
+}
+
 /// `number` at 12 significant digits.
 pub fn round_significant(number: f64) -> f64 {
     if number.fract() == 0.0 && number.abs() < 1e12 {

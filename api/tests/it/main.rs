@@ -31,6 +31,7 @@ mod node;
 mod offers;
 mod opt_outs;
 mod outcomes;
+mod pacing;
 mod problems;
 mod questions;
 mod real_cases;

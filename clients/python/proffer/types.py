@@ -189,6 +189,9 @@ class BudgetShard(TypedDict):
     spent: float
 
 
+BudgetState: TypeAlias = Literal["endsEarly", "exhausted", "staysUnused", "onPlan"]
+
+
 class Caller(TypedDict):
     name: str
     roles: list[str]
@@ -209,6 +212,7 @@ class CapInput(TypedDict):
     enforcement: NotRequired[Literal["strict", "soft"] | None]
     key: NotRequired[str | None]
     limit: int
+    pacing: NotRequired[Literal["asap", "value", "even"] | None]
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
     placementId: NotRequired[str | None]
     reservationSeconds: NotRequired[int | None]
@@ -222,6 +226,17 @@ class CapMoved(TypedDict):
     key: str
     offerId: str
     unit: str
+
+
+class Certificate(TypedDict):
+    atLeast: bool
+    atMost: float
+    decisions: int
+    earned: float
+    plusMinus: float
+    samples: int
+    share: float
+    summary: str
 
 
 class Change(TypedDict):
@@ -720,6 +735,37 @@ class FlowChange(TypedDict):
     pointer: str
 
 
+class ForecastAccuracy(TypedDict):
+    delivered: int
+    forecast: int
+    offPercent: float | None
+
+
+class ForecastAssumptions(TypedDict):
+    decisionsPerDay: int
+    returningPercent: float
+    sample: int
+    weight: int
+
+
+class ForecastLoss(TypedDict):
+    decisions: int
+    detail: str
+    stage: str
+
+
+class ForecastProgress(TypedDict):
+    done: int
+    stage: str
+    type: str
+
+
+class ForecastTaken(TypedDict):
+    offerId: str
+    offerName: str
+    propositions: int
+
+
 class FoundOffer(TypedDict):
     emergencyExcluded: bool
     id: str
@@ -940,6 +986,7 @@ class OfferBudget(TypedDict):
     countOn: str
     maxDailyBudget: float | None
     maxImpressions: int | None
+    pacing: Literal["asap", "value", "even"]
 
 
 class OfferBudgetInput(TypedDict):
@@ -947,6 +994,19 @@ class OfferBudgetInput(TypedDict):
     countOn: NotRequired[str | None]
     maxDailyBudget: NotRequired[float | None]
     maxImpressions: NotRequired[int | None]
+    pacing: NotRequired[Literal["asap", "value", "even"] | None]
+
+
+class OfferForecast(TypedDict):
+    delivered: int
+    deliveredByDay: list[int]
+    deliveredWithoutChanges: int
+    exhaustedAt: str | None
+    lost: list[ForecastLoss]
+    offerId: str
+    offerName: str
+    takenFrom: list[ForecastTaken]
+    yesterday: ForecastAccuracy | None
 
 
 class Opened(TypedDict):
@@ -976,6 +1036,19 @@ class Outcome(TypedDict):
 
 
 Pace: TypeAlias = Literal["spent", "early", "late", "fine", "unknown"]
+
+
+class PacingEntry(TypedDict):
+    before: float
+    cap: str
+    summary: str
+    unitWorth: float | None
+
+
+class PacingPoint(TypedDict):
+    at: str
+    planned: float
+    used: float
 
 
 class PatchProfile(TypedDict):
@@ -1678,26 +1751,16 @@ class Word3(TypedDict):
 Word: TypeAlias = Word1 | Word2 | Word3
 
 
-Account = TypedDict(
-    "Account",
-    {
-        "capId": int,
-        "countOn": str,
-        "enforcement": str,
-        "free": float,
-        "from": str | None,
-        "inFlight": float,
-        "key": str,
-        "limit": float,
-        "ordinal": int,
-        "pool": float,
-        "reserved": float,
-        "shards": list[BudgetShard],
-        "spent": float,
-        "unit": str,
-        "until": str | None,
-    },
-)
+class AccountPacing(TypedDict):
+    endsAt: str
+    history: list[PacingPoint]
+    lastsUntil: str | None
+    leftOver: float
+    pacing: str
+    planned: float
+    state: BudgetState
+    unitWorth: float
+    used: float
 
 
 AdobeProfile = TypedDict(
@@ -1814,28 +1877,28 @@ class BehavioralMetricUpdate(TypedDict):
     window: NotRequired[Literal["rolling", "calendar"] | None]
 
 
-Budget = TypedDict(
-    "Budget",
-    {
-        "accounts": list[Account],
-        "capId": NotRequired[int],
-        "countOn": NotRequired[str],
-        "enforcement": NotRequired[str],
-        "free": NotRequired[float],
-        "from": NotRequired[str | None],
-        "inFlight": NotRequired[float],
-        "key": NotRequired[str],
-        "limit": NotRequired[float],
-        "offerId": str,
-        "ordinal": NotRequired[int],
-        "pool": NotRequired[float],
-        "reserved": NotRequired[float],
-        "shards": NotRequired[list[BudgetShard]],
-        "spent": NotRequired[float],
-        "unit": NotRequired[str],
-        "until": NotRequired[str | None],
-    },
-)
+class BudgetEntry(TypedDict):
+    endsAt: NotRequired[str]
+    key: str
+    lastsUntil: NotRequired[str | None]
+    leftOver: NotRequired[float]
+    limit: float
+    offerId: str
+    offerName: str
+    pacing: NotRequired[str]
+    planned: NotRequired[float]
+    state: BudgetState
+    summary: str
+    unit: str
+    unitWorth: NotRequired[float]
+    used: float
+
+
+class Budgets(TypedDict):
+    items: list[BudgetEntry]
+    total: int
+    unreachableNodes: list[str]
+    yesterday: Certificate | None
 
 
 class Cap(TypedDict):
@@ -1843,6 +1906,7 @@ class Cap(TypedDict):
     enforcement: Literal["strict", "soft"] | None
     key: str | None
     limit: int
+    pacing: Literal["asap", "value", "even"]
     per: Literal["lifetime", "day", "week", "month"] | CapHours
     placementId: str | None
     reservationSeconds: int | None
@@ -2083,6 +2147,30 @@ Forecast = TypedDict(
 )
 
 
+ForecastReport = TypedDict(
+    "ForecastReport",
+    {
+        "assumptions": ForecastAssumptions,
+        "days": list[str],
+        "from": str,
+        "offers": list[OfferForecast],
+        "total": int,
+        "type": str,
+        "until": str,
+        "yesterday": ForecastAccuracy | None,
+    },
+)
+
+
+class ForecastRequest(TypedDict):
+    changes: NotRequired[list[Change] | None]
+    decisionsPerDay: NotRequired[int | None]
+    profiles: NotRequired[Sample | None]
+    returningPercent: NotRequired[int | None]
+    traces: NotRequired[list[str] | None]
+    until: str
+
+
 class FrequencyCaps(TypedDict):
     perCustomer: PerCustomer
 
@@ -2277,6 +2365,7 @@ class RankingScores(TypedDict):
     match: float
     model: NotRequired[str | None]
     optimized: NotRequired[float | None]
+    pacing: NotRequired[PacingEntry | None]
     propensity: float
     propensitySource: str
     relevance: float
@@ -2291,6 +2380,7 @@ class RemovedEntry(TypedDict):
     detail: str
     offerId: str
     offerName: str
+    pacing: NotRequired[PacingEntry | None]
     ruleId: str | None
     stage: str
 
@@ -2420,6 +2510,29 @@ class Usage(TypedDict):
     items: list[UsedTable]
 
 
+Account = TypedDict(
+    "Account",
+    {
+        "capId": int,
+        "countOn": str,
+        "enforcement": str,
+        "free": float,
+        "from": str | None,
+        "inFlight": float,
+        "key": str,
+        "limit": float,
+        "ordinal": int,
+        "pacing": NotRequired[AccountPacing | None],
+        "pool": float,
+        "reserved": float,
+        "shards": list[BudgetShard],
+        "spent": float,
+        "unit": str,
+        "until": str | None,
+    },
+)
+
+
 AdobeAnswer = TypedDict(
     "AdobeAnswer",
     {
@@ -2428,6 +2541,31 @@ AdobeAnswer = TypedDict(
         "proffer:withdrawn": NotRequired[list[RemovedEntry]],
         "xdm:propositionId": str | None,
         "xdm:propositions": list[AdobeProposition],
+    },
+)
+
+
+Budget = TypedDict(
+    "Budget",
+    {
+        "accounts": list[Account],
+        "capId": NotRequired[int],
+        "countOn": NotRequired[str],
+        "enforcement": NotRequired[str],
+        "free": NotRequired[float],
+        "from": NotRequired[str | None],
+        "inFlight": NotRequired[float],
+        "key": NotRequired[str],
+        "limit": NotRequired[float],
+        "offerId": str,
+        "ordinal": NotRequired[int],
+        "pacing": NotRequired[AccountPacing | None],
+        "pool": NotRequired[float],
+        "reserved": NotRequired[float],
+        "shards": NotRequired[list[BudgetShard]],
+        "spent": NotRequired[float],
+        "unit": NotRequired[str],
+        "until": NotRequired[str | None],
     },
 )
 

@@ -293,6 +293,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/budgets": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Paced and exhausted budgets, worst first, and how well yesterday's were spent */
+        get: operations["getBudgets"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/categories": {
         parameters: {
             query?: never;
@@ -730,6 +747,23 @@ export interface paths {
         get: operations["getExperimentsKeyResults"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/forecast": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** What each offer will deliver as budgets and caps run down, with or without changes */
+        post: operations["postForecast"];
         delete?: never;
         options?: never;
         head?: never;
@@ -1806,12 +1840,24 @@ export interface components {
             key: string;
             limit: number;
             ordinal: number;
+            pacing?: components["schemas"]["AccountPacing"] | null;
             pool: number;
             reserved: number;
             shards: components["schemas"]["BudgetShard"][];
             spent: number;
             unit: string;
             until: string | null;
+        };
+        AccountPacing: {
+            endsAt: string;
+            history: components["schemas"]["PacingPoint"][];
+            lastsUntil: string | null;
+            leftOver: number;
+            pacing: string;
+            planned: number;
+            state: components["schemas"]["BudgetState"];
+            unitWorth: number;
+            used: number;
         };
         Activity: {
             collectionId: string;
@@ -2101,6 +2147,7 @@ export interface components {
             limit?: number;
             offerId: string;
             ordinal?: number;
+            pacing?: components["schemas"]["AccountPacing"] | null;
             pool?: number;
             reserved?: number;
             shards?: components["schemas"]["BudgetShard"][];
@@ -2108,12 +2155,36 @@ export interface components {
             unit?: string;
             until?: string | null;
         };
+        BudgetEntry: {
+            endsAt?: string;
+            key: string;
+            lastsUntil?: string | null;
+            leftOver?: number;
+            limit: number;
+            offerId: string;
+            offerName: string;
+            pacing?: string;
+            planned?: number;
+            state: components["schemas"]["BudgetState"];
+            summary: string;
+            unit: string;
+            unitWorth?: number;
+            used: number;
+        };
         BudgetShard: {
             asOf: string;
             free: number;
             reserved: number;
             shard: number;
             spent: number;
+        };
+        /** @enum {string} */
+        BudgetState: "endsEarly" | "exhausted" | "staysUnused" | "onPlan";
+        Budgets: {
+            items: components["schemas"]["BudgetEntry"][];
+            total: number;
+            unreachableNodes: string[];
+            yesterday: components["schemas"]["Certificate"] | null;
         };
         Caller: {
             name: string;
@@ -2126,6 +2197,8 @@ export interface components {
             enforcement: ("strict" | "soft") | null;
             key: string | null;
             limit: number;
+            /** @enum {string} */
+            pacing: "asap" | "value" | "even";
             per: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHours"];
             placementId: string | null;
             reservationSeconds: number | null;
@@ -2147,6 +2220,8 @@ export interface components {
             /** @default null */
             key?: string | null;
             limit: number;
+            /** @default asap */
+            pacing?: ("asap" | "value" | "even") | null;
             /** @default lifetime */
             per?: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHoursInput"] | null;
             /** @default null */
@@ -2205,6 +2280,16 @@ export interface components {
             name?: string | null;
             ordinal?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        Certificate: {
+            atLeast: boolean;
+            atMost: number;
+            decisions: number;
+            earned: number;
+            plusMinus: number;
+            samples: number;
+            share: number;
+            summary: string;
         };
         Change: {
             /** @default false */
@@ -2801,6 +2886,55 @@ export interface components {
             unit: string;
             until: string | null;
         };
+        ForecastAccuracy: {
+            delivered: number;
+            forecast: number;
+            offPercent: number | null;
+        };
+        ForecastAssumptions: {
+            decisionsPerDay: number;
+            returningPercent: number;
+            sample: number;
+            weight: number;
+        };
+        ForecastLoss: {
+            decisions: number;
+            detail: string;
+            stage: string;
+        };
+        ForecastProgress: {
+            done: number;
+            stage: string;
+            type: string;
+        };
+        ForecastReport: {
+            assumptions: components["schemas"]["ForecastAssumptions"];
+            days: string[];
+            from: string;
+            offers: components["schemas"]["OfferForecast"][];
+            total: number;
+            type: string;
+            until: string;
+            yesterday: components["schemas"]["ForecastAccuracy"] | null;
+        };
+        ForecastRequest: {
+            /** @default [] */
+            changes?: components["schemas"]["Change"][] | null;
+            /** @default null */
+            decisionsPerDay?: number | null;
+            /** @default null */
+            profiles?: components["schemas"]["Sample"] | null;
+            /** @default null */
+            returningPercent?: number | null;
+            /** @default [] */
+            traces?: string[] | null;
+            until: string;
+        };
+        ForecastTaken: {
+            offerId: string;
+            offerName: string;
+            propositions: number;
+        };
         FoundOffer: {
             emergencyExcluded: boolean;
             id: string;
@@ -3114,6 +3248,8 @@ export interface components {
             countOn: string;
             maxDailyBudget: number | null;
             maxImpressions: number | null;
+            /** @enum {string} */
+            pacing: "asap" | "value" | "even";
         };
         OfferBudgetInput: {
             /** @default null */
@@ -3124,6 +3260,19 @@ export interface components {
             maxDailyBudget?: number | null;
             /** @default null */
             maxImpressions?: number | null;
+            /** @default asap */
+            pacing?: ("asap" | "value" | "even") | null;
+        };
+        OfferForecast: {
+            delivered: number;
+            deliveredByDay: number[];
+            deliveredWithoutChanges: number;
+            exhaustedAt: string | null;
+            lost: components["schemas"]["ForecastLoss"][];
+            offerId: string;
+            offerName: string;
+            takenFrom: components["schemas"]["ForecastTaken"][];
+            yesterday: components["schemas"]["ForecastAccuracy"] | null;
         };
         OfferInput: {
             /**
@@ -3131,7 +3280,8 @@ export interface components {
              *       "costPerAction": null,
              *       "countOn": "impression",
              *       "maxDailyBudget": null,
-             *       "maxImpressions": null
+             *       "maxImpressions": null,
+             *       "pacing": "asap"
              *     }
              */
             budget?: components["schemas"]["OfferBudgetInput"] | null;
@@ -3280,6 +3430,17 @@ export interface components {
         };
         /** @enum {string} */
         Pace: "spent" | "early" | "late" | "fine" | "unknown";
+        PacingEntry: {
+            before: number;
+            cap: string;
+            summary: string;
+            unitWorth: number | null;
+        };
+        PacingPoint: {
+            at: string;
+            planned: number;
+            used: number;
+        };
         PatchPreferences: {
             /** @default [] */
             optIn?: components["schemas"]["Preference"][] | null;
@@ -3514,6 +3675,7 @@ export interface components {
             match: number;
             model?: string | null;
             optimized?: number | null;
+            pacing?: components["schemas"]["PacingEntry"] | null;
             propensity: number;
             propensitySource: string;
             relevance: number;
@@ -3625,6 +3787,7 @@ export interface components {
             detail: string;
             offerId: string;
             offerName: string;
+            pacing?: components["schemas"]["PacingEntry"] | null;
             ruleId: string | null;
             stage: string;
         };
@@ -5046,6 +5209,28 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getBudgets: {
+        parameters: {
+            query?: {
+                limit?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Budgets"];
+                };
             };
             default: components["responses"]["problem"];
         };
@@ -6565,6 +6750,36 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Results"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postForecast: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ForecastRequest"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/x-ndjson": components["schemas"]["ForecastProgress"] | components["schemas"]["ForecastReport"] | {
+                        answer?: Record<string, never>;
+                        customerId?: string;
+                        problem?: components["schemas"]["Problem"];
+                        /** @enum {unknown} */
+                        type: "decision" | "problem" | "brokenOff";
+                    };
                 };
             };
             default: components["responses"]["problem"];

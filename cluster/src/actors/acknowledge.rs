@@ -158,6 +158,7 @@ mod tests {
             closed: false,
             version: 0,
             soft: None,
+            quote: None,
         }
     }
 

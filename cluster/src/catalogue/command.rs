@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
+use proffer_engine::budget::pacing::Timetable;
 use proffer_engine::catalog::{self, CommandV1, EntityKind, Op};
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
@@ -50,8 +51,8 @@ pub enum MetaOp {
     Found(Founding),
     /// Change a tenant's catalogue. The entry's index is the revision.
     Change(catalog::Command),
-    /// Open accounts of global caps; each shard is granted its first share.
-    Open(Vec<(AccountId, Terms)>),
+    /// Open accounts of global caps; each shard is granted its first share. An account that is open already only takes the timetable.
+    Open(Vec<Opened>),
     /// Book what a shard reports, and grant what it wishes.
     Settle {
         /// The reporting shard.
@@ -117,7 +118,12 @@ pub enum MetaOp {
     },
     /// Raise the feature level: entries after this one are applied at it.
     Level(Level),
+    /// Move the worth of a unit in each paced account.
+    Pace,
 }
+
+/// An account to open, with its timetable if it is paced.
+pub type Opened = (AccountId, Terms, Option<Timetable>);
 
 impl MetaOp {
     /// Books what one generation of a shard reports.
@@ -221,6 +227,7 @@ mod tests {
             version: 6,
             soft: Some(7),
             as_of: Timestamp(8),
+            pacing: None,
         };
         let members = Members { voters: [2].into(), learners: [3].into() };
         let at = Position { leader: Leader { term: 4, replica: 5 }, index: 6 };
@@ -234,15 +241,15 @@ mod tests {
         };
         let last = Position { leader: Leader { term: 2, replica: 3 }, index: 4 };
         let recover = Recover { group, generation: 1, survivor: 5, last, by: "me".to_owned() };
-        let golden: [(MetaOp, &[u8]); 14] = [
+        let golden: [(MetaOp, &[u8]); 15] = [
             (MetaOp::Found(Founding::new([9; 16], 16)), &[0, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 16, 0]),
             (
-                MetaOp::Open(vec![(account, Terms { limit: 100, span, unit: 1, cooling_ms: 0, soft: true })]),
-                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1],
+                MetaOp::Open(vec![(account, Terms { limit: 100, span, unit: 1, cooling_ms: 0, soft: true }, None)]),
+                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0],
             ),
             (
                 MetaOp::Settle { shard: ShardId(5), reports: vec![report] },
-                &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16],
+                &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::EndPeriods, &[4]),
             (MetaOp::Enroll(info), &[5, 1, 2, 3, b'a', b':', b'1', 3, b'b', b':', b'2', 1, b'z']),
@@ -257,10 +264,11 @@ mod tests {
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
             (
                 MetaOp::book_reports(8, ShardId(5), vec![report]),
-                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16],
+                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
             (MetaOp::Level(Level(2)), &[14, 2]),
+            (MetaOp::Pace, &[15]),
         ];
         for (op, bytes) in golden {
             let leader = Leader { term: 7, replica: 3 };

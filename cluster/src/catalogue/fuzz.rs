@@ -83,7 +83,7 @@ fn go_on(state: &MetaState) {
     let restored = MetaState::decode_chunks(pieces.iter().cloned()).expect("what is stored is read");
     assert!(restored.encode_chunks().eq(pieces), "as it was stored");
     for (id, account) in state.ledger().accounts() {
-        let _ = (account.pool(), account.grant_size(2), account.over_by());
+        let _ = (account.pool(), account.grant_size(2, Timestamp(0)), account.over_by());
         let _ = (state.message(id, ShardId(0)), state.ledger().recall_plan(id, Timestamp(7)));
     }
 }
@@ -126,6 +126,7 @@ fn ops() -> Vec<MetaOp> {
         version: 0,
         soft: None,
         as_of: Timestamp(5),
+        pacing: None,
     };
     vec![
         MetaOp::Found(Founding::new([1; 16], 2)),
@@ -134,7 +135,7 @@ fn ops() -> Vec<MetaOp> {
         node(3),
         change(Op::CreateTenant),
         change(Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body: offer }),
-        MetaOp::Open(vec![(account, terms)]),
+        MetaOp::Open(vec![(account, terms, None)]),
         MetaOp::book_reports(0, ShardId(1), vec![report]),
         MetaOp::Retarget {
             group: Group::Shard(ShardId(0)),

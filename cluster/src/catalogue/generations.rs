@@ -145,7 +145,7 @@ impl Fixture {
 
     fn open(&mut self, account: usize) {
         let terms = Terms { limit: self.limits[account], span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
-        self.meta(MetaOp::Open(vec![(ACCOUNTS[account], terms)]));
+        self.meta(MetaOp::Open(vec![(ACCOUNTS[account], terms, None)]));
     }
 
     fn generation(&self, shard: ShardId) -> u64 {
@@ -459,7 +459,7 @@ fn a_rolling_caps_units_are_free_again_a_window_after_the_last_instant_they_can_
     let mut fixture = Fixture::new([12, 0]);
     let rolling = AccountId { tenant: 0, cap: CapKey(5), ordinal: 0 };
     let terms = Terms { limit: 120, span: Span::ALWAYS, unit: 1, cooling_ms: 6_400, soft: false };
-    fixture.meta(MetaOp::Open(vec![(rolling, terms)]));
+    fixture.meta(MetaOp::Open(vec![(rolling, terms, None)]));
     fixture.recover(1);
     let shard = ShardId(1);
     let mut state = ShardState::new();

@@ -7,7 +7,7 @@ mod fuzz;
 #[cfg(test)]
 mod generations;
 pub mod keyring;
-pub(crate) mod period_opening;
+pub mod period_opening;
 pub mod placement;
 pub mod planner;
 pub mod roster;

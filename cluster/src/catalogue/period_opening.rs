@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proffer_engine::budget::ledger::{Ledger, Terms};
+use proffer_engine::budget::ledger::{Account, AccountState, Ledger};
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::catalog::periods::{Opening, next_opening, period_of, terms_of};
+use proffer_engine::catalog::periods::{Opening, next_opening, period_of, terms_of, timetable_of};
 use proffer_engine::keys::{OfferKey, TenantId};
 use proffer_engine::limits::OPEN_AHEAD_MS;
+use proffer_engine::model::offer::Pacing;
 use proffer_engine::time::Timestamp;
 
+use crate::catalogue::command::Opened;
 use crate::catalogue::state::{MetaState, global_caps};
 
 /// The time when the next account of each cap is due. This is derived state; every leader rebuilds it.
@@ -71,17 +73,25 @@ impl PeriodOpenings {
     }
 }
 
-/// The accounts to open for an offer at `now`.
-pub(crate) fn to_open(
+/// The accounts to open for an offer at `now`. Open accounts of paced caps are among them, because an edit may have changed their timetables.
+pub fn to_open(
     catalog: &TenantCatalog,
     calendar: &Calendar,
     tenant: u32,
     offer: OfferKey,
     ledger: &Ledger,
     now: Timestamp,
-) -> Vec<(AccountId, Terms)> {
+) -> Vec<Opened> {
     let mut open = Vec::new();
     for cap in global_caps(catalog, offer) {
+        let opened = |id, span| {
+            let pacer = ledger.account(id).and_then(Account::pacer);
+            let timetable =
+                catalog.offers().get(offer).and_then(|offer| timetable_of(calendar, offer, cap, span, pacer, now));
+            (id, terms_of(cap, span), timetable)
+        };
+        let running = ledger.accounts_of(tenant, cap.cap).filter(|(_, account)| account.state() == AccountState::Open);
+        open.extend(running.filter(|_| cap.pacing != Pacing::Asap).map(|(id, account)| opened(id, account.span())));
         let mut last = ledger
             .accounts_of(tenant, cap.cap)
             .next_back()
@@ -90,7 +100,7 @@ pub(crate) fn to_open(
         for _ in 0..2 {
             let Some(next) = next_opening(|at| calendar.frame(at), period_of(cap), last, now) else { break };
             let id = AccountId { tenant, cap: cap.cap, ordinal: next.ordinal };
-            open.push((id, terms_of(cap, next.span)));
+            open.push(opened(id, next.span));
             last = Some(next);
         }
     }

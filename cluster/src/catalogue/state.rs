@@ -1,19 +1,19 @@
 //! The replicated state of the meta group: catalogue and ledger, a pure state machine.
 
+mod accounts;
 mod reports;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proffer_engine::budget::ledger::{Account, AccountState, Ledger, Terms};
+use proffer_engine::budget::ledger::{AccountState, Ledger};
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
-use proffer_engine::catalog::periods::terms_of;
 use proffer_engine::catalog::{self, CapDefinition, Catalog, CommandV1, TenantCatalog, Touched};
 use proffer_engine::keys::{CapKey, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::Position;
-use proffer_engine::time::{Span, Timestamp};
+use proffer_engine::time::Timestamp;
 
 use crate::catalogue::command::{Change, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, is_exclusion};
 use crate::catalogue::roster::{Roster, SurvivingReplica};
@@ -179,6 +179,13 @@ impl MetaState {
                 }
                 MetaOutcome::Notices(notices)
             }
+            MetaOp::Pace => {
+                let mut notices = Vec::new();
+                for id in self.ledger.step_pacers(self.log_time) {
+                    self.tell_holders(id, &mut notices);
+                }
+                MetaOutcome::Notices(notices)
+            }
             MetaOp::Enroll(info) => {
                 let (shards, index) = (self.shards(), position.index);
                 match self.arrange(|roster| roster.enroll(info, shards, index)) {
@@ -284,117 +291,6 @@ impl MetaState {
         MetaOutcome::Changed(Box::new(Change { changed, notices, over }))
     }
 
-    /// Gives an offer's accounts the limits and prices in force, and closes those whose cap is gone.
-    fn follow_caps(
-        &mut self,
-        tenant: &TenantId,
-        number: u32,
-        offer: OfferKey,
-        notices: &mut Vec<(ShardId, EscrowMessage)>,
-        over: &mut Vec<AccountId>,
-    ) {
-        let now = self.log_time;
-        let terms = |catalog| global_caps(catalog, offer).map(|cap| (cap.cap, terms_of(cap, Span::ALWAYS))).collect();
-        let caps: Vec<(CapKey, Terms)> = self.catalog.tenant(tenant).map_or(Vec::new(), terms);
-        let before = self.global.remove(&(number, offer)).unwrap_or_default();
-        for gone in before.iter().filter(|cap| !caps.iter().any(|(kept, ..)| kept == *cap)) {
-            for id in self.open_accounts(number, *gone) {
-                self.ledger.close(id, now).expect("listed above");
-                self.tell_holders(id, notices);
-            }
-        }
-        let shards = self.shards();
-        for (cap, terms) in &caps {
-            for id in self.open_accounts(number, *cap) {
-                let in_force = |held: &Account| (held.limit(), held.unit(), held.is_soft());
-                let Some(old) = self.ledger.account(id).map(in_force) else { continue };
-                if old == (terms.limit, terms.unit, terms.soft) {
-                    continue;
-                }
-                let (_, old_unit, was_soft) = old;
-                self.ledger.set_terms(id, *terms, shards).expect("listed above");
-                let is_over = self.ledger.account(id).is_some_and(|account| account.over_by() > 0);
-                if is_over {
-                    over.push(id);
-                } else {
-                    self.feed(id, notices);
-                }
-                // After a new price, each holder's rest may no longer pay for one action; a soft cap's limit is seen to by each.
-                if is_over || old_unit != terms.unit || was_soft || terms.soft {
-                    self.tell_holders(id, notices);
-                }
-            }
-        }
-        if !caps.is_empty() {
-            self.global.insert((number, offer), caps.iter().map(|(cap, ..)| *cap).collect());
-        }
-    }
-
-    fn open_accounts(&self, tenant: u32, cap: CapKey) -> Vec<AccountId> {
-        let accounts = self.ledger.accounts_of(tenant, cap);
-        accounts.filter(|(_, account)| account.state() == AccountState::Open).map(|(id, _)| id).collect()
-    }
-
-    /// Opens accounts. A pool large enough for all gives each shard its first share; a small one is given to who asks.
-    fn open(&mut self, accounts: &[(AccountId, Terms)]) -> Vec<(ShardId, EscrowMessage)> {
-        let shards = self.shards();
-        let mut notices = Vec::new();
-        for (id, terms) in accounts {
-            // Opened twice by a proposer that did not know: the first holds.
-            if self.ledger.open(*id, *terms, shards).is_err() {
-                continue;
-            }
-            let for_all = !terms.soft && terms.limit / terms.unit.max(1) >= 4 * u64::from(shards);
-            for shard in (0..shards).map(ShardId) {
-                let message = if for_all && !self.roster.is_unborn(Group::Shard(shard)) {
-                    self.ledger.grant(*id, shard, 0, self.active_shards(), self.log_time.max(terms.span.from)).ok()
-                } else {
-                    self.message(*id, shard)
-                };
-                notices.extend(message.map(|message| (shard, message)));
-            }
-            self.forget_closed_before(*id);
-        }
-        notices
-    }
-
-    /// Grants to those who starve what the pool has.
-    fn feed(&mut self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
-        let (now, active) = (self.log_time, self.active_shards());
-        let starving: Vec<ShardId> = self.ledger.starving(id, now).collect();
-        for hungry in starving {
-            let Some(account) = self.ledger.account(id) else { return };
-            if account.grant_size(active) == 0 {
-                return;
-            }
-            let seen =
-                account.reports().find(|(shard, _)| *shard == hungry).map_or(0, |(_, report)| report.granted_seen);
-            let before = self.message(id, hungry).map(|message| message.granted);
-            if let Ok(message) = self.ledger.grant(id, hungry, seen, active, now)
-                && Some(message.granted) != before
-            {
-                notices.push((hungry, message));
-            }
-        }
-    }
-
-    fn tell_holders(&self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
-        notices.extend((0..self.shards()).map(ShardId).filter_map(|shard| Some((shard, self.message(id, shard)?))));
-    }
-
-    /// Closed periods are forgotten when a later one of the cap is open, so that its number stays in use.
-    fn forget_closed_before(&mut self, id: AccountId) {
-        let closed: Vec<AccountId> = self
-            .ledger
-            .accounts_of(id.tenant, id.cap)
-            .filter(|(old, account)| *old < id && account.state() == AccountState::Closed)
-            .map(|(old, _)| old)
-            .collect();
-        for old in closed {
-            self.ledger.forget_closed(old);
-        }
-    }
-
     /// Returns the number of shards that share a pool. A recovered shard takes nothing until it has a leader again.
     fn active_shards(&self) -> u64 {
         let is_active = |shard: &u16| !self.roster.is_unborn(Group::Shard(ShardId(*shard)));
@@ -409,9 +305,11 @@ impl MetaState {
 #[cfg(test)]
 mod tests {
     use proffer_engine::budget::escrow::EscrowReport;
+    use proffer_engine::budget::ledger::Terms;
     use proffer_engine::budget::message::Recall;
     use proffer_engine::catalog::{Actor, EntityKind, Op};
     use proffer_engine::profile::command::Leader;
+    use proffer_engine::time::Span;
     use proffer_engine::value::Value;
 
     use super::*;
@@ -435,6 +333,7 @@ mod tests {
             group.apply(MetaOp::Open(vec![(
                 ACCOUNT,
                 Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false },
+                None,
             )]));
             group
         }
@@ -473,6 +372,7 @@ mod tests {
                 version: 0,
                 soft: None,
                 as_of: Timestamp(0),
+                pacing: None,
             };
             let op = MetaOp::Settle { shard: ShardId(shard), reports: vec![report] };
             let MetaOutcome::Notices(notices) = self.apply(op) else { panic!("nothing was told") };

@@ -136,6 +136,7 @@ mod tests {
                 version: 0,
                 soft: None,
                 as_of: now,
+                pacing: None,
             };
             ledger.see(shard, report, now).unwrap();
         }
@@ -212,9 +213,9 @@ mod tests {
         let found: String = pieces[1].iter().map(|byte| format!("{byte:02x}")).collect();
         let (keys, terms) = ("0001000000", "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000");
         let (shard, report) = ("0100fc90d003000000", "01000000fc90d0030000fc8fd003000001");
-        let (wish_minted_version_soft, as_of) = ("00000000", "0a");
-        let (is_loose, starving, is_soft, version) = ("00", "00", "00", "00");
-        let rest = format!("{is_loose}{starving}{is_soft}{version}");
-        assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of}{rest}"));
+        let (wish_minted_version_soft, as_of_pacing) = ("00000000", "0a00");
+        let (is_loose, starving, is_soft, version, pacer) = ("00", "00", "00", "00", "00");
+        let rest = format!("{is_loose}{starving}{is_soft}{version}{pacer}");
+        assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of_pacing}{rest}"));
     }
 }

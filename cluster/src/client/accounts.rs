@@ -70,7 +70,7 @@ impl Sides {
             // What a soft account counted is out of the pool at once, whether the ledger has heard of it or not.
             let pool = row.pool.saturating_sub(i64::try_from(untold).unwrap_or(i64::MAX));
             let (cap, ordinal, span, limit) = (row.account.cap, row.account.ordinal, row.span, row.limit);
-            AccountReport { cap, ordinal, span, limit, pool, in_flight, shards: held_units }
+            AccountReport { cap, ordinal, span, limit, pool, in_flight, shards: held_units, pacer: row.pacer.clone() }
         });
         BudgetReport { accounts: accounts.collect() }
     }
@@ -91,7 +91,15 @@ mod tests {
             totals.map(|(shard, granted, returned, minted)| (ShardId(shard), Totals { granted, returned, minted }));
         let out: u64 = totals.iter().map(|(_, totals)| totals.granted + totals.minted - totals.returned).sum();
         let pool = i64::try_from(limit).unwrap() - i64::try_from(out).unwrap();
-        LedgerRow { account: ACCOUNT, span: Span::ALWAYS, limit, pool, totals: totals.into(), reports: BTreeMap::new() }
+        LedgerRow {
+            pacer: None,
+            account: ACCOUNT,
+            span: Span::ALWAYS,
+            limit,
+            pool,
+            totals: totals.into(),
+            reports: BTreeMap::new(),
+        }
     }
 
     fn held(granted_seen: u64, returned: u64, minted: u64, spent: u64) -> Held {
@@ -147,6 +155,7 @@ mod tests {
             version: 0,
             soft: None,
             as_of: Timestamp(7),
+            pacing: None,
         };
         row.reports.insert(ShardId(0), report);
         let mut sides = Sides { ledger: vec![row], ..Sides::default() };

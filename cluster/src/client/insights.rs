@@ -5,7 +5,7 @@ use proffer_engine::keys::TenantId;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::handle::Handle;
-use crate::delivery::{DeliveryQuery, DeliveryReport};
+use crate::delivery::{DaysReport, DeliveryQuery, DeliveryReport};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::requests::{Gathered, Spending};
 use crate::routing::{Answer, ToNode};
@@ -19,6 +19,12 @@ impl Handle {
     pub async fn delivery(&self, query: DeliveryQuery, deadline: Instant) -> Gathered<DeliveryReport> {
         let read = |answer| if let Answer::Delivery(report) = answer { Some(report) } else { None };
         self.gather(ToNode::Delivery(query), read, deadline).await
+    }
+
+    /// Returns each node's counts of the tenant's last days.
+    pub async fn days(&self, tenant: &TenantId, deadline: Instant) -> Gathered<DaysReport> {
+        let read = |answer| if let Answer::Days(days) = answer { Some(days) } else { None };
+        self.gather(ToNode::Days(tenant.clone()), read, deadline).await
     }
 
     /// Returns each node's newest traces of a tenant.
@@ -39,11 +45,13 @@ impl Handle {
         self.gather(ToNode::Console, read, deadline).await
     }
 
-    /// Returns a tenant's open accounts, sorted by cap, as the shards last reported them.
+    /// Returns a tenant's accounts of now and of the last two days, sorted by cap, as the shards last reported them.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn spending(&self, tenant: &TenantId, deadline: Instant) -> Result<Vec<Spending>, Error> {
+        // The long deadline of a bulk call must not be spent on waiting for a leader.
+        let deadline = deadline.min(Instant::now() + 2 * GATHER_TIMEOUT);
         let answer =
             self.inner.leader_client.call(Group::Meta, &MetaRequest::Spending(tenant.clone()), deadline).await?;
         if let MetaAnswer::Spending(accounts) = answer { Ok(accounts) } else { Err(Error::Unknown) }

@@ -26,8 +26,11 @@ pub enum Fate {
 impl Fate {
     /// Returns true for the reasons of which a catalogue can have any number.
     fn names_a_rule(self) -> bool {
-        use RemovalReason::{Filter, GlobalCap, Guardrail, Policy, ProfileCap, Rule};
-        matches!(self, Fate::Removed(Rule(_) | Filter { .. } | Guardrail(_) | ProfileCap(_) | GlobalCap(_) | Policy(_)))
+        use RemovalReason::{Filter, GlobalCap, Guardrail, Paced, Policy, ProfileCap, Rule};
+        matches!(
+            self,
+            Fate::Removed(Rule(_) | Filter { .. } | Guardrail(_) | ProfileCap(_) | GlobalCap(_) | Paced(_) | Policy(_))
+        )
     }
 }
 
@@ -161,16 +164,13 @@ pub(super) struct History(BTreeMap<(Window, Timestamp), Bucket>);
 
 impl History {
     /// Counts a sample in each window, and drops expired buckets. `fates` is sorted, and names an offer once.
-    /// Returns true if it is the first sample of a day.
-    pub(super) fn add(&mut self, at: Timestamp, weight: u32, fates: &[(OfferKey, Fate)]) -> bool {
-        let begins_a_day = !self.0.contains_key(&(Window::Week, Window::Week.bucket_start(at)));
+    pub(super) fn add(&mut self, at: Timestamp, weight: u32, fates: &[(OfferKey, Fate)]) {
         self.0.retain(|(window, start), _| *start >= window.start(at));
         for window in [Window::Hour, Window::Day, Window::Week] {
             let empty = || Bucket { window, since: at, total: Count::default(), counts: Vec::new() };
             let bucket = self.0.entry((window, window.bucket_start(at))).or_insert_with(empty);
             bucket.add(Count { samples: 1, decisions: weight as f32 }, fates);
         }
-        begins_a_day
     }
 
     /// Returns the buckets of the windows that end at `now`.
@@ -208,8 +208,7 @@ mod tests {
     #[test]
     fn each_window_forgets_what_lies_before_it() {
         let (mut history, end) = (History::default(), 30 * DAY_MS);
-        let days = (0..=end).step_by(600_000).filter(|at| history.add(Timestamp(*at), 1, &[])).count();
-        assert_eq!(days, 31);
+        (0..=end).step_by(600_000).for_each(|at| history.add(Timestamp(at), 1, &[]));
         assert_eq!(history.0.len(), 22);
         let samples = |window, now| sum(&history, window, Timestamp(now)).map(|sum| sum.total.samples);
         assert_eq!([Window::Hour, Window::Day, Window::Week].map(|w| samples(w, end)), [7, 145, 1_009].map(Some));

@@ -1,23 +1,31 @@
 //! Delivery: what happens to each offer in this node's decisions, estimated from a sample (docs/adr/0049).
 //!
 //! `sampler` chooses the decisions that are explained. `buckets` sums their explanations by offer, reason and time.
+//! `days` counts every decision, by calendar day.
 
 mod buckets;
+mod days;
 mod sampler;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bincode::{Decode, Encode};
+use proffer_engine::decide::certificate::Missed;
 use proffer_engine::keys::{OfferKey, TenantId};
 use proffer_engine::profile::decision::{Decision, Explanation};
 use proffer_engine::time::Timestamp;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::buckets::History;
 pub use self::buckets::{Bucket, Count, Fate, Window};
+use self::days::Days;
+pub use self::days::{Day, DaysReport};
 pub(crate) use self::sampler::Sample;
 use self::sampler::Sampler;
+use crate::catalogue::view::TenantView;
 use crate::ports::clock::Clock;
+use crate::types::limits::CERTIFICATE_SAMPLES_WAITING;
 
 /// A question about one tenant's samples.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -42,6 +50,8 @@ pub struct DeliveryReport {
 /// The samples of one node. They are gone when it stops.
 pub(crate) struct Delivery {
     sampler: Arc<Sampler>,
+    certificate_places: Arc<Semaphore>,
+    started_at: Timestamp,
     clock: Arc<dyn Clock>,
     tenants: Mutex<BTreeMap<TenantId, Arc<TenantDelivery>>>,
 }
@@ -50,12 +60,19 @@ pub(crate) struct Delivery {
 #[derive(Default)]
 struct TenantDelivery {
     history: Mutex<History>,
-    last_proposed: Mutex<BTreeMap<OfferKey, Timestamp>>,
+    days: Mutex<Days>,
 }
 
 impl Delivery {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Delivery { sampler: Arc::default(), clock, tenants: Mutex::default() }
+        let certificate_places = Arc::new(Semaphore::new(CERTIFICATE_SAMPLES_WAITING));
+        Delivery {
+            sampler: Arc::default(),
+            certificate_places,
+            started_at: clock.wall(),
+            clock,
+            tenants: Mutex::default(),
+        }
     }
 
     /// Returns a sample if the tenant's next decision is to be one. O(log tenants).
@@ -63,14 +80,26 @@ impl Delivery {
         self.sampler.draw(tenant)
     }
 
-    /// Notes the offers of a decision, sampled or not. O(propositions · log).
-    pub(crate) fn note_proposed(&self, tenant: &TenantId, at: Timestamp, decision: &Decision) {
-        let own = self.of(tenant);
-        let mut last_proposed = lock(&own.last_proposed);
-        for chosen in &decision.propositions {
-            let last = last_proposed.entry(chosen.offer).or_insert(at);
-            *last = at.max(*last);
-        }
+    /// Returns a place for a sample of the certificate, unless the background threads have fallen behind.
+    pub(crate) fn place_for_certificate(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.certificate_places).try_acquire_owned().ok()
+    }
+
+    /// Counts a decision, sampled or not, with its earnings if the tenant has paced caps. O(propositions · log).
+    pub(crate) fn note_decided(&self, view: &TenantView, at: Timestamp, decision: &Decision, earned: Option<f64>) {
+        lock(&self.of(&view.tenant).days).count(view.snapshot.calendar(), at, decision, earned);
+    }
+
+    /// Counts a decision that was ranked again for the certificate.
+    pub(crate) fn note_missed(&self, tenant: &TenantId, at: Timestamp, missed: Missed) {
+        lock(&self.of(tenant).days).at(at).into_iter().for_each(|day| day.earnings.sample(missed));
+    }
+
+    /// Returns the tenant's last days. O(offers).
+    pub(crate) fn days(&self, tenant: &TenantId) -> DaysReport {
+        let own = lock(&self.tenants).get(tenant).cloned().unwrap_or_default();
+        let days = lock(&own.days).all();
+        DaysReport { since: self.started_at, days }
     }
 
     /// Counts a sampled decision, and charges the sample for the processor time. Call it on a background thread. O(offers · log).
@@ -91,9 +120,19 @@ impl Delivery {
             fates.sort();
             fates.dedup_by_key(|(offer, _)| *offer);
             let own = self.of(&sample.tenant);
-            let begins_a_day = lock(&own.history).add(at, sample.weight, &fates);
-            if begins_a_day {
-                lock(&own.last_proposed).retain(|_, last| *last >= Window::Week.start(at));
+            lock(&own.history).add(at, sample.weight, &fates);
+            let chosen = decision
+                .propositions
+                .iter()
+                .zip(&explanation.factors)
+                .map(|(chosen, factors)| (chosen.offer, factors.pacing));
+            let paced = chosen.chain(explanation.removed.iter().map(|removed| (removed.offer, removed.pacing)));
+            // Every decision takes this lock, so it is held for one score at a time.
+            for (offer, paced) in paced.filter_map(|(offer, paced)| Some((offer, paced?))) {
+                lock(&own.days)
+                    .at(at)
+                    .into_iter()
+                    .for_each(|day| day.add_scores((offer, decision.flow.key), (1, paced.before)));
             }
         }
         sample.cost = self.clock.thread_time().saturating_sub(begun);
@@ -103,7 +142,7 @@ impl Delivery {
     pub(crate) fn read(&self, DeliveryQuery { tenant, now, offer }: &DeliveryQuery) -> DeliveryReport {
         let offers = offer.map_or(OfferKey(0)..=OfferKey(u32::MAX), |offer| offer..=offer);
         let own = lock(&self.tenants).get(tenant).cloned().unwrap_or_default();
-        let last_proposed = lock(&own.last_proposed).range(offers).map(|(offer, at)| (*offer, *at)).collect();
+        let last_proposed = lock(&own.days).last_proposed(offers);
         let history = lock(&own.history);
         let buckets = match offer {
             Some(offer) => history.buckets(*now).map(|bucket| bucket.only(*offer)).collect(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::decide::certificate::Missed;
 use proffer_engine::decide::comparisons::Comparison;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
@@ -58,6 +59,8 @@ pub(crate) struct Draft {
     pub(crate) trace: Option<Box<Trace>>,
     /// The durations of the decision's stages, once it is answered.
     pub(crate) took: Times,
+    /// The sum of its scores before pacing, if the certificate counts it.
+    pub(crate) earned: Option<f64>,
 }
 
 impl Inputs {
@@ -136,6 +139,25 @@ impl Inputs {
         Some(explanation)
     }
 
+    /// Ranks again for the certificate. `answered` was decided on this.
+    pub(crate) fn missed(&self, answered: &Decision) -> Option<Missed> {
+        let mut request = self.request.clone();
+        request.exclude_offers.retain(|offer| !self.masked.contains(offer));
+        self.in_situation(|situation| Situation { request: &request, ..situation }.missed(answered, self.seed))
+    }
+
+    fn in_situation<T>(&self, ask: impl FnOnce(Situation<'_>) -> T) -> T {
+        let reader = self.overlay.view(&self.state);
+        ask(Situation {
+            snapshot: &self.view.snapshot,
+            subject: reader.subject(&self.profile_id()),
+            escrow: &reader.escrow(self.view.number),
+            learned: &self.learned,
+            request: &self.request,
+            at: &self.at,
+        })
+    }
+
     fn profile_id(&self) -> ProfileId {
         ProfileId { tenant: self.request.tenant.clone(), customer: self.request.customer.clone() }
     }
@@ -144,16 +166,8 @@ impl Inputs {
     fn comparisons(&self, decision: &Decision) -> BTreeMap<OfferKey, Vec<Comparison>> {
         let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
         let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
-        let reader = self.overlay.view(&self.state);
-        let situation = Situation {
-            snapshot: &self.view.snapshot,
-            subject: reader.subject(&self.profile_id()),
-            escrow: &reader.escrow(self.view.number),
-            learned: &self.learned,
-            request: &self.request,
-            at: &self.at,
-        };
-        removed.iter().map(|removed| removed.offer).zip(situation.comparisons(&self.view.catalog, removed)).collect()
+        let compared = self.in_situation(|situation| situation.comparisons(&self.view.catalog, removed));
+        removed.iter().map(|removed| removed.offer).zip(compared).collect()
     }
 
     /// Sets attributes in this copy of the profile.
@@ -208,7 +222,7 @@ impl Inputs {
             expires,
             trace: None,
         };
-        Ok(Box::new(Draft { decided, inputs: None, trace, took: Times::default() }))
+        Ok(Box::new(Draft { decided, inputs: None, trace, took: Times::default(), earned: None }))
     }
 }
 

@@ -330,6 +330,7 @@ mod tests {
             version: 0,
             soft: None,
             as_of: Timestamp(0),
+            pacing: None,
         }
     }
 

@@ -7,6 +7,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::message::AccountId;
+use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::catalog::Command;
 use proffer_engine::codec;
 use proffer_engine::keys::{OfferKey, Revision, ShardId, TenantId};
@@ -113,6 +114,7 @@ pub(crate) struct LedgerRow {
     pub(crate) span: Span,
     pub(crate) limit: u64,
     pub(crate) pool: i64,
+    pub(crate) pacer: Option<Pacer>,
     /// The ledger's totals for each shard.
     pub(crate) totals: BTreeMap<ShardId, Totals>,
     /// The last report of each shard.

@@ -14,6 +14,7 @@ use proffer_engine::time::{SECOND_MS, Timestamp};
 use crate::inbox::dry_run::Draft;
 use crate::requests::Call;
 use crate::types::error::Error;
+use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::MISSES_MAX;
 
 /// A decision that is not proposed yet.
@@ -64,6 +65,11 @@ impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
 }
 
 impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
+    /// An account with a unit is never missed, so its lookup may be skipped.
+    fn stamp(&self) -> Option<u64> {
+        self.reader.escrow_stamp().filter(|_| !self.hides_escrow && self.present.is_none())
+    }
+
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
         let escrow = self.reader.escrow(self.tenant);
         if let Some(present) = self.present {
@@ -75,6 +81,9 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
         let mut free = escrow.free(cap, now)?;
         if self.hides_escrow {
             free.amount = 0;
+        }
+        if is(InjectedFault::WorthAdded) {
+            free.worth.0 = -free.worth.0;
         }
         let mut missed = self.missed.borrow_mut();
         // Of a soft cap nothing is to be had: what is left of it is left for all.

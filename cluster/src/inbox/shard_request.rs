@@ -146,12 +146,13 @@ impl CustomerEvent {
 
 /// A notice from the ledger to a shard.
 #[derive(Clone, Debug, Default, Encode, Decode)]
-pub(crate) struct Notice {
+pub struct Notice {
     /// The generation of the shard that the notice is for.
-    pub(crate) generation: u64,
-    pub(crate) messages: Vec<EscrowMessage>,
+    pub generation: u64,
+    /// The totals of some accounts.
+    pub messages: Vec<EscrowMessage>,
     /// The reports that it answers. The ledger has booked them.
-    pub(crate) booked: Vec<EscrowReport>,
+    pub booked: Vec<EscrowReport>,
 }
 
 /// A short read of one tenant's data.

@@ -27,6 +27,8 @@ pub struct Diagnosis {
     pub groups: Vec<Comparison>,
     /// Actions of global caps that no decision can use, by the shard that they were granted to. `None`: the catalogue's leader did not answer.
     pub stranded: Option<Vec<Stranded>>,
+    /// One sentence for each paced offer that flows of very different scores draw on.
+    pub unlike_flows: Vec<String>,
 }
 
 /// The replicas of a group after one entry of its log.
@@ -92,6 +94,7 @@ impl Diagnosis {
             let silent = hashes.iter().filter(|(node, hash)| hash.is_none() && self.nodes.get(node) != Some(&None));
             findings.extend(silent.map(|(node, _)| format!("n{node} did not reach entry {index} of {group} in time")));
         }
+        findings.extend(self.unlike_flows.iter().cloned());
         let Some(stranded) = &self.stranded else {
             findings.push("the units of global caps were not checked: the meta leader does not answer".to_owned());
             return findings;
@@ -125,10 +128,11 @@ impl Handle {
         let nodes: BTreeMap<u64, Option<Condition>> = join_all(nodes).await.into_iter().collect();
         let compared: Vec<_> = report.groups.iter().map(|group| self.compare(group, &nodes, deadline)).collect();
         let groups = stream::iter(compared).buffered(COMPARED_AT_ONCE).collect().await;
+        let unlike_flows = self.unlike_flows(deadline).await;
         sleep_until(begun + Duration::from_millis(STRANDED_MS)).await;
         let stranded =
             before.zip(self.grants(deadline).await).map(|(before, after)| stranded(&report, &before, &after));
-        Diagnosis { nodes, groups, stranded }
+        Diagnosis { nodes, groups, stranded, unlike_flows }
     }
 
     async fn grants(&self, deadline: Instant) -> Option<Grants> {
@@ -219,7 +223,12 @@ mod tests {
     #[test]
     fn a_cluster_that_is_well_has_no_findings_and_each_ill_one() {
         let nodes = BTreeMap::from([(1, Some(WELL)), (2, Some(WELL)), (3, Some(WELL))]);
-        let well = Diagnosis { nodes, groups: vec![compared(&[Some(7); 3])], stranded: Some(Vec::new()) };
+        let well = Diagnosis {
+            nodes,
+            groups: vec![compared(&[Some(7); 3])],
+            stranded: Some(Vec::new()),
+            unlike_flows: Vec::new(),
+        };
         assert_eq!(well.findings(), [""; 0]);
         let mut ill = well;
         let trouble = vec!["the disk is full".to_owned()];

@@ -4,3 +4,4 @@ pub mod backup;
 pub mod doctor;
 pub(crate) mod force_recover;
 mod offline;
+mod unlike_flows;

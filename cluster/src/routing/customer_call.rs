@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::decide::certificate::SAMPLED_SHARE;
 use proffer_engine::decide::request::Explain;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{CreativeKey, PlacementKey, Revision, ShardId};
 use proffer_engine::limits::PROPOSITIONS_PER_TAKE;
 use proffer_engine::profile::decision::{Decision, Proposition};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
@@ -187,7 +189,8 @@ impl Local {
         }
         let is_explained = decide.request.explain != Explain::Off;
         let sample = if call.dry_run { None } else { self.delivery.draw(tenant) };
-        if sample.is_some() && !is_explained {
+        let place = if call.dry_run { None } else { self.draw_for_certificate(view) };
+        if (sample.is_some() || place.is_some()) && !is_explained {
             // The shard then hands out what the decision has read.
             Arc::make_mut(&mut decide).request.explain = EVERY_OFFER;
         }
@@ -198,11 +201,9 @@ impl Local {
             }
             Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
         };
-        if let Some(sample) = sample
-            && let Some(inputs) = if is_explained { draft.inputs.clone() } else { draft.inputs.take() }
-        {
-            self.count_sample(sample, inputs, draft.decided.decision.clone());
-        }
+        let is_sampled = sample.is_some() || place.is_some();
+        let inputs =
+            if is_explained { draft.inputs.as_ref().filter(|_| is_sampled).cloned() } else { draft.inputs.take() };
         if draft.inputs.is_some() {
             draft = Box::pin(self.background.run(tenant, || draft.explain())).await.map_err(Error::in_doubt)?;
         }
@@ -211,7 +212,11 @@ impl Local {
         } else {
             inbox.meter.note_decided(&draft.decided, &draft.took);
             if !draft.decided.duplicate {
-                self.delivery.note_proposed(tenant, draft.decided.at, &draft.decided.decision);
+                let Decided { view, at, decision, .. } = &draft.decided;
+                self.delivery.note_decided(view, *at, decision, draft.earned);
+                if let Some(inputs) = inputs {
+                    self.count_sample(sample, place, inputs, decision.clone());
+                }
             }
         }
         if let Some(trace) = &draft.trace {
@@ -220,13 +225,31 @@ impl Local {
         Ok(draft)
     }
 
-    /// Explains a sampled decision on a background thread. The call does not wait for that.
-    fn count_sample(&self, mut sample: Sample, mut inputs: Box<Inputs>, decision: Decision) {
+    /// Returns a place among the waiting samples, for the share of a paced tenant's decisions that the certificate ranks again.
+    fn draw_for_certificate(&self, view: &TenantView) -> Option<OwnedSemaphorePermit> {
+        let is_drawn =
+            view.snapshot.has_paced_caps() && (self.entropy.u64() as f64) < SAMPLED_SHARE * (u64::MAX as f64);
+        is_drawn.then(|| self.delivery.place_for_certificate())?
+    }
+
+    /// Explains a decision that is a `sample`, and ranks one again that has a `place`, on a background thread. The call does not wait for that.
+    fn count_sample(
+        &self,
+        mut sample: Option<Sample>,
+        place: Option<OwnedSemaphorePermit>,
+        mut inputs: Box<Inputs>,
+        decision: Decision,
+    ) {
         inputs.request.explain = EVERY_OFFER;
         let (delivery, offload, at) = (Arc::clone(&self.delivery), Arc::clone(&self.offload), inputs.at.now);
         let count = move || {
-            let decision = &decision;
-            delivery.count(&mut sample, at, decision, move || inputs.explain(decision));
+            if let Some(missed) = place.as_ref().and_then(|_| inputs.missed(&decision)) {
+                delivery.note_missed(&inputs.request.tenant, at, missed);
+            }
+            if let Some(sample) = &mut sample {
+                let decision = &decision;
+                delivery.count(sample, at, decision, move || inputs.explain(decision));
+            }
             sample
         };
         task::spawn(async move {

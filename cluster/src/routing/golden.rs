@@ -41,7 +41,6 @@ use self::bytes::{ANSWERS, MESSAGES};
 use super::message::{Answer, Message, Recipient, ToRecover};
 use crate::catalogue::roster::{Configured, Members, NodeInfo, Recover};
 use crate::catalogue::view::TenantSet;
-use crate::delivery::DeliveryQuery;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, Held, Lookup, Notice, RecordRequest, Scan, ShardAnswer, ShardRequest, TrafficClass,
@@ -105,6 +104,7 @@ fn report() -> EscrowReport {
         version: 6,
         soft: Some(7),
         as_of: Timestamp(8),
+        pacing: None,
     }
 }
 
@@ -188,6 +188,7 @@ fn name(message: &Message) -> &'static str {
             ToNode::ListTraces(_) => "list traces",
             ToNode::FindTrace { .. } => "find trace",
             ToNode::Delivery(_) => "delivery",
+            ToNode::Days(_) => "days",
             ToNode::Console => "console",
         },
         Message::Call(..) => "call",
@@ -214,6 +215,7 @@ pub(super) fn messages() -> Vec<Message> {
         closed: false,
         version: 5,
         soft: None,
+        quote: None,
     };
     let call = Call { idempotency: Some(CallKey { key: 1, body: 2 }), trace: true, ..Call::until(Instant::now()) };
     let request = Request {
@@ -273,7 +275,7 @@ pub(super) fn messages() -> Vec<Message> {
     let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)) };
     let versus = Some(Versus { model: "m".to_owned(), percent: 50.0 });
     let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
-    vec![
+    [
         Message::Leading(vec![claim]),
         shard(ShardRequest::Decide(Arc::new(DecideRequest { request, call, assumed: Vec::new() }))),
         record(CustomerEvent::Outcome(outcome)),
@@ -345,16 +347,10 @@ pub(super) fn messages() -> Vec<Message> {
             },
         ),
         Message::Fetch(7),
-        Message::Meta(MetaRequest::Spending(tenant())),
-        Message::Node(ToNode::ListTraces(tenant())),
-        Message::Node(ToNode::FindTrace { tenant: tenant(), id: "i".to_owned() }),
-        Message::Node(ToNode::Delivery(DeliveryQuery {
-            tenant: tenant(),
-            now: Timestamp(1),
-            offer: Some(OfferKey(6)),
-        })),
-        Message::Node(ToNode::Console),
     ]
+    .into_iter()
+    .chain(insights::messages())
+    .collect()
 }
 
 /// As [`name`].
@@ -388,6 +384,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Answer::Kept(_) => "kept",
             Answer::TraceSummaries(_) => "trace summaries",
             Answer::Delivery(_) => "delivery",
+            Answer::Days(_) => "days",
             Answer::Console(_) => "console",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
@@ -447,6 +444,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         span: SPAN,
         limit: 100,
         pool: -1,
+        pacer: None,
         totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5 })].into(),
         reports: [(ShardId(5), report())].into(),
     };

@@ -5,7 +5,7 @@ use proffer_engine::codec;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::command::Position;
 
-use crate::delivery::DeliveryReport;
+use crate::delivery::{DaysReport, DeliveryReport};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::learning::{Counted, Mark};
@@ -76,7 +76,10 @@ pub(crate) enum Answer {
     /// The shards' counts, and whether there are more than fit in the answer.
     Learned(Vec<Counted>, bool),
     /// This node keeps the group's state as it stood at this entry.
-    Cut { node: u64, position: Position },
+    Cut {
+        node: u64,
+        position: Position,
+    },
     /// Pieces of that state, and how many come after them.
     Pieces(Vec<Vec<u8>>, u64),
     /// The node's health.
@@ -99,6 +102,7 @@ pub(crate) enum Answer {
     TraceSummaries(Vec<TraceSummary>),
     /// The sums of sampled decisions.
     Delivery(DeliveryReport),
+    Days(DaysReport),
     /// The URL of the node's console, if it serves one.
     Console(Option<String>),
 }

@@ -159,7 +159,10 @@ fn way_of(message: &Message) -> (Lane, Class) {
         Message::Call(..) => (Lane::Control, Class::Call),
         Message::Fetch(_)
         | Message::Node(
-            ToNode::ExportTraces(_) | ToNode::FindTrace { .. } | ToNode::Delivery(DeliveryQuery { offer: None, .. }),
+            ToNode::ExportTraces(_)
+            | ToNode::FindTrace { .. }
+            | ToNode::Days(_)
+            | ToNode::Delivery(DeliveryQuery { offer: None, .. }),
         ) => (Lane::Bulk, Class::Call),
         // What a profile holds does not fit between heartbeats.
         Message::Shard(

@@ -48,6 +48,8 @@ pub(crate) enum ToNode {
     FindTrace { tenant: TenantId, id: String },
     /// Return the sums of sampled decisions.
     Delivery(DeliveryQuery),
+    /// Asks for the node's counts of a tenant's last days.
+    Days(TenantId),
     /// Return the URL of the node's console.
     Console,
 }
@@ -146,6 +148,10 @@ impl ToNode {
             }
             ToNode::FindTrace { tenant, id } => {
                 Ok(Answer::Traces(local.traces.of(&tenant).into_iter().filter(|kept| kept.id == id).take(1).collect()))
+            }
+            ToNode::Days(tenant) => {
+                let (delivery, own) = (Arc::clone(&local.delivery), tenant.clone());
+                local.background.run(&tenant, move || delivery.days(&own)).await.map(Answer::Days)
             }
             ToNode::Delivery(query) => {
                 let (delivery, tenant) = (Arc::clone(&local.delivery), query.tenant.clone());

@@ -21,8 +21,9 @@ use crate::inbox::shard_request::Notice;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{ESCROW_MESSAGES_MAX, LEDGER_ROUND_MS, SOFT_SHARES};
 
-/// One shard's client of the ledger.
-pub(crate) struct EscrowClient {
+/// One shard's client of the ledger. It is public for the pacing study, which drives it without Raft.
+#[derive(Debug)]
+pub struct EscrowClient {
     /// Written since the last report.
     touched: BTreeSet<AccountId>,
     /// Units were taken here since the last report: only then is more asked for ahead of need. A shard that gave units back
@@ -47,7 +48,8 @@ pub(crate) struct EscrowClient {
 }
 
 impl EscrowClient {
-    pub(crate) fn new(now: Instant) -> Self {
+    /// Begins with nothing to report.
+    pub fn new(now: Instant) -> Self {
         EscrowClient {
             touched: BTreeSet::new(),
             used: BTreeSet::new(),
@@ -68,7 +70,7 @@ impl EscrowClient {
     }
 
     /// `command` is about to be applied: notes the accounts that it may change.
-    pub(crate) fn note(&mut self, state: &ShardState, command: &ShardCommand) {
+    pub fn note(&mut self, state: &ShardState, command: &ShardCommand) {
         let ShardCommand::V1(ShardCommandV1 { op, now, .. }) = command;
         match op {
             ShardOp::Take(take) => self.note_take(state, take),
@@ -130,12 +132,12 @@ impl EscrowClient {
     }
 
     /// Decisions found nothing free in these accounts.
-    pub(crate) fn want(&mut self, missed: &[AccountId]) {
+    pub fn want(&mut self, missed: &[AccountId]) {
         self.wanted.extend(missed);
     }
 
     /// Returns true if the pool of one of these accounts may have units.
-    pub(crate) fn may_have(&self, accounts: &[AccountId]) -> bool {
+    pub fn may_have(&self, accounts: &[AccountId]) -> bool {
         accounts.iter().any(|account| !self.empty.contains(account))
     }
 
@@ -145,7 +147,7 @@ impl EscrowClient {
     }
 
     /// Returns the reports that the ledger needs now: units that went back, and units that are wanted.
-    pub(crate) fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
+    pub fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
         let used = std::mem::take(&mut self.used);
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(&used);
@@ -183,7 +185,7 @@ impl EscrowClient {
     }
 
     /// Returns the reports of a new round, if one is due. They repeat what is not known to be booked, and ask empty pools again.
-    pub(crate) fn round(&mut self, state: &ShardState, now: Instant) -> Option<Vec<EscrowReport>> {
+    pub fn round(&mut self, state: &ShardState, now: Instant) -> Option<Vec<EscrowReport>> {
         if now < self.last_round + Duration::from_millis(LEDGER_ROUND_MS) {
             return None;
         }
@@ -218,7 +220,7 @@ impl EscrowClient {
     }
 
     /// Returns the time when the next round is due; `None` while there is nothing to report.
-    pub(crate) fn next_timer(&self) -> Option<Instant> {
+    pub fn next_timer(&self) -> Option<Instant> {
         let idle = self.unbooked.is_empty()
             && self.wanted.is_empty()
             && self.requested.is_empty()
@@ -228,7 +230,7 @@ impl EscrowClient {
     }
 
     /// Handles a notice from the ledger. Returns the messages that the shard has to commit.
-    pub(crate) fn receive(&mut self, reader: &impl StateReader, notice: Notice) -> Vec<EscrowMessage> {
+    pub fn receive(&mut self, reader: &impl StateReader, notice: Notice) -> Vec<EscrowMessage> {
         let mut to_commit = Vec::new();
         for message in notice.messages {
             let id = message.account;
@@ -269,7 +271,7 @@ impl EscrowClient {
     }
 
     /// Returns a command that commits the recall again, to give back the units that became free in recalled accounts.
-    pub(crate) fn give_back_again(&mut self, state: &ShardState) -> Option<ShardOp> {
+    pub fn give_back_again(&mut self, state: &ShardState) -> Option<ShardOp> {
         let freed = std::mem::take(&mut self.freed);
         let has_free = |message: &&EscrowMessage| {
             freed.contains(&message.account) && state.account(message.account).is_some_and(|held| held.free() > 0)
@@ -338,6 +340,7 @@ mod tests {
             closed: false,
             version: 0,
             soft: None,
+            quote: None,
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
-use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
+use proffer_engine::decide::{Scratch, Taking, certificate, decide, enrolments_of, take_of};
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::learn::Learned;
 use proffer_engine::model::channel::ImpressionMode;
@@ -194,7 +194,9 @@ impl Planner<'_> {
             let (view, learned) = (Arc::clone(view), Arc::clone(learned));
             Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, hides_escrow, present: None })
         });
+        let is_paced = view.snapshot.has_paced_caps();
         let draft = Draft {
+            earned: if is_paced { certificate::earned(&view.snapshot, &held, &decision, now) } else { None },
             decided: Decided {
                 expires: expiries(view, &decision),
                 id: decision_id,

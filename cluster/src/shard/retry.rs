@@ -85,7 +85,7 @@ impl Planner<'_> {
             view: Arc::clone(view),
             trace: None,
         };
-        Ok(Box::new(Draft { decided, inputs: None, trace: None, took: Times::default() }))
+        Ok(Box::new(Draft { decided, inputs: None, trace: None, took: Times::default(), earned: None }))
     }
 }
 

@@ -38,11 +38,13 @@ pub enum InjectedFault {
     AddBeforeSubtract,
     /// Messages between shards and ledger are sent once and never repeated.
     SaidOnce,
+    /// A shard adds the worth of a unit to the score.
+    WorthAdded,
 }
 
 impl InjectedFault {
     /// Every one.
-    pub const ALL: [InjectedFault; 16] = [
+    pub const ALL: [InjectedFault; 17] = [
         InjectedFault::FenceSkipped,
         InjectedFault::AcknowledgedBeforeCommit,
         InjectedFault::AnsweredFromOverlay,
@@ -59,6 +61,7 @@ impl InjectedFault {
         InjectedFault::EscrowPerNode,
         InjectedFault::AddBeforeSubtract,
         InjectedFault::SaidOnce,
+        InjectedFault::WorthAdded,
     ];
 }
 

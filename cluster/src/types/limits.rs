@@ -151,6 +151,10 @@ pub const META_OPEN_MAX: usize = 4_096;
 pub const META_OPEN_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The ledger's round: opening periods, sending again what was not confirmed, in milliseconds.
 pub const LEDGER_ROUND_MS: u64 = 1_000;
+/// Calendar days of which a node keeps a tenant's counts: today, yesterday and the day before.
+pub const DAYS_KEPT: usize = 3;
+/// Decisions that wait to be ranked again for the certificate, on one node. Further samples are dropped.
+pub const CERTIFICATE_SAMPLES_WAITING: usize = 64;
 /// Minimum interval between two summations of the global accounts for monitoring, in milliseconds.
 pub const HOLDINGS_KEPT_MS: u64 = 5_000;
 /// Maximum time that monitoring waits for these sums, in milliseconds.

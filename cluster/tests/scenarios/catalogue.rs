@@ -262,6 +262,7 @@ async fn a_shard_hears_of_a_grant_only_after_its_commit() {
         version: 0,
         soft: None,
         as_of: Timestamp(NOON),
+        pacing: None,
     };
     bench.shard.take_internal_unless_led();
     bench.inbox.report(ShardId(0), 0, vec![wish]);

@@ -223,6 +223,7 @@ impl Bench {
             closed: false,
             version: 0,
             soft: None,
+            quote: None,
         };
         self.write(vec![ShardOp::escrow(0, vec![message])]);
         self.run_until_idle();

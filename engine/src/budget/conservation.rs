@@ -383,7 +383,7 @@ fn a_grant_is_a_quarter_of_an_equal_share_and_at_least_one_action() {
     let mut ledger = Ledger::default();
     let terms = Terms { limit: 1_000, span: Span::ALWAYS, unit: 30, cooling_ms: 0, soft: false };
     ledger.open(ACCOUNT, terms, 4).unwrap();
-    let size = |ledger: &Ledger, shards| ledger.account(ACCOUNT).unwrap().grant_size(shards);
+    let size = |ledger: &Ledger, shards| ledger.account(ACCOUNT).unwrap().grant_size(shards, Timestamp(0));
     assert_eq!((size(&ledger, 1), size(&ledger, 4), size(&ledger, 100)), (240, 60, 30));
     ledger.set_terms(ACCOUNT, Terms { limit: 29, ..terms }, 4).unwrap();
     assert_eq!(size(&ledger, 1), 0);

@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::ledger::Totals;
 use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
+use crate::budget::worth::{PacingReport, Quote, Scored, Worth};
 use crate::limits::COOLING_BUCKETS;
 use crate::time::{SECOND_MS, Span, Timestamp};
 
@@ -34,6 +35,10 @@ pub struct EscrowAccount {
     /// See [`EscrowMessage::version`].
     version: u32,
     soft: Option<SoftTerms>,
+    /// Present while the account is paced.
+    quote: Option<Quote>,
+    /// The units taken while it was paced.
+    scored: Scored,
 }
 
 /// A shard's report to the ledger about an account. It holds only totals, so it may be lost, duplicated or reordered.
@@ -61,15 +66,22 @@ pub struct EscrowReport {
     pub soft: Option<u64>,
     /// Log time of the shard when it said so.
     pub as_of: Timestamp,
+    /// Present while the shard knows the account as paced.
+    pub pacing: Option<PacingReport>,
 }
 
 impl EscrowReport {
+    /// Returns the version of the terms and the number of the quote. Later reports have higher ones.
+    pub fn terms(&self) -> (u32, Option<u32>) {
+        (self.version, self.pacing.map(|pacing| pacing.quote))
+    }
+
     /// Returns true if a ledger that has booked `booked` learns nothing from this one, which was made at the same log time: when it was made and what is
     /// wished for aside, and what others took.
     pub fn has_nothing_beyond(&self, booked: &EscrowReport) -> bool {
         let of = |report: &EscrowReport| {
-            let EscrowReport { granted_seen, returned, free, reserved, spent, minted, version, .. } = *report;
-            (granted_seen, returned, free, reserved, spent, minted, version, report.soft.is_some())
+            let EscrowReport { granted_seen, returned, free, reserved, spent, minted, version, pacing, .. } = *report;
+            (granted_seen, returned, free, reserved, spent, minted, version, pacing, report.soft.is_some())
         };
         self.account == booked.account && of(self) == of(booked)
     }
@@ -92,6 +104,8 @@ impl EscrowAccount {
             minted: 0,
             version: message.version,
             soft: message.soft,
+            quote: message.quote,
+            scored: Scored::default(),
         };
         account.receive(message, now);
         account
@@ -125,6 +139,9 @@ impl EscrowAccount {
             self.granted_seen = message.granted;
         }
         self.span.until = self.span.until.min(message.span.until);
+        if self.is_newer_quote(message) {
+            self.quote = message.quote;
+        }
         if message.version > self.version {
             self.version = message.version;
             self.unit = message.unit.max(1);
@@ -172,12 +189,35 @@ impl EscrowAccount {
         self.unit
     }
 
-    /// Returns true if the message's terms, or what it says of other shards, are news.
+    /// Returns the worth of a unit, if the account is paced.
+    pub fn quote(&self) -> Option<Quote> {
+        self.quote
+    }
+
+    /// Returns all that decides whether a decision can take one unit, and at which worth.
+    pub(crate) fn standing(&self) -> (Span, u64, bool, Worth) {
+        (self.span, self.unit, self.free() >= self.unit, self.quote.unwrap_or_default().worth)
+    }
+
+    /// Notes the score, before pacing, for which a decision took a unit.
+    pub fn note_score(&mut self, score: f64) {
+        if self.quote.is_some() {
+            self.scored.units = self.scored.units.saturating_add(1);
+            self.scored.sum = self.scored.sum.saturating_add(Worth::of(score).0.into());
+        }
+    }
+
+    /// Returns true if the message has newer terms, or a newer quote under the same terms.
+    fn is_newer_quote(&self, message: &EscrowMessage) -> bool {
+        message.terms() > (self.version, self.quote.map(|quote| quote.number))
+    }
+
+    /// Returns true if the message's terms, its quote, or what it says of other shards, are news.
     pub fn learns_from(&self, message: &EscrowMessage) -> bool {
         let ahead = |known: SoftTerms, received: SoftTerms| {
             received.taken_elsewhere > known.taken_elsewhere || received.returned_elsewhere > known.returned_elsewhere
         };
-        message.version > self.version
+        self.is_newer_quote(message)
             || message.version == self.version
                 && self.soft.zip(message.soft).is_some_and(|(known, received)| ahead(known, received))
     }
@@ -289,6 +329,7 @@ impl EscrowAccount {
             version: self.version,
             soft: self.soft.map(|soft| soft.taken_elsewhere),
             as_of: now,
+            pacing: self.quote.map(|quote| PacingReport { quote: quote.number, scored: self.scored }),
         }
     }
 

@@ -6,7 +6,9 @@ use bincode::{Decode, Encode};
 
 use crate::budget::ledger::{Account, AccountState, Ledger};
 use crate::budget::message::AccountId;
+use crate::budget::pacing::Verdict;
 use crate::keys::ShardId;
+use crate::time::Timestamp;
 
 /// Sums over the accounts of a ledger in which something can still move, in whole actions: units and money add up in these.
 /// What shards hold is by their last reports.
@@ -26,14 +28,28 @@ pub struct Holdings {
     pub reserved: u64,
     /// Actions counted.
     pub spent: u64,
+    /// Number of paced accounts whose offer runs, and that are on plan.
+    pub on_plan: u64,
+    /// The same that have ended, or will end, hours early.
+    pub ending_early: u64,
+    /// The same that will stay partly unused.
+    pub staying_unused: u64,
 }
 
 impl Holdings {
     /// O(accounts × shards).
-    pub fn of(ledger: &Ledger) -> Self {
+    pub fn of(ledger: &Ledger, now: Timestamp) -> Self {
         let mut sums = Holdings::default();
         for (_, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {
             sums.add(account);
+            let running =
+                account.pacer().filter(|pacer| account.state() == AccountState::Open && pacer.is_running(now));
+            match running.map(|pacer| pacer.outlook(now).verdict) {
+                Some(Verdict::OnPlan) => sums.on_plan += 1,
+                Some(Verdict::EndsEarly) => sums.ending_early += 1,
+                Some(Verdict::StaysUnused) => sums.staying_unused += 1,
+                None => {}
+            }
         }
         sums
     }
@@ -125,17 +141,17 @@ mod tests {
         let units = opened(&mut ledger, 1, 40, 1);
         opened(&mut ledger, 2, 3_000, 300);
         let before = Holdings { accounts: 2, pool: 50, ..Holdings::default() };
-        assert_eq!(Holdings::of(&ledger), before);
+        assert_eq!(Holdings::of(&ledger, Timestamp(0)), before);
 
         let message = ledger.grant(units, ShardId(0), 0, 1, NOW).unwrap();
-        assert_eq!(Holdings::of(&ledger), Holdings { pool: 40, in_flight: 10, ..before });
+        assert_eq!(Holdings::of(&ledger, Timestamp(0)), Holdings { pool: 40, in_flight: 10, ..before });
 
         let mut shard = EscrowAccount::open(&message, NOW);
         assert!(shard.reserve(5, NOW));
         shard.confirm(3, NOW);
         ledger.see(ShardId(0), shard.report(units, NOW), NOW).unwrap();
         let after = Holdings { pool: 40, free: 5, reserved: 2, spent: 3, ..before };
-        assert_eq!(Holdings::of(&ledger), after);
+        assert_eq!(Holdings::of(&ledger, Timestamp(0)), after);
     }
 
     #[test]
@@ -158,14 +174,17 @@ mod tests {
         let mut ledger = Ledger::default();
         let id = opened(&mut ledger, 1, 5, 1);
         let mut shard = EscrowAccount::open(&ledger.grant(id, ShardId(0), 0, 1, NOW).unwrap(), NOW);
-        while Holdings::of(&ledger).exhausted == 0 {
-            assert!(Holdings::of(&ledger).spent < 5);
+        while Holdings::of(&ledger, Timestamp(0)).exhausted == 0 {
+            assert!(Holdings::of(&ledger, Timestamp(0)).spent < 5);
             assert!(shard.spend(1, NOW), "something was left");
             ledger.see(ShardId(0), shard.report(id, NOW), NOW).unwrap();
             shard.receive(&ledger.grant(id, ShardId(0), shard.granted_seen(), 1, NOW).unwrap(), NOW);
         }
-        assert_eq!(Holdings::of(&ledger), Holdings { accounts: 1, exhausted: 1, spent: 5, ..Holdings::default() });
+        assert_eq!(
+            Holdings::of(&ledger, Timestamp(0)),
+            Holdings { accounts: 1, exhausted: 1, spent: 5, ..Holdings::default() }
+        );
         ledger.close(id, NOW).unwrap();
-        assert_eq!(Holdings::of(&ledger), Holdings::default());
+        assert_eq!(Holdings::of(&ledger, Timestamp(0)), Holdings::default());
     }
 }

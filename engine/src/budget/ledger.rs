@@ -1,6 +1,7 @@
 //! The ledger's side of the global accounts: the pool, and what each shard was given and gave back.
 
 mod audit;
+mod pacing;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -9,6 +10,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport};
 use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
+use crate::budget::pacing::Pacer;
 use crate::keys::ShardId;
 use crate::limits::STARVING_MS;
 use crate::time::{Span, Timestamp};
@@ -39,8 +41,9 @@ pub struct Account {
     starving: BTreeMap<ShardId, Timestamp>,
     /// Shards count without units in hand.
     soft: bool,
-    /// Rises with every edit of limit, unit and enforcement, and with every audit.
+    /// Rises with every edit of limit, unit, enforcement and pacing, and with every audit.
     version: u32,
+    pacer: Option<Box<Pacer>>,
 }
 
 /// The parameters with which an account is opened.
@@ -89,6 +92,9 @@ pub enum LedgerError {
     /// Periods of one cap never overlap and their numbers rise.
     #[error("account overlaps or precedes one of the same cap")]
     OutOfOrder,
+    /// The stored plan of a paced account does not fit its timetable.
+    #[error("account has a broken pacing plan")]
+    BrokenPlan,
     /// No such account.
     #[error("no such account")]
     Unknown,
@@ -137,6 +143,7 @@ impl Account {
             starving: BTreeMap::new(),
             soft: terms.soft,
             version: 0,
+            pacer: None,
         }
     }
 
@@ -194,8 +201,8 @@ impl Account {
     }
 
     /// Units of one grant: `max(1, pool / (4 × active shards))`, in whole actions; 0 when not one action is left. While
-    /// shards may count without units nobody knows what is left.
-    pub fn grant_size(&self, active_shards: u64) -> u64 {
+    /// shards may count without units nobody knows what is left. A paced account shares out only its pacer's allowance.
+    pub fn grant_size(&self, active_shards: u64, now: Timestamp) -> u64 {
         if self.soft || self.shards.values().any(|given| given.loose) {
             return 0;
         }
@@ -204,7 +211,7 @@ impl Account {
         if pool < unit {
             return 0;
         }
-        let share = pool / active_shards.max(1).saturating_mul(4);
+        let share = self.grantable(pool, now) / active_shards.max(1).saturating_mul(4);
         (share / unit * unit).max(unit)
     }
 
@@ -291,8 +298,11 @@ impl Ledger {
     /// Takes an account as [`Ledger::accounts`] showed it, later periods of a cap after earlier ones.
     ///
     /// # Errors
-    /// If it exists, or does not come after the last account of its cap.
+    /// If it exists, does not come after the last account of its cap, or has a broken plan.
     pub fn restore(&mut self, id: AccountId, account: Account) -> Result<(), LedgerError> {
+        if account.pacer().is_some_and(|pacer| !pacer.is_sound()) {
+            return Err(LedgerError::BrokenPlan);
+        }
         if self.accounts.contains_key(&id) {
             return Err(LedgerError::AlreadyOpen);
         }
@@ -345,7 +355,7 @@ impl Ledger {
             return Err(Discrepancy::NeverGranted.into());
         }
         if granted_seen == granted && !account.ends_by(now) {
-            let amount = account.grant_size(active_shards);
+            let amount = account.grant_size(active_shards, now);
             match granted.checked_add(amount) {
                 Some(total) if amount > 0 => {
                     account.shards.entry(shard).or_default().granted = total;
@@ -371,7 +381,7 @@ impl Ledger {
             last.granted_seen <= report.granted_seen
                 && last.returned <= report.returned
                 && last.minted <= report.minted
-                && last.version <= report.version
+                && last.terms() <= report.terms()
         });
         if report.version == account.version && report.soft.is_none() {
             given.loose = false;
@@ -379,7 +389,8 @@ impl Ledger {
         given.minted_seen = given.minted_seen.max(report.minted);
         given.returned_seen = given.returned_seen.max(report.returned);
         if fresh {
-            given.last = Some(report);
+            let before = given.last.replace(report);
+            account.tell_pacer(before, &report, now);
         }
         if account.ends_by(now) && account.state == AccountState::Open {
             account.state = AccountState::Closing;
@@ -392,6 +403,7 @@ impl Ledger {
     /// not looked at. Raising the limit adds to the pool at once; lowering may leave it negative: nothing is granted then,
     /// and shards are asked for everything free until it no longer is. A shard that learns of a higher price returns what no
     /// longer pays for one action. A cap that was soft grants nothing until all `shards` have reported that they know.
+    /// A pacer learns of the new size from the [`Ledger::pace`] that follows.
     ///
     /// # Errors
     /// If there is no such account.
@@ -435,7 +447,7 @@ impl Ledger {
         let is_received = account.shards.get(&shard).is_none_or(Given::is_received);
         let recall = if account.ends_by(now) || account.pool() < 0 && !account.soft {
             Recall::All
-        } else if others_starve && is_received && account.pool() < i128::from(account.unit.get()) {
+        } else if is_received && (others_starve && account.is_used_up() || account.has_too_many(shard, now)) {
             Recall::Spare
         } else {
             Recall::Nothing
@@ -450,6 +462,7 @@ impl Ledger {
             closed: account.state == AccountState::Closed,
             version: account.version,
             soft: account.soft_terms(shard),
+            quote: account.pacer().map(Pacer::quote),
         })
     }
 
@@ -507,6 +520,7 @@ impl Ledger {
                 version,
                 soft: None,
                 as_of: now,
+                pacing: None,
             });
             Self::close_if_drained(account);
         }

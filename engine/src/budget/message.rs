@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::budget::worth::Quote;
 use crate::keys::CapKey;
 use crate::time::Span;
 
@@ -23,10 +24,19 @@ pub struct EscrowMessage {
     pub recall: Recall,
     /// The ledger has seen everything settled: the shard may forget the account.
     pub closed: bool,
-    /// Counts the edits of unit, limit and enforcement: of two messages the one with the higher number holds.
+    /// Counts the edits of unit, limit, enforcement and pacing: of two messages the one with the higher number holds.
     pub version: u32,
     /// The cap is soft: the shard counts without units in hand, while it knows of something left.
     pub soft: Option<SoftTerms>,
+    /// The worth of a unit, if the account is paced. Within one version, the quote with the higher number holds.
+    pub quote: Option<Quote>,
+}
+
+impl EscrowMessage {
+    /// Returns the version of the terms and the number of the quote. Later messages have higher ones.
+    pub fn terms(&self) -> (u32, Option<u32>) {
+        (self.version, self.quote.map(|quote| quote.number))
+    }
 }
 
 /// The figures that a shard needs to detect that a soft account is exhausted.
@@ -46,7 +56,7 @@ pub enum Recall {
     /// Nothing.
     #[default]
     Nothing,
-    /// Other shards starve: all but what was used in the last second.
+    /// Other shards starve, or a paced account finds too many here: all but what was used in the last second.
     Spare,
     /// The limit was lowered: all.
     All,

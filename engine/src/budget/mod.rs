@@ -5,6 +5,8 @@ pub mod escrow;
 pub mod holdings;
 pub mod ledger;
 pub mod message;
+pub mod pacing;
+pub mod worth;
 
 #[cfg(test)]
 mod conservation;

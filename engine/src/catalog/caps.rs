@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CapKey, PlacementKey};
-use crate::model::offer::{Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer};
+use crate::model::offer::{Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
 
 /// The place on the offer where a cap is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -52,6 +52,8 @@ pub struct CapDefinition {
     pub reservation_seconds: Option<u32>,
     /// A profile cap that is younger than its offer. The profile's history counts for it too.
     pub is_backfilled: bool,
+    /// The way in which its units are spread over the period.
+    pub pacing: Pacing,
 }
 
 impl CapDefinition {
@@ -144,6 +146,7 @@ fn authored(tenant: &TenantCatalog, offer: &Offer) -> Vec<CapDefinition> {
         placement: cap.placement_id.as_ref().and_then(|placement| tenant.placements().key_of(&placement.0)),
         enforcement: cap.enforcement.unwrap_or_else(|| cap.count_on.default_enforcement()),
         reservation_seconds: cap.reservation_seconds,
+        pacing: cap.pacing,
     };
     offer.caps.iter().enumerate().map(define).collect()
 }
@@ -164,6 +167,7 @@ fn from_budget(offer: &Offer) -> Vec<CapDefinition> {
         enforcement: count_on.default_enforcement(),
         count_on,
         reservation_seconds: None,
+        pacing: budget.pacing,
     };
     let impressions = budget.max_impressions.map(|limit| {
         let key = "budget.maxImpressions";
@@ -199,6 +203,7 @@ fn from_frequency(offer: &Offer) -> Vec<CapDefinition> {
             placement: None,
             enforcement: Enforcement::Strict,
             reservation_seconds: None,
+            pacing: Pacing::Asap,
         })
     };
     shorthand.into_iter().filter_map(define).collect()

@@ -2,9 +2,14 @@
 //! as instants.
 
 use crate::budget::ledger::Terms;
+use crate::budget::pacing::{Pacer, Timetable};
+use crate::calendar::Calendar;
 use crate::catalog::caps::CapDefinition;
-use crate::limits::OPEN_AHEAD_MS;
-use crate::model::offer::{CapPer, CapWindow, Enforcement};
+use crate::keys::OfferKey;
+use crate::limits::{OPEN_AHEAD_MS, PLAN_SLICES_MAX};
+use crate::model::offer::{CapPer, CapWindow, Enforcement, Offer, Pacing};
+use crate::model::{Entity, Status};
+use crate::primitives::schedule::{LocalHours, OpenHours};
 use crate::time::{CalendarFrame, DAY_MS, HOUR_MS, Period, Span, Timestamp};
 
 /// The calendar period that a cap's accounts last; `None`: one account for ever (lifetime caps and rolling windows).
@@ -29,6 +34,66 @@ pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
     };
     let soft = cap.enforcement == Enforcement::Soft;
     Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft }
+}
+
+/// A timetable looks at the offer's hours this often in each slice: every 5 minutes of a day or week.
+const LOOKS_PER_SLICE: usize = 12;
+/// A timetable of a longer period ignores weekdays and hours. Its looks would be too far apart.
+const HOURS_KNOWN_MS: i64 = 42 * DAY_MS;
+
+/// Returns the timetable of a cap's account that lasts for `span`; `None` if the cap is not paced. O(slices).
+/// A lifetime is planned from the day on which its pacing begins. `pacer` knows that day, if there is one already.
+pub fn timetable_of(
+    calendar: &Calendar,
+    offer: &Entity<OfferKey, Offer>,
+    cap: &CapDefinition,
+    span: Span,
+    pacer: Option<&Pacer>,
+    now: Timestamp,
+) -> Option<Timetable> {
+    if cap.pacing == Pacing::Asap {
+        return None;
+    }
+    let hours = OpenHours::of(&offer.body.schedule, calendar);
+    let period = match period_of(cap) {
+        // After a downtime, an account also spans the periods that were missed.
+        Some(period) => Span { from: span.from.max(calendar.span_at(period, span.until.plus_ms(-1)).from), ..span },
+        None => {
+            let began = pacer.map_or(now, |pacer| pacer.timetable().period.from.min(now));
+            let from = calendar.span_at(Period::Day, hours.from.max(began)).from;
+            Span { from, until: hours.until.max(from.plus_ms(1)) }
+        }
+    };
+    let from = hours.from.clamp(period.from, period.until);
+    let is_offered = offer.body.status == Status::Active && !offer.body.emergency_excluded;
+    let dates = Span { from, until: if is_offered { hours.until.clamp(from, period.until) } else { from } };
+    let slices = if cap.per == CapPer::Day { 24 } else { PLAN_SLICES_MAX };
+    let (open, open_percent) =
+        match hours.local == LocalHours::ALWAYS || period.until.since_ms(period.from) > HOURS_KNOWN_MS {
+            true => (dates, vec![100; slices]),
+            false => look_at_hours(calendar, &hours, period, dates, slices),
+        };
+    let learns = cap.pacing == Pacing::Value && matches!(cap.per, CapPer::Day | CapPer::Week);
+    Some(Timetable { period, open, open_percent, learns, is_even: cap.pacing == Pacing::Even })
+}
+
+/// Returns [`Timetable::open`] and [`Timetable::open_percent`].
+fn look_at_hours(calendar: &Calendar, hours: &OpenHours, period: Span, dates: Span, slices: usize) -> (Span, Vec<u8>) {
+    let looks = slices * LOOKS_PER_SLICE;
+    let at = |look: usize| period.from.plus_ms(period.until.since_ms(period.from) * look as i64 / looks as i64);
+    let is_open = |look| {
+        let (weekday, minute) = calendar.wall_clock(at(look));
+        dates.contains(at(look)) && hours.local.include(weekday, minute)
+    };
+    let open: Vec<bool> = (0..looks).map(is_open).collect();
+    let Some((first, last)) = open.iter().position(|open| *open).zip(open.iter().rposition(|open| *open)) else {
+        return (Span { from: dates.from, until: dates.from }, vec![0; slices]);
+    };
+    let percent = |slice: usize| {
+        let within = (slice * LOOKS_PER_SLICE).max(first)..((slice + 1) * LOOKS_PER_SLICE).min(last + 1);
+        (100 * within.clone().filter(|look| open[*look]).count()).checked_div(within.len()).unwrap_or(0) as u8
+    };
+    (Span { from: at(first), until: at(last + 1).min(dates.until) }, (0..slices).map(percent).collect())
 }
 
 /// The account to open next.

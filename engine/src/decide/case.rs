@@ -32,6 +32,8 @@ pub struct Scratch {
     pub(crate) strata: StrataRead,
     /// A work budget in place of the tenant's, in steps.
     pub steps: Option<u32>,
+    /// True if an empty slot of an atomic channel leaves the others filled. Only the certificate asks for that.
+    pub(crate) ignores_coupling: bool,
 }
 
 /// The per-stratum evidence that a decision read, where a stratum is a group of similar customers. A trace holds no other such evidence.

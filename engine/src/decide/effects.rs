@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::budget::message::AccountId;
 use crate::decide::case::{Case, History, SlotScope, measured};
 use crate::decide::contact::{self, Candidate};
+use crate::decide::pacing::score_before;
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::Request;
 use crate::decide::retry::impression_metrics;
@@ -203,7 +204,10 @@ pub fn take_of(
         channel: proposition.channel,
         placement: proposition.placement,
         category: snapshot.category_of(proposition.offer),
-        score: proposition.score,
+        score: match proposition.kind {
+            PropositionKind::Regular if !is_control => score_before(snapshot, escrow, proposition, at.now),
+            PropositionKind::Regular | PropositionKind::Mandatory | PropositionKind::Fallback => proposition.score,
+        },
         mandatory: proposition.kind == PropositionKind::Mandatory,
         fallback: proposition.kind == PropositionKind::Fallback,
         evidence: proposition.kind == PropositionKind::Regular && !is_control,

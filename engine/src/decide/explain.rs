@@ -1,6 +1,8 @@
 //! Explanations: the factors of what is answered, and why the rest is not. Exhaustive, offer by offer; what is decided stays
 //! the same.
 
+use std::collections::BTreeMap;
+
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::Case;
 use crate::decide::contact::{self, Candidate};
@@ -9,7 +11,7 @@ use crate::decide::rank::Scorer;
 use crate::decide::{mandatory, screen, suppress};
 use crate::keys::{CreativeKey, OfferKey, RuleKey};
 use crate::primitives::score::Modifiers;
-use crate::profile::decision::{Factors, RemovalReason, Removed, depth, furthest};
+use crate::profile::decision::{Factors, PacedScore, RemovalReason, Removed, depth, furthest};
 use crate::snapshot::bitset;
 use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::rules::{Effect, Rule};
@@ -24,11 +26,13 @@ pub(crate) struct Reasons {
     by_position: Vec<Option<RemovalReason>>,
     /// Said while choosing: they come after what bars an offer from the start.
     notes: Vec<(u32, RemovalReason)>,
+    /// The numbers of the first slot that pacing kept an offer out of.
+    paced: BTreeMap<u32, PacedScore>,
 }
 
 impl Reasons {
     pub(crate) fn new(positions: usize) -> Self {
-        Reasons { by_position: vec![None; positions], notes: Vec::new() }
+        Reasons { by_position: vec![None; positions], notes: Vec::new(), paced: BTreeMap::new() }
     }
 
     /// Keeps the furthest reason of an offer.
@@ -42,6 +46,12 @@ impl Reasons {
     /// Notes a reason found while choosing.
     pub(crate) fn note(&mut self, global: u32, reason: RemovalReason) {
         self.notes.push((global, reason));
+    }
+
+    /// Notes that pacing kept an offer out of a slot.
+    pub(crate) fn note_paced(&mut self, global: u32, score: PacedScore) {
+        self.paced.entry(global).or_insert(score);
+        self.note(global, RemovalReason::Paced(score.cap));
     }
 
     /// Up to `limit` offers that are not `answered`, by key.
@@ -61,7 +71,8 @@ impl Reasons {
             .filter_map(|(global, reason)| {
                 // Positions are padded to whole words: only those with a reason hold an offer.
                 let reason = (*reason)?;
-                Some(Removed { offer: case.offer(global as u32), reason })
+                let pacing = matches!(reason, RemovalReason::Paced(_)).then(|| self.paced[&(global as u32)]);
+                Some(Removed { offer: case.offer(global as u32), reason, pacing })
             })
             .filter(|removed| !answered(removed.offer))
             .collect();
@@ -192,7 +203,7 @@ pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, global: u32, creative: Creati
         scorer.modifiers(segment, global, position, Some(creative))
     };
     let optimized = scorer.optimized(segment, global, position);
-    Factors { optimized, ..assemble(scorer, global, modifiers, weights) }
+    Factors { optimized, pacing: scorer.paced_score(global), ..assemble(scorer, global, modifiers, weights) }
 }
 
 /// The factors of what is not scored: mandatory and fallback offers.
@@ -233,5 +244,6 @@ fn assemble(scorer: &Scorer<'_, '_, '_>, global: u32, modifiers: Modifiers, weig
         boost: modifiers.boost,
         weights,
         optimized: None,
+        pacing: None,
     }
 }

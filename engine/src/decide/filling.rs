@@ -172,7 +172,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn scorer<'c>(&'c self, context: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
         let plan_number = self.evaluation.plan_on(self.case, context.slot_scope);
         let plan = &self.case.shared.parts.plans.values()[plan_number];
-        Scorer { context, plan_number, plan, seen: &self.seen }
+        Scorer { context, plan_number, plan, seen: &self.seen, paced: &self.pools.paced }
     }
 
     /// Fills one slot with the best that nothing bars, else with its fallback offer.
@@ -190,9 +190,21 @@ impl<'a, 'b> Filling<'a, 'b> {
         if !bitset::is_empty(&left) {
             self.pick(lane, &context, &mut left, filled);
         }
+        if self.reasons.is_some() {
+            self.explain_paced(lane, &left, filled);
+        }
         scratch.give(left);
         if filled.picks.is_empty() {
             self.fall_back(lane, &context, filled, had_room);
+        }
+    }
+
+    /// Notes the competitors of a filled slot that pacing kept out.
+    #[cold]
+    pub(super) fn explain_paced(&mut self, lane: &OpenSlot, competitors: &[u64], filled: &Filled) {
+        if let Some(mut reasons) = self.reasons.take() {
+            self.scorer(&self.context(lane)).explain_paced(competitors, filled, &mut reasons);
+            self.reasons = Some(reasons);
         }
     }
 

@@ -98,7 +98,9 @@ pub fn decide(
             filling.fill(lane, filled, scratch);
         }
     }
-    couple(&lanes, &mut outcomes, |global| filling.note(global, RemovalReason::Coupled));
+    if !scratch.ignores_coupling {
+        couple(&lanes, &mut outcomes, |global| filling.note(global, RemovalReason::Coupled));
+    }
     let standing = (&filling.pools.available[..], &filling.mandatory[..]);
     let degraded = is_degraded(&case, &evaluation, standing, &lanes, &outcomes);
     let ghosts =

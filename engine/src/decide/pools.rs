@@ -1,18 +1,26 @@
 //! The offers that survive the stages. They are computed once per slot scope, because slots of one scope differ only in their collection, which is applied
 //! last.
 
+use std::cell::RefCell;
+
 use smallvec::SmallVec;
 
+use crate::budget::worth::Worth;
 use crate::decide::candidates::{CandidateSet, Show, SlotContext};
 use crate::decide::case::{Case, Scratch, SlotScope};
 use crate::decide::funnel::Counters;
+use crate::decide::pacing::{Paced, PacedOffer};
 use crate::decide::qualify::FlowEvaluation;
 use crate::decide::slots::OpenSlot;
 use crate::decide::suppress::{self, Suppression};
 use crate::decide::{contact, screen};
 use crate::primitives::score::uplift_base;
 use crate::snapshot::flows::Plan;
+use crate::snapshot::stock::Stock;
 use crate::snapshot::{Binding, bitset};
+
+/// Room for this many paced survivors is made at once.
+const PACED_USUAL: usize = 128;
 
 /// Survivors of one slot scope, for all slots there.
 struct Pool {
@@ -31,6 +39,9 @@ pub(crate) struct Pools<'a, 'b> {
     pub(crate) counters: Counters,
     /// True if a global cap has run out.
     pub(crate) budget_limited: bool,
+    /// The survivors whose units cost score. A control group that is ranked by priority has none.
+    pub(crate) paced: Vec<Paced>,
+    stock: &'b RefCell<[Option<Stock>; 2]>,
     suppression: Suppression,
     /// Offers evaluated by late rules, and those that failed; empty until one is.
     evaluated: Vec<u64>,
@@ -44,7 +55,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         case: &'b Case<'a>,
         evaluation: &'b FlowEvaluation<'a>,
         slots: usize,
-        binding: &Binding,
+        binding: &'b Binding,
         scratch: &mut Scratch,
     ) -> Self {
         let mut available = scratch.blank();
@@ -57,6 +68,8 @@ impl<'a, 'b> Pools<'a, 'b> {
             available,
             counters: Counters::new(case.request.counters, slots, case.snapshot.words(), scratch),
             budget_limited: false,
+            paced: Vec::new(),
+            stock: &binding.stock,
             suppression: suppress::find_suppressed(case, scratch),
             evaluated: scratch.blank(),
             failed: scratch.blank(),
@@ -141,17 +154,8 @@ impl<'a, 'b> Pools<'a, 'b> {
             self.suppression.suppress(case, slot_scope, left);
             lost_to_request.iter().for_each(|global| bitset::clear(left, global & !LOST_TO_RULE));
         }
-        for part in &case.snapshot.parts {
-            let Some(capped) = &part.segment.global_caps else { continue };
-            for (word, mask) in part.range().zip(&capped.0) {
-                for global in bitset::ones_of(left[word] & mask, word as u32 * 64) {
-                    if suppress::exhausted(case, global, slot_scope, &[]).is_some() {
-                        bitset::clear(left, global);
-                        self.budget_limited = true;
-                        idle = false;
-                    }
-                }
-            }
+        for (number, part) in case.snapshot.parts.iter().enumerate() {
+            idle &= part.segment.global_caps.is_none() || self.check_units(number, slot_scope, left);
         }
         let unsuppressed = self.counters.reach(2, left, qualified.filter(|_| idle));
         let idle = contact::is_idle(evaluation, slot_scope);
@@ -166,6 +170,45 @@ impl<'a, 'b> Pools<'a, 'b> {
             }
         }
         self.spare(&case.shared.parts.plans.values()[number], left);
+    }
+
+    /// Clears the offers of a part that have no unit of a global cap, and notes those that are paced. Returns true if it cleared none.
+    #[inline(never)]
+    fn check_units(&mut self, number: usize, slot_scope: SlotScope, left: &mut [u64]) -> bool {
+        let part = &self.case.snapshot.parts[number];
+        let (case, segment, mut all_stay, mut stocks) = (self.case, &*part.segment, true, self.stock.borrow_mut());
+        let Some(capped) = &segment.global_caps else { return true };
+        let slot = &mut stocks[number];
+        let mut stock =
+            case.escrow.stamp().and_then(|stamp| Stock::follow(slot, segment, stamp, case.tenant_frame.valid));
+        let pays = segment.has_paced_caps && !self.evaluation.by_priority;
+        let (left, mut offers) = (&mut left[part.range()], Vec::with_capacity(if pays { PACED_USUAL } else { 0 }));
+        for (index, (word, mask)) in
+            left.iter_mut().zip(&capped.0).enumerate().filter(|(_, (word, mask))| **word & **mask != 0)
+        {
+            let (first, known) = (index as u32 * 64, stock.as_ref().map_or(0, |stock| stock.known(index)));
+            let mut note = |position, (cap, worth)| {
+                if pays && worth != Worth::ZERO {
+                    offers.push(PacedOffer { position, cap, worth });
+                }
+            };
+            if let Some(stock) = stock.as_deref().filter(|_| pays) {
+                bitset::ones_of(*word & known, first).for_each(|position| note(position, stock.get(segment, position)));
+            }
+            for position in bitset::ones_of(*word & mask & !known, first) {
+                let Some((stocked, lasts)) = suppress::units(case, segment.caps.of(position), slot_scope) else {
+                    (*word, all_stay) = (*word & !(1 << (position % 64)), false);
+                    continue;
+                };
+                stock.iter_mut().filter(|_| lasts).for_each(|stock| stock.put(segment, position, stocked));
+                note(position, stocked);
+            }
+        }
+        if !offers.is_empty() {
+            self.paced.push(Paced { slot_scope, part: number, offers });
+        }
+        self.budget_limited |= !all_stay;
+        all_stay
     }
 
     /// Clears offers that do this customer so much harm that their factor is 0. O(such offers).

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
+use crate::decide::pacing::Paced;
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
@@ -37,13 +38,25 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
     pub(crate) plan: &'b Plan,
     /// Positions of offers in the history.
     pub(crate) seen: &'c [u64],
+    /// The paced survivors of all slot scopes.
+    pub(crate) paced: &'c [Paced],
 }
 
 const WORDS: usize = BLOCK / 64;
 
 impl Scorer<'_, '_, '_> {
     /// The best `want` of `left` (`usize::MAX`: all), best first.
+    #[inline]
     pub(crate) fn best(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
+        if self.paced.is_empty() || want == 0 {
+            self.best_unpaced(left, want)
+        } else {
+            self.best_with_paced(left, want)
+        }
+    }
+
+    /// The same where `left` has no paced offer.
+    pub(super) fn best_unpaced(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
         let case = self.context.case;
         let mut best = SmallVec::new();
         if want == 0 {
@@ -104,7 +117,7 @@ impl Scorer<'_, '_, '_> {
         position.map_or(u32::MAX, |position| part.segment.ties[position as usize])
     }
 
-    fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
+    pub(super) fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
         let full = best.len() == want;
         if full && self.compare(&ranked, &best[want - 1]).is_gt() {
             return;
@@ -117,7 +130,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// Compares two offers by ranking order.
-    fn compare(&self, left: &Ranked, right: &Ranked) -> Ordering {
+    pub(super) fn compare(&self, left: &Ranked, right: &Ranked) -> Ordering {
         right.log_score.total_cmp(&left.log_score).then_with(|| {
             let [(part, left), (other, right)] = [left, right].map(|ranked| self.context.case.locate(ranked.global));
             let (left, right) = (left as usize, right as usize);
@@ -129,7 +142,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// By how much boosts, P and τ can raise a log-score above what the columns say.
-    fn lift(&self, segment: &Segment, columns: &PlanColumns) -> f64 {
+    pub(super) fn lift(&self, segment: &Segment, columns: &PlanColumns) -> f64 {
         let boosts = match self.context.evaluation.flow.rules {
             Some(rules) if !self.plan.priority_only => segment.rule_columns[rules].boost_bound,
             Some(_) | None => 0.0,
@@ -163,7 +176,7 @@ impl Scorer<'_, '_, '_> {
         columns.adaptive && (columns.modelled || !self.context.case.learned.is_neutral())
     }
 
-    fn log_score(&self, segment: &Segment, columns: &PlanColumns, global: u32, position: u32) -> f64 {
+    pub(super) fn log_score(&self, segment: &Segment, columns: &PlanColumns, global: u32, position: u32) -> f64 {
         if self.plan.priority_only {
             return columns.scores[position as usize];
         }

@@ -29,6 +29,7 @@ impl Filling<'_, '_> {
             }
             lefts.push(left);
         }
+        let competitors = if self.reasons.is_some() { lefts.clone() } else { Vec::new() };
         let room = |filled: &Filled, lane: &OpenSlot| lane.limit.saturating_sub(filled.picks.len());
         let open = lanes.iter().zip(&*outcomes).zip(&lefts).filter(|(_, left)| left.is_some());
         let most: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
@@ -61,6 +62,9 @@ impl Filling<'_, '_> {
             if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
                 self.pick(lane, &self.context(lane), left, filled);
             }
+        }
+        for ((lane, competitors), filled) in lanes.iter().zip(&competitors).zip(&*outcomes) {
+            competitors.iter().for_each(|competitors| self.explain_paced(lane, competitors, filled));
         }
         for ((lane, left), filled) in lanes.iter().zip(lefts).zip(outcomes) {
             match left {

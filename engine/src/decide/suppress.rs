@@ -3,16 +3,21 @@
 
 use smallvec::SmallVec;
 
+use crate::budget::worth::Worth;
 use crate::decide::case::{Case, Chosen, LazyBitset, Scratch, SlotScope};
 use crate::decide::effects::next_period;
 use crate::keys::{CapKey, ChannelKey, OfferKey, PlacementKey};
+use crate::limits::OPEN_AHEAD_MS;
 use crate::model::offer::CapScope;
 use crate::primitives::counting::{Window, cap_window};
 use crate::profile::backfill::Backfill;
 use crate::profile::command::{CountEvent, OptOut};
 use crate::profile::decision::RemovalReason;
 use crate::profile::state::Profile;
+use crate::profile::view::Free;
+use crate::snapshot::stock::Stocked;
 use crate::snapshot::{CapPlan, bitset};
+use crate::time::Span;
 
 /// The offers suppressed in every slot, and those suppressed only in some slots.
 pub(crate) struct Suppression {
@@ -152,13 +157,45 @@ pub(crate) fn exhausted(case: &Case<'_>, global: u32, slot_scope: SlotScope, cho
     found.map(|cap| cap.cap)
 }
 
+/// Looks up each global cap of an offer once, before any choice. Returns `None` if one has no unit for a proposition.
+/// The flag is true if the result holds in every slot for the rest of the minute, while the escrow's stamp stays.
+pub(crate) fn units(case: &Case<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
+    let (mut sum, mut dearest, mut lasts) = (Worth::ZERO, None::<(CapKey, Worth)>, true);
+    for cap in caps.iter().filter(|cap| cap.scope == CapScope::Global) {
+        lasts &= cap.strict && cap.placement.is_none();
+        if !cap.counts_in(slot_scope.placement) {
+            continue;
+        }
+        let free = case.escrow.free(cap.cap, case.at.now);
+        if lacks(case, cap, free.as_ref(), Some(slot_scope), 0) {
+            return None;
+        }
+        let Some(free) = free else { continue };
+        let Span { from, until } = case.tenant_frame.valid;
+        let sees_next_later = (from.plus_ms(1)..until).contains(&free.until.plus_ms(-OPEN_AHEAD_MS));
+        let has_action = |amount| cap.cost <= free.unit && free.unit <= amount;
+        lasts &= has_action(free.amount) && free.until >= until && !sees_next_later;
+        lasts &= free.next.is_none_or(|(_, amount)| has_action(amount));
+        if cap.paced && free.worth != Worth::ZERO {
+            sum = sum.plus(free.worth);
+            dearest = dearest.filter(|(_, worth)| *worth >= free.worth).or(Some((cap.cap, free.worth)));
+        }
+    }
+    Some(((dearest.map_or(CapKey(0), |(cap, _)| cap), sum), lasts))
+}
+
 /// Returns true if the shard's account of a strict global cap cannot pay for one more proposition beside those `taken`, or a soft one
 /// is known to be used up. With a `slot_scope`, a reservation there may need a unit of the next period too.
 pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, slot_scope: Option<SlotScope>, taken: u64) -> bool {
+    lacks(case, cap, case.escrow.free(cap.cap, case.at.now).as_ref(), slot_scope, taken)
+}
+
+#[inline]
+fn lacks(case: &Case<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: Option<SlotScope>, taken: u64) -> bool {
     let wanted = cap.cost.saturating_mul(taken + 1);
-    match case.escrow.free(cap.cap, case.at.now) {
+    match free {
         Some(free) => {
-            let next = slot_scope.and_then(|slot_scope| next_period(case, cap, slot_scope, &free));
+            let next = slot_scope.and_then(|slot_scope| next_period(case, cap, slot_scope, free));
             !free.allows(wanted, cap.strict) || next.is_some_and(|(_, amount)| amount < wanted)
         }
         // A soft cap promises nothing: without an account it bars nothing.

@@ -243,20 +243,32 @@ impl Trace {
     }
 
     fn decide(&self, snapshot: &Snapshot, request: &Request, unseen: fn(CapKey) -> Option<Free>) -> Decision {
-        let Recorded { names, profile, metrics, escrow, now, frame, seed, .. } = &self.recorded;
+        let Recorded { escrow, now, frame, seed, .. } = &self.recorded;
         let escrow = RecordedEscrow { seen: escrow, unseen };
-        let mut symbols = Symbols::default();
-        for name in names {
-            symbols.intern(name);
-        }
-        let mut profile = profile.clone();
-        if let Some(metrics) = Metrics::restored(metrics.clone()).filter(|metrics| !metrics.series().is_empty()) {
-            profile.get_or_insert_default().interactions.get_or_insert_default().metrics = metrics;
-        }
+        let (profile, symbols) = self.customer();
         let subject = Subject { profile: profile.as_ref(), symbols: &symbols };
         let at = Instant { now: *now, frame: *frame };
         let (mut binding, mut scratch) = (Binding::new(), Scratch::new());
         decide(snapshot, subject, &mut binding, &escrow, &self.learned, request, &at, *seed, &mut scratch)
+    }
+
+    /// Returns the customer as the decision found them, and the names of their symbols.
+    pub(super) fn customer(&self) -> (Option<Profile>, Symbols) {
+        let Recorded { names, profile, metrics, .. } = &self.recorded;
+        let mut profile = profile.clone();
+        if let Some(metrics) = Metrics::restored(metrics.clone()).filter(|metrics| !metrics.series().is_empty()) {
+            profile.get_or_insert_default().interactions.get_or_insert_default().metrics = metrics;
+        }
+        let mut symbols = Symbols::default();
+        for name in names {
+            symbols.intern(name);
+        }
+        (profile, symbols)
+    }
+
+    /// Returns the learned statistics that the decision read.
+    pub(super) fn learned(&self) -> &Learned {
+        &self.learned
     }
 
     /// Returns where `decision` differs from the traced decision, if their bytes differ.

@@ -55,7 +55,7 @@ impl Totals {
 }
 
 /// Returns true if a proposition in this placement takes of the cap. What a soft cap counts outcomes for may never come.
-fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
+pub(super) fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
     let comes = match (&cap.count_on, cap.enforcement) {
         (CountOn::Outcome(_), Enforcement::Soft) => false,
         (CountOn::Decision | CountOn::Impression, _) | (CountOn::Outcome(_), Enforcement::Strict) => true,

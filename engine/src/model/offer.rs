@@ -109,6 +109,8 @@ record! {
         pub cost_per_action: Option<Money> => "costPerAction" = None,
         /// The action that incurs the cost.
         pub count_on: CountOn => "countOn" = CountOn::Impression,
+        /// The way in which both limits are spread over their time.
+        pub pacing: Pacing => "pacing" = Pacing::Asap,
     }
 }
 
@@ -157,6 +159,20 @@ record! {
         pub enforcement: Option<Enforcement> => "enforcement" = None,
         /// Seconds for which a proposition reserves its unit, 1–86,400.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,
+        /// The way in which the units are spread over the period. Only for strict global caps that do not roll.
+        pub pacing: Pacing => "pacing" = Pacing::Asap,
+    }
+}
+
+choice! {
+    /// The way in which a global cap's units are spread over its period.
+    pub enum Pacing {
+        /// First come, first served.
+        Asap => "asap",
+        /// To the customers with whom they score highest.
+        Value => "value",
+        /// Evenly over the offer's open hours, and within that by score.
+        Even => "even",
     }
 }
 

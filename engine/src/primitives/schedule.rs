@@ -1,5 +1,7 @@
 //! Opening hours: when an offer may be proposed, and when a contact policy lets contact through.
 
+use crate::calendar::Calendar;
+use crate::model::offer::Schedule;
 use crate::model::policy::ContactWindow;
 use crate::time::{CalendarFrame, Timestamp};
 
@@ -36,7 +38,12 @@ impl LocalHours {
     /// Returns true if the clock of `frame` shows a time inside. After midnight a window that wraps still belongs to the day it
     /// started on: Friday 22:00–02:00 is open at 01:00 on Saturday and not at 01:00 on Friday.
     pub fn are_open(&self, frame: &CalendarFrame) -> bool {
-        let (minute, today) = (frame.minute_of_day, frame.weekday);
+        self.include(frame.weekday, frame.minute_of_day)
+    }
+
+    /// The same for a weekday (0 = Sunday) and a minute of that day.
+    #[inline]
+    pub fn include(&self, today: u8, minute: u16) -> bool {
         let yesterday = (today + 6) % 7;
         if self.start < self.end {
             self.has(today) && self.start <= minute && minute < self.end
@@ -65,6 +72,17 @@ impl OpenHours {
     /// Always.
     pub const ALWAYS: OpenHours =
         OpenHours { from: Timestamp(i64::MIN), until: Timestamp::FOREVER, local: LocalHours::ALWAYS };
+
+    /// Resolves an offer's schedule on the tenant's calendar.
+    pub fn of(schedule: &Schedule, calendar: &Calendar) -> Self {
+        let window = schedule.time_window.as_ref();
+        let (start, end) = (window.map(|window| window.start.0), window.map(|window| window.end.0));
+        OpenHours {
+            from: schedule.start_date.as_ref().map_or(Self::ALWAYS.from, |start| calendar.resolve(start)),
+            until: schedule.end_date.as_ref().map_or(Self::ALWAYS.until, |end| calendar.resolve_end(end)),
+            local: LocalHours::new(&schedule.days_of_week, start, end),
+        }
+    }
 
     /// Returns true if `now`, whose calendar frame is `frame`, lies inside.
     pub fn are_open(&self, now: Timestamp, frame: &CalendarFrame) -> bool {

@@ -127,6 +127,12 @@ pub fn score(log_score: f64) -> f64 {
     libm::exp(log_score).min(f64::MAX)
 }
 
+/// Returns the log-score that is left after the worth of a unit, which is above 0; `None` if nothing is left.
+pub fn after_pacing(log_score: f64, unit_worth: f64) -> Option<f64> {
+    let left = score(log_score) - unit_worth;
+    (left > 0.0).then(|| libm::log(left))
+}
+
 /// The fatigue factor `1 / (1 + strength · value)`.
 pub fn fatigue_factor(strength: f64, value: f64) -> f64 {
     1.0 / (1.0 + strength * value)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
+use crate::budget::worth::Quote;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::limits::OPEN_AHEAD_MS;
@@ -51,6 +52,8 @@ pub trait StateReader {
     fn account(&self, id: AccountId) -> Option<&EscrowAccount>;
     /// The account of a cap whose period contains `now`.
     fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)>;
+    /// See [`EscrowView::stamp`]. O(1).
+    fn escrow_stamp(&self) -> Option<u64>;
     /// Ordinal below which accounts of a cap are closed for good.
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32;
     /// The names of a tenant's profiles.
@@ -108,6 +111,10 @@ pub struct TenantEscrow<'a, L: ?Sized> {
 }
 
 impl<L: StateReader + ?Sized> EscrowView for TenantEscrow<'_, L> {
+    fn stamp(&self) -> Option<u64> {
+        self.reader.escrow_stamp()
+    }
+
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
         let (account, held) = self.reader.current_account(self.tenant, cap, now)?;
         let until = held.span().until;
@@ -116,9 +123,13 @@ impl<L: StateReader + ?Sized> EscrowView for TenantEscrow<'_, L> {
         } else {
             None
         };
+        let Quote { worth, morning, .. } = held.quote().unwrap_or_default();
         Some(Free {
+            worth,
+            morning,
             account,
             amount: held.free(),
+            unit: held.unit(),
             left: held.left(),
             until,
             next: next.map(|(account, held)| (account, held.free())),

@@ -299,7 +299,7 @@ pub struct TakenProposition {
     pub placement: PlacementKey,
     /// Category at decision time.
     pub category: Option<CategoryKey>,
-    /// exp of its log-sum score.
+    /// Its score before pacing.
     pub score: f64,
     /// Counts against the mandatory limit.
     pub mandatory: bool,

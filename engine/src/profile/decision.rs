@@ -5,6 +5,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
+use crate::budget::worth::Worth;
 use crate::expr::Spender;
 use crate::keys::{
     ActivityKey, CapKey, ChannelKey, CreativeKey, FlowKey, GuardrailKey, ModelKey, OfferKey, PlacementKey, PolicyKey,
@@ -96,7 +97,7 @@ pub struct Proposition {
     pub activity: Option<ActivityKey>,
     /// Index into the request's slots.
     pub slot: Option<u16>,
-    /// exp of the log-sum score; 1 for mandatory, 0 for fallback offers.
+    /// exp of the log-sum score, less the worth of a paced unit; 1 for mandatory, 0 for fallback offers.
     pub score: f64,
     /// The way the offer entered the answer.
     pub kind: PropositionKind,
@@ -226,15 +227,30 @@ pub struct Factors {
     pub weights: [f64; 5],
     /// The value of the flow's objectives, which replaces the method's score.
     pub optimized: Option<f64>,
+    /// The effect of pacing, if it has any.
+    pub pacing: Option<PacedScore>,
+}
+
+/// The effect of pacing on a score: `before − unit_worth` ranks.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct PacedScore {
+    /// The paced cap whose unit is worth most.
+    pub cap: CapKey,
+    /// The score before pacing.
+    pub before: f64,
+    /// The worth of one unit of each paced cap, together.
+    pub unit_worth: Worth,
 }
 
 /// One offer that is not in the answer.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Removed {
     /// The offer.
     pub offer: OfferKey,
     /// By what; the first in pipeline order.
     pub reason: RemovalReason,
+    /// The numbers behind [`RemovalReason::Paced`].
+    pub pacing: Option<PacedScore>,
 }
 
 /// The first step that removed an offer.
@@ -283,6 +299,8 @@ pub enum RemovalReason {
     },
     /// A hard guardrail.
     Guardrail(GuardrailKey),
+    /// A unit of this cap is worth its whole score, or so much that it lost its place.
+    Paced(CapKey),
 }
 
 impl Explanation {
@@ -293,7 +311,11 @@ impl Explanation {
         lost.sort_unstable();
         lost.dedup();
         self.removed.retain(|removed| lost.binary_search(&removed.offer).is_err());
-        self.removed.extend(lost.into_iter().map(|offer| Removed { offer, reason: RemovalReason::Contended }));
+        self.removed.extend(lost.into_iter().map(|offer| Removed {
+            offer,
+            reason: RemovalReason::Contended,
+            pacing: None,
+        }));
         furthest(&mut self.removed, limit);
     }
 }
@@ -327,8 +349,9 @@ pub(crate) fn depth(reason: &RemovalReason) -> u8 {
         RemovalReason::Policy(_) => 11,
         RemovalReason::ZeroFactor => 12,
         RemovalReason::Outscored => 13,
-        RemovalReason::Coupled => 14,
-        RemovalReason::Contended => 15,
+        RemovalReason::Paced(_) => 14,
+        RemovalReason::Coupled => 15,
+        RemovalReason::Contended => 16,
     }
 }
 
@@ -367,7 +390,7 @@ mod tests {
 
     #[test]
     fn what_was_lost_after_it_was_chosen_is_told_as_that_and_before_others() {
-        let removed = |offer, reason| Removed { offer: OfferKey(offer), reason };
+        let removed = |offer, reason| Removed { offer: OfferKey(offer), reason, pacing: None };
         let explained = || Explanation {
             factors: Vec::new(),
             removed: vec![

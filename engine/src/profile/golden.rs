@@ -117,6 +117,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         closed: false,
         version: 0,
         soft: None,
+        quote: None,
     };
     let rolling = AccountId { cap: CapKey(10), ..account };
     let other = EscrowMessage { account: rolling, cooling_ms: 64_000, recall: Recall::Spare, ..escrow };

@@ -42,6 +42,8 @@ pub struct Overlay {
     profiles: BTreeMap<ProfileId, Touched<Option<Profile>>>,
     /// `None`: closed and forgotten.
     accounts: BTreeMap<AccountId, Touched<Option<EscrowAccount>>>,
+    /// The last command that changed an account's standing. While it is pending, the committed state's stamp does not hold.
+    restocked: Option<Sequence>,
     closed_below: BTreeMap<(u32, CapKey), Touched<u32>>,
     symbols: BTreeMap<TenantId, Touched<Arc<Symbols>>>,
 }
@@ -100,6 +102,7 @@ impl Overlay {
         });
         self.profiles.retain(|_, touched| stays(touched.by));
         self.accounts.retain(|_, touched| stays(touched.by));
+        self.restocked = self.restocked.filter(|by| stays(*by));
         self.closed_below.retain(|_, touched| stays(touched.by));
         self.symbols.retain(|_, touched| stays(touched.by));
     }
@@ -245,6 +248,10 @@ impl StateReader for View<'_> {
         self.find_current(tenant, cap, now)
     }
 
+    fn escrow_stamp(&self) -> Option<u64> {
+        self.base.escrow_stamp().filter(|_| self.overlay.restocked.is_none())
+    }
+
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
         let touched = self.overlay.closed_below.get(&(tenant, cap));
         touched.map_or_else(|| self.base.closed_below(tenant, cap), |touched| touched.value)
@@ -305,6 +312,10 @@ impl StateReader for OverlayWriter<'_> {
         self.view().find_current(tenant, cap, now)
     }
 
+    fn escrow_stamp(&self) -> Option<u64> {
+        self.view().escrow_stamp()
+    }
+
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {
         self.view().closed_below(tenant, cap)
     }
@@ -358,11 +369,15 @@ impl StateWriter for OverlayWriter<'_> {
     }
 
     fn put_account(&mut self, id: AccountId, account: EscrowAccount) {
+        if self.account(id).map(EscrowAccount::standing) != Some(account.standing()) {
+            self.overlay.restocked = Some(self.sequence);
+        }
         let touched = self.touch(Some(account));
         self.overlay.accounts.insert(id, touched);
     }
 
     fn forget_account(&mut self, id: AccountId) {
+        self.overlay.restocked = Some(self.sequence);
         let removed = self.touch(None);
         self.overlay.accounts.insert(id, removed);
         let below = self.closed_below(id.tenant, id.cap).max(id.ordinal.saturating_add(1));

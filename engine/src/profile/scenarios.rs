@@ -147,6 +147,7 @@ impl Fixture {
             closed,
             version: 0,
             soft: None,
+            quote: None,
         };
         assert_eq!(self.run(ShardOp::Escrow(vec![message])), Outcome::Done);
     }

@@ -65,6 +65,8 @@ pub(super) struct Escrow {
     pub(super) closed_below: BTreeMap<(u32, CapKey), u32>,
     /// Accounts by the instant something happens to them.
     due: BTreeMap<(Timestamp, AccountId), ()>,
+    /// The XOR of the hashes of all accounts' standings.
+    stamp: u64,
 }
 
 /// Profiles whose hash starts with the chunk's number.
@@ -379,10 +381,17 @@ impl ShardState {
     }
 }
 
+fn stamp_of(id: AccountId, account: Option<&EscrowAccount>) -> u64 {
+    account.map_or(0, |account| xxhash_rust::xxh3::xxh3_64(&crate::codec::encode(&(id, account.standing()))))
+}
+
 impl Escrow {
     pub(super) fn put(&mut self, id: AccountId, account: EscrowAccount) {
-        let due = account.due();
+        let (due, standing) = (account.due(), account.standing());
         let old = self.accounts.insert(id, account);
+        if old.as_ref().map(EscrowAccount::standing) != Some(standing) {
+            self.stamp ^= stamp_of(id, old.as_ref()) ^ stamp_of(id, self.accounts.get(&id));
+        }
         self.reindex(id, old.as_ref(), due);
     }
 
@@ -395,6 +404,7 @@ impl Escrow {
 
     fn remove(&mut self, id: AccountId) {
         let old = self.accounts.remove(&id);
+        self.stamp ^= stamp_of(id, old.as_ref());
         self.reindex(id, old.as_ref(), None);
     }
 
@@ -442,8 +452,14 @@ impl StateReader for ShardState {
     }
 
     fn current_account(&self, tenant: u32, cap: CapKey, now: Timestamp) -> Option<(AccountId, &EscrowAccount)> {
-        let of_cap = self.escrow.accounts.range(Escrow::range_of(tenant, cap));
-        of_cap.rev().find(|(_, account)| account.span().contains(now)).map(|(id, account)| (*id, account))
+        // One bound costs one search of the tree.
+        let earlier = self.escrow.accounts.range(..=AccountId { tenant, cap, ordinal: u32::MAX }).rev();
+        let mut of_cap = earlier.take_while(|(id, _)| (id.tenant, id.cap) == (tenant, cap));
+        of_cap.find(|(_, account)| account.span().contains(now)).map(|(id, account)| (*id, account))
+    }
+
+    fn escrow_stamp(&self) -> Option<u64> {
+        Some(self.escrow.stamp)
     }
 
     fn closed_below(&self, tenant: u32, cap: CapKey) -> u32 {

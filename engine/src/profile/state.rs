@@ -332,6 +332,20 @@ impl InteractionHistory {
 }
 
 impl Profile {
+    /// Returns the customer as if no offer had been shown or reserved: no cap or policy binds, and nothing fatigues.
+    #[must_use]
+    pub fn without_contacts(&self) -> Profile {
+        let interactions = self.interactions.as_deref().map(|all| InteractionHistory {
+            outcomes: all.outcomes.clone(),
+            opt_outs: all.opt_outs.clone(),
+            mandatory: all.mandatory.clone(),
+            bucketing_ids: all.bucketing_ids.clone(),
+            metrics: all.metrics.clone(),
+            ..InteractionHistory::default()
+        });
+        Profile { exposures: Exposures::default(), interactions: interactions.map(Box::new), ..self.clone() }
+    }
+
     /// Impressions that `counted` counts in `window` at `now`, plus live holds of strict policies. O(history).
     pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
         let inside = |at: Timestamp| window.contains(at, now);

@@ -193,6 +193,11 @@ impl<L: StateReader> Draft<'_, L> {
                 if !self.take_unit(profile, take, rank, proposition, unit) {
                     missing.note(proposition.offer, Some(unit.cap));
                 }
+                if let (TakeAccount::Global { account, .. }, true) = (unit.account, proposition.evidence)
+                    && let Some(held) = self.account(account).filter(|held| held.span().contains(now))
+                {
+                    held.note_score(proposition.score);
+                }
             }
             self.take_mandatory(profile, take, proposition, &mut missing);
             if proposition.implied_impression {

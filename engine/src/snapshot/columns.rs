@@ -218,6 +218,8 @@ pub struct PlanColumns {
     /// Log-sum with R = 1, full creative weight, P = 0.5 and τ = 0: exact where none of them matters or differs, else an upper bound
     /// (but for P and τ: [`Plan::lift`]); infinite where a formula scores.
     pub scores: Box<[f64]>,
+    /// The exp of `scores`, for the bounds of paced offers. Empty if the segment has none.
+    pub linear: Box<[f64]>,
     /// Offers with a factor 0 that removes them, if there are any.
     pub zero: Option<Bits>,
     /// Offers whose score depends on the creative's weight.
@@ -288,6 +290,7 @@ impl PlanColumns {
             bounds: blocks.iter().map(|((bound, _), _)| *bound).collect(),
             first_ties: blocks.iter().map(|((_, first), _)| *first).collect(),
             order: blocks.iter().map(|block| block.1).collect(),
+            linear: scores.iter().filter(|_| segment.has_paced_caps).map(|score| libm::exp(*score)).collect(),
             scores: scores.into(),
         }
     }

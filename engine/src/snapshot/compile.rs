@@ -21,7 +21,7 @@ use crate::catalog::tenant::OfferUser;
 use crate::catalog::{CapDefinition, TenantCatalog};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
 use crate::model::creative::Creative;
-use crate::model::offer::{CapScope, CountOn, Enforcement, Offer, OfferKind};
+use crate::model::offer::{CapScope, CountOn, Enforcement, Offer, OfferKind, Pacing};
 use crate::model::{Entity, Percent, Status, template};
 use crate::primitives::score::Personal;
 use crate::profile::command::CountEvent;
@@ -91,6 +91,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         fields: Box::default(),
         cap_of: places(&caps, |cap: &CapPlan| (cap.scope == CapScope::Profile).then_some(cap.cap)),
         has_backfills: caps.items().iter().any(|cap| cap.backfill.is_some()),
+        has_paced_caps: caps.items().iter().any(|cap| cap.paced),
         closed: capped(|cap| cap.scope == CapScope::Profile && cap.limit == 0).collect(),
         global_caps: Bits::of(len, capped(|cap| cap.scope == CapScope::Global)).if_any().map(Arc::new),
         caps,
@@ -345,6 +346,7 @@ fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Ca
         },
         placement: cap.placement,
         strict: cap.enforcement == Enforcement::Strict,
+        paced: cap.pacing != Pacing::Asap,
         reservation_seconds: cap.reservation_seconds,
         origin: cap.origin,
         backfill: cap.is_backfilled.then_some(offer),

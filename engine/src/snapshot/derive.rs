@@ -18,8 +18,7 @@ use crate::fields::record::Field as _;
 use crate::keys::CategoryKey;
 use crate::model::Status;
 use crate::model::collection::Collection;
-use crate::model::offer::Offer;
-use crate::primitives::schedule::{LocalHours, OpenHours};
+use crate::primitives::schedule::OpenHours;
 use crate::time::HOUR_MS;
 use crate::value::Value;
 
@@ -64,7 +63,7 @@ impl Segment {
         let mut hours = vec![OpenHours::ALWAYS; self.len];
         let mut mandatory = Vec::new();
         for (position, offer) in self.by_key() {
-            hours[position as usize] = open_hours(shared, &offer.body);
+            hours[position as usize] = OpenHours::of(&offer.body.schedule, &shared.calendar);
             if let Some(expires) = offer.body.mandatory_expires_at.as_ref().filter(|_| offer.body.mandatory) {
                 mandatory.push((position, shared.calendar.resolve_end(expires)));
             }
@@ -207,19 +206,4 @@ fn category_names(shared: &Shared) -> impl Iterator<Item = (&CategoryKey, &str)>
 fn category_name(shared: &Shared, category: Option<CategoryKey>) -> Value {
     let found = category.and_then(|category| shared.categories.get(&category));
     found.map_or(Value::Null, |category| Value::text(&category.body.name))
-}
-
-/// Returns the times at which an offer may be proposed.
-fn open_hours(shared: &Shared, offer: &Offer) -> OpenHours {
-    let schedule = &offer.schedule;
-    let window = schedule.time_window.as_ref();
-    OpenHours {
-        from: schedule.start_date.as_ref().map_or(OpenHours::ALWAYS.from, |start| shared.calendar.resolve(start)),
-        until: schedule.end_date.as_ref().map_or(OpenHours::ALWAYS.until, |end| shared.calendar.resolve_end(end)),
-        local: LocalHours::new(
-            &schedule.days_of_week,
-            window.map(|window| window.start.0),
-            window.map(|window| window.end.0),
-        ),
-    }
 }

@@ -40,6 +40,7 @@ pub mod screens;
 pub mod segment;
 pub mod shared;
 pub mod slots;
+pub(crate) mod stock;
 mod stress;
 #[cfg(test)]
 mod tests;
@@ -193,6 +194,11 @@ impl Snapshot {
     /// The caps of an offer.
     pub fn caps(&self, key: OfferKey) -> &[CapPlan] {
         self.place(key).map_or(&[], |place| self.parts[place.part].segment.caps.of(place.position))
+    }
+
+    /// Returns true if an offer has a paced cap, or had one since the last full compilation. O(1).
+    pub fn has_paced_caps(&self) -> bool {
+        self.parts.iter().any(|part| part.segment.has_paced_caps)
     }
 
     /// The category an offer is in now.

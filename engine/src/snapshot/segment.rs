@@ -206,6 +206,8 @@ pub struct CapPlan {
     pub placement: Option<PlacementKey>,
     /// Reserves at the decision.
     pub strict: bool,
+    /// True if decisions subtract the worth of its unit.
+    pub paced: bool,
     /// Duration of a reservation, in seconds.
     pub reservation_seconds: Option<u32>,
     /// The place where the cap is defined.
@@ -315,6 +317,8 @@ pub struct Segment {
     pub(crate) closed: Arc<[u32]>,
     /// Positions with a global cap, if there are any.
     pub(crate) global_caps: Option<Arc<Bits>>,
+    /// True if any cap is paced.
+    pub(crate) has_paced_caps: bool,
     /// Half-life in milliseconds and strength.
     pub(crate) fatigue: Arc<[(f64, f64)]>,
     /// By number of the scoring plan.

@@ -1,5 +1,6 @@
 //! Names become numbers once: facts become slots, segments numbers, offer fields columns. A decision hashes no stored name.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use hashbrown::HashMap;
 
 use super::metrics::Reading;
 use super::schedule::OpenCache;
+use super::stock::Stock;
 use crate::catalog::TenantCatalog;
 use crate::expr::compare::fold_case;
 use crate::expr::{Name, Namespace, Source};
@@ -228,8 +230,8 @@ impl Names {
     }
 }
 
-/// A shard's cache for one tenant: where its symbols lie in a snapshot, and which schedules are open this minute. It
-/// follows the snapshot and the growing symbol table by itself.
+/// A shard's cache for one tenant: where its symbols lie in a snapshot, which schedules are open this minute, and which offers have units.
+/// It follows the snapshot and the growing symbol table by itself.
 #[derive(Clone, Debug, Default)]
 pub struct Binding {
     names: Option<Arc<Names>>,
@@ -242,6 +244,8 @@ pub struct Binding {
     /// The number of each symbol as a segment, or [`UNREAD`].
     segments: Vec<u32>,
     pub(crate) open: OpenCache,
+    /// For the base and the delta.
+    pub(crate) stock: RefCell<[Option<Stock>; 2]>,
 }
 
 impl Binding {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
+use proffer_engine::budget::worth::{Quote, Worth};
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
@@ -50,6 +51,17 @@ impl EscrowView for Escrow {
     fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {
         self.0.get(&cap).copied()
     }
+
+    /// The kernel may use its cache wherever a shard would let it.
+    fn stamp(&self) -> Option<u64> {
+        let standing = |free: &Free| {
+            let next = free.next.map(|(account, amount)| (account, amount >= free.unit));
+            (free.account, free.until, free.unit, free.amount >= free.unit, free.worth, next)
+        };
+        Some(xxhash_rust::xxh3::xxh3_64(&proffer_engine::codec::encode(
+            &self.0.values().map(standing).collect::<Vec<_>>(),
+        )))
+    }
 }
 
 impl Escrow {
@@ -60,11 +72,12 @@ impl Escrow {
                 account: free.account,
                 granted: free.amount,
                 span: Span { until: free.until, ..Span::ALWAYS },
-                unit: 1,
+                unit: free.unit,
                 cooling_ms: 0,
                 recall: Recall::Nothing,
                 closed: false,
                 version: 0,
+                quote: Some(Quote { number: 0, worth: free.worth, morning: free.morning }),
                 soft: free.left.map(|limit| SoftTerms { limit, taken_elsewhere: 0, returned_elsewhere: 0 }),
             };
             state.put_account(free.account, EscrowAccount::open(&message, now));
@@ -214,9 +227,14 @@ fn escrow(catalog: &TenantCatalog, now: Timestamp, dice: &mut Dice) -> Escrow {
             let until = dice.pick(&[Timestamp::FOREVER, now.plus_ms(400_000)]);
             let next = (until < Timestamp::FOREVER && dice.chance(80))
                 .then(|| (AccountId { ordinal: 4, ..account }, dice.pick(&[0, 1, 100]) * cap.cost));
+            // An account may still have a worth after its cap has ceased to be paced.
+            let [worth, morning] = [(); 2].map(|()| Worth::of(dice.pick(&[0.0, 0.001, 0.05, 0.125, 0.25, 0.5, 3.0])));
+            let unit = cap.cost;
             let free = match cap.enforcement {
-                Enforcement::Strict => Free { account, amount, left: None, until, next },
-                Enforcement::Soft => Free { account, amount: 0, left: Some(amount), until, next: None },
+                Enforcement::Strict => Free { account, amount, unit, left: None, until, next, worth, morning },
+                Enforcement::Soft => {
+                    Free { account, amount: 0, unit, left: Some(amount), until, next: None, worth, morning }
+                }
             };
             escrow.0.insert(cap.cap, free);
         }

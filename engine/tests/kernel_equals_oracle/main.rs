@@ -550,6 +550,7 @@ fn random_catalogues_are_rich() {
         "Policy",
         "ZeroFactor",
         "Outscored",
+        "Paced",
         "Coupled",
         "Filter",
         "Guardrail",

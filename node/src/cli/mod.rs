@@ -13,6 +13,7 @@ mod bench_client;
 mod bench_cluster;
 mod bench_costs;
 mod bench_overload;
+pub mod budgets;
 pub mod catalog;
 pub mod certs;
 pub mod cluster;
@@ -75,6 +76,8 @@ pub enum Command {
     Catalog(catalog::CatalogArgs),
     /// Ask a running node for a decision.
     Decide(decide::DecideArgs),
+    /// Show the paced and the exhausted budgets, worst first.
+    Budgets(budgets::BudgetsArgs),
     /// Replay the decision in a trace, and report whether the result is the same.
     Replay(replay::ReplayArgs),
     /// Start a node with sample data, show decisions, keep serving.

@@ -20,7 +20,7 @@ pub fn new_table(header: &[&str]) -> Table {
 const WIDTH_MAX: u16 = 100;
 
 /// Wraps a table to the terminal, and to [`WIDTH_MAX`] columns at most. Columns without any value are hidden.
-fn fitted(mut table: Table) -> Table {
+pub(super) fn fitted(mut table: Table) -> Table {
     table.set_width(table.width().map_or(WIDTH_MAX, |terminal| terminal.min(WIDTH_MAX)));
     let is_blank = |index| table.column_cells_iter(index).flatten().all(|cell| cell.content().is_empty());
     let blank: Vec<bool> = (0..table.column_iter().count()).map(|index| !table.is_empty() && is_blank(index)).collect();
@@ -72,8 +72,21 @@ fn removed(answer: &Value) -> impl Iterator<Item = &Value> {
 
 fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
-    let mut table =
-        new_table(&["#", "offer", "placement", "score", "P", "R", "I", "E", "match", "fatigue", "boost", "how"]);
+    let mut table = new_table(&[
+        "#",
+        "offer",
+        "placement",
+        "score",
+        "P",
+        "R",
+        "I",
+        "E",
+        "match",
+        "fatigue",
+        "boost",
+        "paced",
+        "how",
+    ]);
     for decision in answer["decisions"].as_array().into_iter().flatten() {
         let factors = &decision["explanation"]["rankingScores"];
         let how = match (decision["mandatory"].as_bool(), decision["fallback"].as_bool()) {
@@ -93,6 +106,7 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
             modifier(&factors["match"]),
             modifier(&factors["fatigue"]),
             modifier(&factors["boost"]),
+            factors["pacing"]["unitWorth"].as_f64().map_or(String::new(), |worth| number(&(-worth).into())),
             how.to_owned(),
         ]);
     }
@@ -118,7 +132,8 @@ fn render(answer: &Value, names: &BTreeMap<String, String>) -> String {
             let id = text(&entry["offerId"]);
             let name = names.get(&id).cloned().unwrap_or(id);
             let why = if entry["detail"].is_null() { &entry["ruleId"] } else { &entry["detail"] };
-            table.add_row([name, text(&entry["stage"]), text(why)]);
+            let paced = entry["pacing"]["summary"].as_str().map_or(String::new(), |summary| format!(": {summary}"));
+            table.add_row([name, text(&entry["stage"]), format!("{}{paced}", text(why))]);
         }
         let _ = writeln!(out, "{}", fitted(table));
     }

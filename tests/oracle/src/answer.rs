@@ -18,7 +18,7 @@ use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::template;
 use proffer_engine::primitives::score;
 use proffer_engine::profile::decision::{
-    Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, Proposition,
+    Arm, Decision, EmptyReason, Explanation, Factors, Funnel, Ghost, PLACEHOLDERS, PROPERTIES, PacedScore, Proposition,
     PropositionKind, Remarks, RemovalReason, Removed, SlotOutcome,
 };
 use proffer_engine::profile::experiments::ExperimentId;
@@ -74,6 +74,11 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         budget_limited |= matches!(reason, RemovalReason::GlobalCap(_));
         keep_furthest(&mut reasons[offer], reason);
     });
+    let paced: Vec<Option<PacedScore>> =
+        (0..offers.len()).map(|offer| fillings.iter().find_map(|filling| paced_out(filling, offer))).collect();
+    for (reason, paced) in reasons.iter_mut().zip(&paced) {
+        paced.iter().for_each(|paced| keep_furthest(reason, RemovalReason::Paced(paced.cap)));
+    }
     for lost in couple(&mut fillings) {
         let place = offers.iter().position(|offer| offer.key == lost);
         place.into_iter().for_each(|offer| keep_furthest(&mut reasons[offer], RemovalReason::Coupled));
@@ -104,8 +109,11 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
                 propositions.iter().any(|proposition| proposition.offer == key)
                     || ghosts.iter().any(|ghost| ghost.offer == key)
             };
-            let removed = offers.iter().zip(&reasons).filter(|(offer, _)| !answered(offer.key));
-            let removed = removed.filter_map(|(offer, reason)| Some(Removed { offer: offer.key, reason: (*reason)? }));
+            let removed = offers.iter().zip(&reasons).zip(&paced).filter(|((offer, _), _)| !answered(offer.key));
+            let removed = removed.filter_map(|((offer, reason), paced)| {
+                let pacing = paced.filter(|_| matches!(reason, Some(RemovalReason::Paced(_))));
+                Some(Removed { offer: offer.key, reason: (*reason)?, pacing })
+            });
             let mut removed: Vec<Removed> = removed.collect();
             while removed.len() > limit as usize {
                 let least = removed.iter().map(|removed| depth(&removed.reason)).min();
@@ -131,6 +139,16 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     }
+}
+
+/// Returns the numbers of an offer that pacing kept out of a slot: nothing is left of its score, or it would have beaten the last pick.
+fn paced_out(filling: &Filling, offer: usize) -> Option<PacedScore> {
+    let Some(Standing::Competes(_, scored)) = filling.standings.get(offer) else { return None };
+    let paced = scored.factors.pacing?;
+    let regular = filling.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
+    let last = regular.map(|pick| pick.score).min_by(f64::total_cmp);
+    let lost_its_place = last.is_some_and(|last| (score::score(scored.log_score)..paced.before).contains(&last));
+    (scored.is_removed || lost_its_place).then_some(paced)
 }
 
 fn is_control(case: &Case<'_>, experiment: &str, percent: f64) -> bool {
@@ -394,7 +412,7 @@ fn ranked(offers: &[Arc<OfferRow>], standings: &[Standing]) -> Vec<Competing> {
         .enumerate()
         .filter_map(|(offer, standing)| match standing {
             Standing::Competes(creative, scored) => {
-                Some(Competing { offer, creative: creative.clone(), scored: *scored })
+                (!scored.is_removed).then(|| Competing { offer, creative: creative.clone(), scored: *scored })
             }
             Standing::Admitted | Standing::Removed(_) => None,
         })

@@ -4,10 +4,11 @@ use super::case::{Case, OfferRow};
 use super::choice::{Choice, Choices};
 use super::slots::Slot;
 use proffer_engine::budget::message::AccountId;
+use proffer_engine::budget::worth::Worth;
 use proffer_engine::catalog::CapDefinition;
-use proffer_engine::keys::{OfferKey, PlacementKey};
+use proffer_engine::keys::{CapKey, OfferKey, PlacementKey};
 use proffer_engine::model::channel::ImpressionMode;
-use proffer_engine::model::offer::{CapScope, CountOn, Enforcement};
+use proffer_engine::model::offer::{CapScope, CountOn, Enforcement, Pacing};
 use proffer_engine::primitives::counting::cap_window;
 use proffer_engine::profile::backfill::Backfill;
 use proffer_engine::profile::command::{CapTake, TakeAccount};
@@ -52,6 +53,17 @@ impl Case<'_> {
             (Some(free), Enforcement::Strict) => wanted > free.amount,
             (Some(free), Enforcement::Soft) => free.left.is_some_and(|left| wanted > left),
         }
+    }
+
+    /// Returns the first of the offer's dearest paced caps, and the worth of one unit of each; `None` if that is 0.
+    pub(super) fn unit_worth(&self, offer: &OfferRow, slot: &Slot) -> Option<(CapKey, Worth)> {
+        let caps = self.catalog.caps(offer.key).iter();
+        let paced = caps.filter(|cap| cap.pacing != Pacing::Asap && counts_in(cap, slot.placement));
+        let worths: Vec<_> =
+            paced.filter_map(|cap| Some((cap.cap, self.escrow.free(cap.cap, self.now())?.worth))).collect();
+        let (dearest, _) = worths.iter().rev().max_by_key(|(_, worth)| *worth)?;
+        let sum: i64 = worths.iter().map(|(_, worth)| worth.0).sum();
+        (sum > 0).then_some((*dearest, Worth(sum)))
     }
 
     /// Returns the units that a proposition of the offer in the slot takes: a unit of each strict cap.

@@ -19,7 +19,7 @@ use proffer_engine::value::Value;
 #[derive(Clone, Copy)]
 pub(super) struct Scored {
     pub(super) log_score: f64,
-    /// A factor of 0 with a positive weight.
+    /// A factor of 0 with a positive weight, or nothing left after pacing.
     pub(super) is_removed: bool,
     pub(super) factors: Factors,
 }
@@ -225,5 +225,6 @@ fn factors(
         boost: modifiers.boost,
         weights,
         optimized,
+        pacing: None,
     }
 }

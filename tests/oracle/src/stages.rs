@@ -12,10 +12,12 @@ use proffer_engine::model::flow::{Inventory, InventoryScope};
 use proffer_engine::model::guardrail::GuardrailMode;
 use proffer_engine::model::offer::OfferKind;
 use proffer_engine::primitives::schedule::{LocalHours, OpenHours};
+use proffer_engine::primitives::score;
 use proffer_engine::profile::command::OptOut;
-use proffer_engine::profile::decision::RemovalReason;
+use proffer_engine::profile::decision::{PacedScore, RemovalReason};
 
 /// The standing of an offer in a slot, before anything is chosen.
+#[expect(clippy::large_enum_variant, reason = "the oracle is plain, not fast")]
 pub(super) enum Standing {
     /// It competes with this content and score.
     Competes(Option<CreativeRow>, Scored),
@@ -45,8 +47,9 @@ pub(super) fn depth(reason: &RemovalReason) -> u8 {
         RemovalReason::Policy(_) => 11,
         RemovalReason::ZeroFactor => 12,
         RemovalReason::Outscored => 13,
-        RemovalReason::Coupled => 14,
-        RemovalReason::Contended => 15,
+        RemovalReason::Paced(_) => 14,
+        RemovalReason::Coupled => 15,
+        RemovalReason::Contended => 16,
     }
 }
 
@@ -72,9 +75,15 @@ impl Case<'_> {
         if let Err(reason) = self.contact(offer, creative.as_ref(), slot, &Choices::default()) {
             return Standing::Removed(reason);
         }
-        let scored = self.score(offer, creative.as_ref(), slot, by_priority);
+        let mut scored = self.score(offer, creative.as_ref(), slot, by_priority);
         if scored.is_removed {
             return Standing::Removed(RemovalReason::ZeroFactor);
+        }
+        if let Some((cap, unit_worth)) = self.unit_worth(offer, slot).filter(|_| !by_priority) {
+            let before = score::score(scored.log_score);
+            scored.factors.pacing = Some(PacedScore { cap, before, unit_worth });
+            scored.is_removed = before <= unit_worth.score();
+            scored.log_score = score::term(1.0, (before - unit_worth.score()).max(0.0));
         }
         Standing::Competes(creative, scored)
     }

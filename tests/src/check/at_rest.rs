@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use proffer_cluster::catalogue::state::MetaState;
 use proffer_cluster::types::group::Group;
+use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::access::StateReader;
 use proffer_engine::profile::shard::ShardState;
@@ -62,6 +63,16 @@ impl AtRest {
                 if granted(shard).is_some_and(|granted| granted > is.granted_seen()) {
                     let had = is.granted_seen();
                     under_way.push(format!("{id:?}: {shard:?} has received {had} of {} granted", booked.granted));
+                }
+                let quoted = then
+                    .ledger()
+                    .account(id)
+                    .and_then(|account| Some((account.version(), account.pacer()?.quote().number)));
+                let heard = is.report(id, now.log_time()).terms();
+                if quoted.is_some_and(|(version, number)| (version, Some(number)) > heard)
+                    && account.state() == AccountState::Open
+                {
+                    under_way.push(format!("{id:?}: {shard:?} has the quote {heard:?}, and the ledger had {quoted:?}"));
                 }
                 if was.returned() > booked.returned {
                     let returned = was.returned();

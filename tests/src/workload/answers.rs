@@ -1,8 +1,9 @@
 //! Client-side interpretation of the responses to calls.
 
 use proffer_chaos::history::{Answer, Budget, Call, Responded};
+use serde_json::Value;
 
-use super::{FEED, Kept, NUMBER, Offer, Role, Workload, header};
+use super::{FEED, Kept, NUMBER, Offer, PACED_PRIORITY, Role, Workload, header};
 use crate::sim::host::Reply;
 use crate::sim::seed::Draws;
 
@@ -62,6 +63,7 @@ impl Workload {
                     };
                     keep(&mut self.kept, kept, &self.draws);
                 }
+                entries.iter().for_each(|entry| self.check_paced(entry));
                 if let Some(customer) = sees {
                     self.see(customer, &id, &offers);
                 }
@@ -107,6 +109,17 @@ impl Workload {
 }
 
 impl Workload {
+    /// Pacing only ever lowers a score, and leaves something of it.
+    fn check_paced(&mut self, entry: &Value) {
+        let is_paced = |offer: &Offer| entry["offerId"] == *offer.id && matches!(offer.role, Role::Paced { .. });
+        let Some(score) = entry["score"].as_f64().filter(|_| self.offers.iter().any(is_paced)) else { return };
+        let unpaced = PACED_PRIORITY as f64 / 100.0;
+        self.tally.paced += u64::from(score < unpaced);
+        if !(0.0..=unpaced).contains(&score) {
+            self.violations.push(format!("a paced offer scores {score}, and {unpaced} without pacing"));
+        }
+    }
+
     /// A customer sees what a decision proposes: no more often than a policy lets them.
     fn see(&mut self, customer: String, decision: &str, offers: &[String]) {
         for offer in offers {

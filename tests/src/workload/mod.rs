@@ -35,6 +35,11 @@ pub const LAPSE_S_MAX: u64 = 3;
 /// The limit of those excludable offers that have one.
 const FLEETING_LIMIT: u64 = 60;
 
+/// The priority of the paced offers.
+const PACED_PRIORITY: u64 = 88;
+/// The end of the offers whose lifetime caps are paced: after the longest run.
+const PACED_UNTIL: &str = "2026-11-22T00:05:00Z";
+
 /// The channel on which a decision is an impression.
 const FEED: &str = "feed";
 /// The field of a decision that tells what was read of the customer.
@@ -75,7 +80,12 @@ pub enum Role {
     Daily,
     /// Money a day.
     Costly,
-    /// Its limit is raised and lowered.
+    /// Few units, paced. Without pacing it scores [`PACED_PRIORITY`] / 100.
+    Paced {
+        /// Number of units for all customers together, if it is not per day.
+        limit: Option<u64>,
+    },
+    /// Its limit is raised and lowered, and its pacing is switched on and off.
     Changing,
     /// It is excluded at some time.
     Fleeting {
@@ -149,6 +159,8 @@ pub struct Tally {
     pub answered_after_doubt: u64,
     /// Answers to those that said that the first attempt had counted.
     pub duplicates: u64,
+    /// Propositions of paced offers whose score was lowered.
+    pub paced: u64,
 }
 
 /// The clients of a simulated cluster, with the history of their calls.
@@ -243,7 +255,12 @@ impl Workload {
         add("daily", 85, daily, Role::Daily);
         let costly = json!({"budget": {"costPerAction": 1.5, "maxDailyBudget": 90.0}});
         add("costly", 84, costly, Role::Costly);
-        add("changing", 83, json!({"caps": global(40)}), Role::Changing);
+        let schedule = json!({"endDate": PACED_UNTIL});
+        add("changing", 83, json!({"caps": global(40), "schedule": schedule}), Role::Changing);
+        let paced = |per, pacing| json!([{"scope": "global", "limit": 200, "per": per, "pacing": pacing, "reservationSeconds": lapse}]);
+        add("paced", PACED_PRIORITY, json!({"caps": paced("day", "value")}), Role::Paced { limit: None });
+        let even = json!({"caps": paced("lifetime", "even"), "schedule": schedule});
+        add("even", PACED_PRIORITY, even, Role::Paced { limit: Some(200) });
         for number in 0..FLEETING {
             let is_limited = number >= FLEETING / 2;
             let more = if is_limited { json!({"caps": global(FLEETING_LIMIT)}) } else { json!({}) };
@@ -259,6 +276,7 @@ impl Workload {
     pub fn made(&mut self, now_ms: u64, id: String, name: String, role: Role) {
         let (global, per_customer) = match role {
             Role::Scarce { limit } => (Some(limit), None),
+            Role::Paced { limit } => (limit, None),
             Role::Personal { limit } => (None, Some(limit)),
             Role::Plain
             | Role::Policed { .. }

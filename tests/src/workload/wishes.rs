@@ -97,7 +97,8 @@ impl Workload {
                 let limit = self.draws.between(5, 80);
                 wish.call = Call::Edit { offer: offer.id.clone(), value: unique };
                 (wish.method, wish.path) = ("PUT", format!("/offers/{}", offer.id));
-                let caps = json!([{"scope": "global", "limit": limit, "reservationSeconds": 3}]);
+                let pacing = if limit.is_multiple_of(3) { "value" } else { "asap" };
+                let caps = json!([{"scope": "global", "limit": limit, "reservationSeconds": 3, "pacing": pacing}]);
                 wish.body = Some(json!({"caps": caps}));
             }
             (_, _) => {

@@ -20,7 +20,7 @@ use crate::handlers::catalogue::patch::patch_of;
 use crate::handlers::catalogue::rows;
 use crate::handlers::customers::preferences;
 use crate::handlers::customers::profiles::{self, Replaces};
-use crate::handlers::paced::run_paced;
+use crate::handlers::pausing::run_with_pauses;
 use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::limits::{BULK_LINES_MAX, CATALOGUE_DEPTH_MAX, IMPORT_CHANGES_MAX};
@@ -131,7 +131,7 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     let name = ctx.param("kind").to_owned();
     let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("kind {name:?}")))?;
     check_role(&ctx, std::slice::from_ref(&kind))?;
-    let plan = run_paced(&ctx, move |ctx, pace| {
+    let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
         let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
         Plan::of(ctx, vec![Batch { name, kind, lines }], Naming::Lines, bad, dry_run, pace)
@@ -145,7 +145,7 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `POST /api/v1/import?dryRun=`: an object of lists by kind, which may refer to each other.
 pub async fn import_catalogue(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
-    let plan = run_paced(&ctx, move |ctx, pace| {
+    let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
         let batches = read_catalogue(ctx.bytes(Accepted::Json)?, &mut bad)?;
         check_role(ctx, batches.iter().map(|batch| &batch.kind))?;

@@ -19,7 +19,7 @@ use crate::gate::wait_everywhere;
 use crate::handlers::catalogue::entities;
 use crate::handlers::catalogue::import::{part_written, whole};
 use crate::handlers::customers::profiles::TOO_LARGE;
-use crate::handlers::paced::run_paced;
+use crate::handlers::pausing::run_with_pauses;
 use crate::problem::Problem;
 use crate::response::{at_revision, json, no_content};
 use crate::wire::lines::{self, BadLines, Line};
@@ -56,7 +56,7 @@ pub struct SharedRows {
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
     let schema = schema(&ctx, &ctx.view.catalog, ctx.param("id"))?;
-    let (lines, rows) = run_paced(&ctx, move |ctx, pace| {
+    let (lines, rows) = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
         let lines = lines::read(ctx.bytes(Accepted::Lines)?, &mut bad, pace);
         let rows = check(&ctx.view.catalog, &schema, &lines, ctx.query.flag("replace")?, &mut bad, pace)?;

@@ -80,6 +80,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             what_if::what_if,
         )
         .on(
+            bulk("POST", "/api/v1/forecast", READ)
+                .reading_customers()
+                .says("What each offer will deliver as budgets and caps run down, with or without changes")
+                .takes(Takes::Whole(what_if::forecast::ForecastRequest::shape))
+                .answers(&[200], Content::Lines(what_if::forecast::line_schema)),
+            what_if::forecast::forecast,
+        )
+        .on(
             route("GET", "/api/v1/traces", CUSTOMERS)
                 .says("The newest traces of all nodes")
                 .tells::<traces::List<'_>>(),

@@ -22,6 +22,7 @@ use crate::handlers::warnings;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::wire::answer::{Entry, FunnelEntry, RemovedEntry, Words};
+use crate::wire::pacing::PacingEntry;
 use crate::wire::recommend::Recommend;
 use crate::wire::resolve::{Slots, instant, resolve};
 
@@ -202,13 +203,16 @@ fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&
     let name = |offer| format!("{:?}", catalog.offers().get(offer).map_or("", |row| &row.body.name));
     let chosen: Vec<String> = decision.propositions.iter().map(|chosen| name(chosen.offer)).collect();
     if let Some(index) = decision.propositions.iter().position(|chosen| chosen.offer == offer) {
-        return vec![format!("{customer} would get {}, in place {} of {}.", name(offer), index + 1, chosen.len())];
+        let place = format!("{customer} would get {}, in place {} of {}.", name(offer), index + 1, chosen.len());
+        let paced = decision.explanation.as_ref().and_then(|explanation| explanation.factors.get(index)?.pacing);
+        return [place].into_iter().chain(paced.map(|paced| PacingEntry::new(catalog, offer, paced).summary)).collect();
     }
     let mut sentences = vec![format!("{customer} would not get {}.", name(offer))];
     if let Some(entry) = removed {
         let reason = decision.explanation.as_ref().and_then(|explanation| explanation.removed.first());
         let because = reason.and_then(|removed| because(catalog, offer, removed.reason, &entry.detail));
         sentences.push(because.unwrap_or_else(|| format!("The reason: {}.", entry.detail)));
+        sentences.extend(entry.pacing.iter().map(|pacing| pacing.summary.clone()));
         sentences.extend(entry.compared.iter().map(|compared| compared.detail.clone()));
     }
     let instead = if chosen.is_empty() { "nothing".to_owned() } else { chosen.join(", ") };
@@ -235,6 +239,9 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
             .to_owned(),
         RemovalReason::ProfileCap(key) => {
             format!("The customer has reached its cap of {}. Offers that are reserved count too.", cap(key)?)
+        }
+        RemovalReason::Paced(key) => {
+            format!("Its budget of {} is scarce, and is kept for those who score higher or come later.", cap(key)?)
         }
         RemovalReason::GlobalCap(key) => format!(
             "Its budget of {} has nothing at hand. If it is nearly spent or very small, a real call may still get one.",

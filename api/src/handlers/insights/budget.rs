@@ -7,8 +7,9 @@ use proffer_cluster::requests::{AccountReport, ShardReport};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::model::offer::CapScope;
-use proffer_engine::time::Span;
+use proffer_engine::time::{Span, Timestamp};
 
+use super::budgets::AccountPacing;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::problem::Problem;
 use crate::response::json;
@@ -48,6 +49,9 @@ struct Account<'a> {
     reserved: Number,
     spent: Number,
     shards: Vec<Shard>,
+    /// Absent unless the cap is paced and its offer runs in this period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pacing: Option<AccountPacing>,
 }
 
 #[derive(Clone, schemars::JsonSchema, serde::Serialize)]
@@ -79,7 +83,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut accounts = Vec::new();
     for (number, cap) in global.enumerate() {
         for account in report.accounts.iter().filter(|account| account.cap == cap.cap) {
-            let described = describe(cap, account);
+            let described = describe(cap, account, now);
             if number == 0 && (first.is_none() || account.span.contains(now)) {
                 first = Some(described.clone());
             }
@@ -89,7 +93,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &Budget { offer_id: &offer.id, first, accounts }))
 }
 
-fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport) -> Account<'a> {
+fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp) -> Account<'a> {
     let is_money = cap.origin == CapOrigin::BudgetDaily;
     let amount = |units: f64| Number(if is_money { units.round() / 1e6 } else { units });
     let sum = |part: fn(&ShardReport) -> u64| amount(account.shards.iter().map(part).sum::<u64>() as f64);
@@ -118,5 +122,6 @@ fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport) -> Account<'a> 
         reserved: sum(|shard| shard.reserved),
         spent: sum(|shard| shard.spent),
         shards: shards.collect(),
+        pacing: account.pacer.as_ref().and_then(|pacer| AccountPacing::new(cap, pacer, now)),
     }
 }

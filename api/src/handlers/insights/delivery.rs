@@ -110,7 +110,8 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 
 fn spending(account: &AccountReport) -> Spending {
     let spent = account.shards.iter().fold(0, |sum, shard| shard.spent.saturating_add(sum));
-    Spending { cap: account.cap, span: account.span, limit: account.limit, spent }
+    let used = account.shards.iter().fold(spent, |sum, shard| shard.reserved.saturating_add(sum));
+    Spending { cap: account.cap, span: account.span, limit: account.limit, spent, used, pacer: account.pacer.clone() }
 }
 
 fn describe(
@@ -167,7 +168,7 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
         let entry = match fate {
             Fate::Proposed => None,
             Fate::Withheld => words.with_reason(offer, "holdout", "the customer is held out".into()),
-            Fate::Removed(reason) => words.removed_entry(&Removed { offer, reason }),
+            Fate::Removed(reason) => words.removed_entry(&Removed { offer, reason, pacing: None }),
             Fate::Other => words.with_reason(offer, "other", "there was no room to count this reason".into()),
         }?;
         Some(DeliveryReason {

@@ -1,7 +1,8 @@
-//! Forecasts the end of a budget from its average pace so far.
+//! Forecasts the end of a budget from its average pace so far. A paced budget has a plan, which says more.
 
 use proffer_cluster::TenantView;
 use proffer_cluster::requests::Spending;
+use proffer_engine::budget::pacing::Verdict;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::keys::OfferKey;
@@ -9,6 +10,7 @@ use proffer_engine::model::Entity;
 use proffer_engine::model::offer::{CapPer, CapWindow, Offer};
 use proffer_engine::time::{DAY_MS, Span, Timestamp};
 
+use super::budgets::amount;
 use crate::wire::value::Number;
 
 /// A budget ends early if it lasts for less than this share of its time, and late if less than this share of it is spent by then.
@@ -31,7 +33,7 @@ pub(super) struct Forecast {
     from: String,
     /// The end of the period or of the offer, if there is one.
     until: Option<String>,
-    /// The time at which the limit is reached at the average pace since `from`.
+    /// The time at which the limit is reached at the average pace since `from`. For a paced budget, at the recent pace.
     runs_out_at: Option<String>,
     pub(super) pace: Pace,
 }
@@ -73,8 +75,20 @@ pub(super) fn forecasts(
             spent: account.spent,
             cost: cap.cost.max(1),
         };
-        let is_money = cap.origin == CapOrigin::BudgetDaily;
-        let amount = |units: u64| Number(if is_money { units as f64 / 1e6 } else { units as f64 });
+        let (is_money, amount) = (cap.origin == CapOrigin::BudgetDaily, |units| amount(cap, units));
+        let (runs_out_at, pace) = match account.pacer.as_ref() {
+            Some(pacer) if pacer.is_running(now) => {
+                let outlook = pacer.outlook(now);
+                let pace = match outlook.verdict {
+                    Verdict::EndsEarly if progress.is_spent() => Pace::Spent,
+                    Verdict::EndsEarly => Pace::Early,
+                    Verdict::StaysUnused => Pace::Late,
+                    Verdict::OnPlan => Pace::Fine,
+                };
+                (outlook.lasts_until.filter(|until| *until > now), pace)
+            }
+            Some(_) | None => (progress.runs_out_at(now), progress.pace(now)),
+        };
         Some(Forecast {
             key: cap.key.clone(),
             unit: if is_money { "money" } else { cap.count_on.as_str() }.to_owned(),
@@ -82,8 +96,8 @@ pub(super) fn forecasts(
             spent: amount(account.spent),
             from: iso(span.from),
             until: (span.until != Timestamp::FOREVER).then(|| iso(span.until)),
-            runs_out_at: progress.runs_out_at(now).map(iso),
-            pace: progress.pace(now),
+            runs_out_at: runs_out_at.map(iso),
+            pace,
         })
     };
     view.catalog.caps(offer.key).iter().filter_map(forecast).collect()

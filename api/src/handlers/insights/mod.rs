@@ -1,6 +1,7 @@
 //! Delivery, troubles, budgets, learned propensities, uplift and the results of experiments.
 
 pub mod budget;
+mod budgets;
 mod delivery;
 mod experiments;
 mod forecast;
@@ -22,6 +23,13 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .query(&["consistency"])
                 .tells::<budget::Budget<'_>>(),
             budget::get,
+        )
+        .on(
+            bulk("GET", "/api/v1/budgets", READ)
+                .says("Paced and exhausted budgets, worst first, and how well yesterday's were spent")
+                .query(&["limit"])
+                .tells::<budgets::Budgets<'_>>(),
+            budgets::list,
         )
         .on(
             route("GET", "/api/v1/offers/{id}/propensity", READ)

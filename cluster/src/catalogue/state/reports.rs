@@ -43,9 +43,11 @@ impl MetaState {
             // A recovered shard keeps the soft counts of its survivor, also those that were never committed. The audit books them.
             LedgerError::Discrepancy(Discrepancy::Minted) if self.roster.generation(group) > 0 => return None,
             LedgerError::Discrepancy(Discrepancy::Unbalanced) => Invariant::Escrow,
-            LedgerError::Discrepancy(_) | LedgerError::Unknown | LedgerError::AlreadyOpen | LedgerError::OutOfOrder => {
-                Invariant::Ledger
-            }
+            LedgerError::Discrepancy(_)
+            | LedgerError::Unknown
+            | LedgerError::AlreadyOpen
+            | LedgerError::OutOfOrder
+            | LedgerError::BrokenPlan => Invariant::Ledger,
         };
         let booked = self.ledger.given(id, shard).unwrap_or_default();
         Some(Violation { invariant, group, details: format!("{error} ({report:?} against {booked:?})") })
@@ -62,7 +64,13 @@ impl MetaState {
         let was_closed = is_closed(self);
         let is_used_up = |state: &Self| state.ledger.account(id).is_some_and(|of| of.is_soft() && of.is_used_up());
         let was_used_up = is_used_up(self);
+        let quote = |state: &Self| Some(state.ledger.account(id)?.pacer()?.quote());
+        let was_quoted = quote(self);
         self.ledger.see(shard, *report, now)?;
+        if quote(self) != was_quoted {
+            // A paced account has reached its lead, or left it. That cannot wait for the next round.
+            self.tell_holders(id, notices);
+        }
         if is_closed(self) && !was_closed {
             // The last unit is settled: every shard may forget the account.
             self.tell_holders(id, notices);
@@ -73,7 +81,7 @@ impl MetaState {
             self.tell_holders(id, notices);
             return Ok(());
         }
-        if report.wish > 0 {
+        if report.wish > 0 || self.ledger.account(id).is_some_and(|account| account.must_refill(report)) {
             // A refusal leaves the answer below: the totals as they are.
             let _ = self.ledger.grant(id, shard, report.granted_seen, active, now);
         }
@@ -125,7 +133,9 @@ mod tests {
         let (mut state, text) = (MetaState::new(), || "n:1".to_owned());
         let info = NodeInfo { disk: 1, boots: 1, peer_address: text(), http_address: text(), zone: String::new() };
         let terms = Terms { limit: 800, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
-        for op in [MetaOp::Found(Founding::new([1; 16], 2)), MetaOp::Enroll(info), MetaOp::Open(vec![(ID, terms)])] {
+        for op in
+            [MetaOp::Found(Founding::new([1; 16], 2)), MetaOp::Enroll(info), MetaOp::Open(vec![(ID, terms, None)])]
+        {
             apply(&mut state, op);
         }
         let report = EscrowAccount::open(&state.message(ID, SHARD).unwrap(), Timestamp(5)).report(ID, Timestamp(5));
@@ -135,7 +145,7 @@ mod tests {
     #[test]
     fn report_that_contradicts_the_ledger_is_a_violation_and_stops_grants() {
         let (before, sound) = opened();
-        let grants = |state: &MetaState| state.ledger().account(ID).unwrap().grant_size(2) > 0;
+        let grants = |state: &MetaState| state.ledger().account(ID).unwrap().grant_size(2, Timestamp(0)) > 0;
         for (report, invariant) in [
             (EscrowReport { granted_seen: sound.granted_seen + 1, spent: 1, ..sound }, Invariant::Ledger),
             (EscrowReport { minted: 1, spent: 1, ..sound }, Invariant::Ledger),

@@ -142,7 +142,7 @@ impl MetaLeader {
         self.quiet_until = Instant::now() + Duration::from_millis(OWN_RETRY_MS);
     }
 
-    /// The cluster's own: reports of shards, periods that begin and end.
+    /// The cluster's own: reports of shards, periods that begin and end, and the steps of pacing.
     pub(super) fn enqueue_own(&mut self, now: Timestamp, leader: Leader, space: &mut Space) {
         let is_quiet = Instant::now() < self.quiet_until;
         while space.is_left()
@@ -157,7 +157,8 @@ impl MetaLeader {
         let due = if is_quiet { Vec::new() } else { self.period_openings.due(now) };
         let mut open = Vec::new();
         for (tenant, offer) in due {
-            let Some(catalog) = self.state.catalog().tenant(&tenant) else { continue };
+            // With the exclusions that stand earlier in this entry.
+            let Some(catalog) = self.tried.tenant(&tenant) else { continue };
             let Some(number) = self.state.number(&tenant) else { continue };
             let calendar = Calendar::of(catalog.settings());
             open.extend(to_open(catalog, &calendar, number, offer, self.state.ledger(), now));
@@ -177,6 +178,9 @@ impl MetaLeader {
             drop(accounts);
             if ended && !is_quiet {
                 self.enqueue(MetaOp::EndPeriods, Part::Own, now, leader, space);
+            }
+            if !is_quiet && self.state.ledger().needs_step(now) {
+                self.enqueue(MetaOp::Pace, Part::Own, now, leader, space);
             }
         }
     }

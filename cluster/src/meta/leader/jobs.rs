@@ -4,17 +4,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use proffer_engine::budget::holdings::{Grants, Holdings};
-use proffer_engine::budget::ledger::AccountState;
-use proffer_engine::budget::message::AccountId;
+use proffer_engine::budget::ledger::{Account, AccountState};
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{self, CommandV1, Op, Touched};
-use proffer_engine::keys::{Revision, TenantId};
+use proffer_engine::keys::{OfferKey, Revision, TenantId};
+use proffer_engine::model::offer::Pacing;
 use proffer_engine::profile::command::Leader;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{DAY_MS, Timestamp};
 use tokio::time::Instant;
 
 use super::MetaLeader;
-use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, is_exclusion};
+use crate::catalogue::command::{Command, MetaCommand, MetaCommandV1, MetaOp, MetaOutcome, Opened, is_exclusion};
 use crate::catalogue::period_opening::to_open;
 use crate::catalogue::state::touched_offers;
 use crate::inbox::meta::Admitted;
@@ -125,18 +125,18 @@ impl MetaLeader {
     }
 
     /// The accounts that a tried change needs at once.
-    pub(super) fn accounts_of(
-        &self,
-        command: &catalog::Command,
-        effect: &[Touched],
-        now: Timestamp,
-    ) -> Vec<(AccountId, proffer_engine::budget::ledger::Terms)> {
-        let catalog::Command::V1(CommandV1 { tenant, .. }) = command;
+    pub(super) fn accounts_of(&self, command: &catalog::Command, effect: &[Touched], now: Timestamp) -> Vec<Opened> {
+        let catalog::Command::V1(CommandV1 { tenant, op, .. }) = command;
         // A tenant that this entry makes has no number yet: its accounts come with the next one.
         let (Some(number), Some(catalog)) = (self.state.number(tenant), self.tried.tenant(tenant)) else {
             return Vec::new();
         };
-        let offers = touched_offers(catalog, effect);
+        let mut offers = touched_offers(catalog, effect);
+        if offers.is_empty() && matches!(op, Op::UpdateSettings { .. } | Op::UpdateSettingsOf { .. }) {
+            // Another time zone moves the hours of paced offers.
+            let is_paced = |offer: &OfferKey| catalog.caps(*offer).iter().any(|cap| cap.pacing != Pacing::Asap);
+            offers.extend(catalog.offers().iter().map(|offer| offer.key).filter(is_paced));
+        }
         if offers.is_empty() {
             return Vec::new();
         }
@@ -209,14 +209,14 @@ impl MetaLeader {
         match self.holdings {
             Some((at, holdings)) if now < at + kept => holdings,
             Some(_) | None => {
-                let holdings = Holdings::of(self.state.ledger());
+                let holdings = Holdings::of(self.state.ledger(), self.now());
                 self.holdings = Some((now, holdings));
                 holdings
             }
         }
     }
 
-    pub(super) fn rows(&self, tenant: &TenantId, offer: proffer_engine::keys::OfferKey) -> Vec<LedgerRow> {
+    pub(super) fn rows(&self, tenant: &TenantId, offer: OfferKey) -> Vec<LedgerRow> {
         let (Some(number), Some(catalog)) = (self.state.number(tenant), self.state.catalog().tenant(tenant)) else {
             return Vec::new();
         };
@@ -229,13 +229,15 @@ impl MetaLeader {
                 span: account.span(),
                 limit: account.limit(),
                 pool: i64::try_from(account.pool()).unwrap_or(i64::MIN),
+                pacer: account.pacer().cloned(),
                 totals: account.totals().collect(),
                 reports: account.reports().map(|(shard, report)| (shard, *report)).collect(),
             })
             .collect()
     }
 
-    /// Returns a tenant's open accounts, by cap, as the shards last reported them. O(accounts × shards), once in [`HOLDINGS_KEPT_MS`].
+    /// Returns a tenant's accounts of now and of the last two days, by cap, as the shards last reported them.
+    /// O(accounts × shards), once in [`HOLDINGS_KEPT_MS`] or after an edit.
     fn spending(&mut self, tenant: &TenantId) -> Vec<Spending> {
         let now = Instant::now();
         self.spending.retain(|_, (at, _)| now < *at + Duration::from_millis(HOLDINGS_KEPT_MS));
@@ -248,11 +250,12 @@ impl MetaLeader {
     fn sum_spending(&self, tenant: &TenantId) -> Vec<Spending> {
         let number = self.state.number(tenant);
         let accounts = self.state.ledger().accounts();
-        let open =
-            accounts.filter(|(id, account)| Some(id.tenant) == number && account.state() != AccountState::Closed);
-        open.map(|(id, account)| {
+        let is_wanted = |account: &Account| self.now().since_ms(account.span().until) < 2 * DAY_MS;
+        let own = accounts.filter(|(id, account)| Some(id.tenant) == number && is_wanted(account));
+        own.map(|(id, account)| {
             let spent = account.reports().fold(0, |sum, (_, report)| report.spent.saturating_add(sum));
-            Spending { cap: id.cap, span: account.span(), limit: account.limit(), spent }
+            let (used, pacer) = (account.used(), account.pacer().cloned());
+            Spending { cap: id.cap, span: account.span(), limit: account.limit(), spent, used, pacer }
         })
         .collect()
     }

@@ -302,6 +302,7 @@ impl MetaLeader {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
                 let catalog::Command::V1(CommandV1 { tenant, .. }) = edit;
                 self.charge(edit, begun);
+                self.spending.remove(tenant);
                 let exclusion = exclusion_patch(edit).map(|_| self.state.revision());
                 self.compiler.note(tenant, &change.changed.effect, exclusion);
                 let Some(number) = self.state.number(tenant) else { return };
@@ -324,6 +325,7 @@ impl MetaLeader {
                 | MetaOp::SettleOf { .. }
                 | MetaOp::Settle { .. }
                 | MetaOp::EndPeriods
+                | MetaOp::Pace
                 | MetaOp::Enroll(_)
                 | MetaOp::Retarget { .. }
                 | MetaOp::Configured(_)

@@ -81,5 +81,8 @@ fn has_heard(report: &EscrowReport, message: &EscrowMessage) -> bool {
         (Some(heard), Some(soft)) => counts(&soft) || heard >= soft.taken_elsewhere,
         (None, _) | (_, None) => true,
     };
-    report.granted_seen == message.granted && report.version == message.version && knows_others
+    report.granted_seen == message.granted
+        && report.version == message.version
+        && report.terms() >= message.terms()
+        && knows_others
 }

@@ -94,7 +94,7 @@ mod tests {
     }
 
     fn grants(ledger: &Ledger) -> bool {
-        ledger.account(ID).unwrap().grant_size(2) > 0
+        ledger.account(ID).unwrap().grant_size(2, Timestamp(0)) > 0
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub(crate) mod lookups;
 pub(crate) mod metric;
 pub(crate) mod node;
 mod offer;
+mod pacing;
 mod placement;
 mod policy;
 pub(crate) mod rule;

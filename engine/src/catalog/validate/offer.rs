@@ -12,6 +12,7 @@ use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::category::CATEGORIES_MAX;
+use crate::catalog::validate::pacing;
 use crate::catalog::validate::{algorithm, custom_fields, fallback, text};
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
@@ -69,6 +70,7 @@ impl Authored for Offer {
         check_budget(&self.budget, context.tenant, faults);
         check_frequency(&self.frequency_caps, faults);
         self.check_caps(context.tenant, faults);
+        pacing::check(self, faults);
         self.check_fatigue(faults);
         self.check_tag_quota(context.tenant, findings);
         self.check_fallback(context, findings);

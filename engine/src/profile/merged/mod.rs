@@ -171,6 +171,7 @@ fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {
         closed: false,
         version: 0,
         soft: None,
+        quote: None,
     };
     run(state, now, ShardOp::Escrow(vec![message]));
 }

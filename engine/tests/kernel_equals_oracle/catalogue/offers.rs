@@ -81,11 +81,22 @@ fn cap(dice: &mut Dice) -> Value {
     Value::map(members)
 }
 
+fn paced_cap(per: &str, dice: &mut Dice) -> Value {
+    let (limit, pacing) = (number(dice, &[2.0, 100.0]), text(dice.pick(&["value", "even"])));
+    Value::map([("scope", text("global")), ("limit", limit), ("per", text(per)), ("pacing", pacing)])
+}
+
 fn limits(dice: &mut Dice) -> Vec<(&'static str, Value)> {
     let mut members = Vec::new();
     if dice.chance(35) {
         let caps: Vec<Value> = (0..1 + dice.below(2)).map(|_| cap(dice)).collect();
         members.push(("caps", Value::list(caps)));
+    } else if dice.chance(35) {
+        let periods = [&["day"][..], &["week"], &["day", "month"]];
+        members.push((
+            "caps",
+            Value::list(dice.pick(&periods).iter().map(|per| paced_cap(per, dice)).collect::<Vec<_>>()),
+        ));
     }
     if dice.chance(15) {
         let budget = [

@@ -192,7 +192,7 @@ impl State {
             MetaOp::Enroll(NodeInfo { disk: 1, boots: 1, ..NodeInfo::default() }),
             change(Op::CreateTenant),
             change(Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body }),
-            MetaOp::Open(vec![(ACCOUNT, terms)]),
+            MetaOp::Open(vec![(ACCOUNT, terms, None)]),
         ];
         for op in first {
             // Every shard has heard of the account. A survivor that has not is one that knows none of the entries.

@@ -1,5 +1,6 @@
 //! `POST /what-if`: what decisions would be under a changed catalogue, or by another flow. Nothing is written and nothing counted.
 
+pub(super) mod forecast;
 mod report;
 mod sample;
 mod variant;
@@ -22,7 +23,7 @@ pub(super) use self::sample::line_schema;
 use self::variant::Variant;
 use crate::context::app::App;
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::limits::WHAT_IF_CHANGES_MAX;
+use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::traces;
@@ -67,7 +68,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         if !body.traces.is_empty() {
             return Err(Problem::invalid("/profiles", "give traces or profiles, not both"));
         }
-        let spec = profiles.spec(&ctx)?;
+        let spec = profiles.spec(&ctx, WHAT_IF_PROFILES_MAX)?;
         let trying = Arc::clone(&ctx);
         let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, flow.as_deref())).await??;
         return sample::answer(&ctx, spec, variant);

@@ -18,7 +18,7 @@ use crate::context::app::App;
 use crate::context::request::RequestContext;
 use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Step, Wanted};
 use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
-use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_MAX, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
+use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
 use crate::problem::Problem;
 use crate::tokens::traces;
 use crate::wire::batch::Word;
@@ -37,10 +37,10 @@ record! {
 }
 
 impl Sample {
-    /// The customers, if what is asked of them can be answered.
-    pub(super) fn spec(&self, ctx: &RequestContext) -> Result<BatchSpec, Problem> {
-        if !(1..=WHAT_IF_PROFILES_MAX).contains(&self.limit) {
-            let message = format!("must be from 1 to {WHAT_IF_PROFILES_MAX}");
+    /// The customers, if what is asked of them can be answered and they are at most `most`.
+    pub(super) fn spec(&self, ctx: &RequestContext, most: u32) -> Result<BatchSpec, Problem> {
+        if !(1..=most).contains(&self.limit) {
+            let message = format!("must be from 1 to {most}");
             return Err(Problem::invalid("/profiles/limit", message));
         }
         let segment = self.segment.as_ref().map(|segment| Arc::clone(&segment.0));
@@ -148,7 +148,7 @@ impl Sampling {
 }
 
 /// The trace in the answer of a dry run.
-fn trace_in(answer: &[u8]) -> Option<String> {
+pub(super) fn trace_in(answer: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
     struct Answer {
         meta: Meta,

@@ -43,10 +43,17 @@ impl Variant {
         Ok(Variant { view, changed, snapshot, flow })
     }
 
+    /// Returns the catalogue in force, and the changed one.
+    pub(super) fn both(&self) -> [Under<'_>; 2] {
+        [
+            Under { catalog: &self.view.catalog, snapshot: &self.view.snapshot, flow: None },
+            Under { catalog: &self.changed, snapshot: &self.snapshot, flow: self.flow },
+        ]
+    }
+
     /// Adds what these decisions would be to `found`. O(decisions).
     pub(super) fn compare(&self, traces: &[Trace], found: &mut Comparison) {
-        let before = Under { catalog: &self.view.catalog, snapshot: &self.view.snapshot, flow: None };
-        let after = Under { catalog: &self.changed, snapshot: &self.snapshot, flow: self.flow };
+        let [before, after] = self.both();
         traces.iter().for_each(|trace| found.add(trace, before, after));
     }
 

@@ -1,0 +1,289 @@
+//! `POST /forecast`: a what-if in which budgets and caps run down. It streams progress lines, then the report.
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::response::IntoResponse;
+use proffer_cluster::TenantView;
+use proffer_cluster::delivery::Day;
+use proffer_cluster::requests::Spending;
+use proffer_engine::decide::forecast::{Balance, Demand, Forecast, Visitor};
+use proffer_engine::decide::trace::Trace;
+use proffer_engine::keys::CapKey;
+use proffer_engine::model::Percent;
+use proffer_engine::record;
+use proffer_engine::time::{DAY_MS, Period, Span, Timestamp};
+use schemars::{Schema, SchemaGenerator};
+
+use self::report::ForecastReport;
+use super::sample::{Sample, trace_in};
+use super::variant::Variant;
+use super::{Change, offloaded, read_changes, read_traces};
+use crate::context::app::App;
+use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::decisions::batch_run::{BatchRun, Step};
+use crate::handlers::lines::{self, Lines, body_of, line, line_with, stream};
+use crate::handlers::pausing::run_for;
+use crate::limits::{
+    FORECAST_DAYS_MAX, FORECAST_DECISIONS_MAX, FORECAST_SLICE, FORECAST_SLICE_VISITS, WHAT_IF_PROFILES,
+    WHAT_IF_PROFILES_PROGRESS,
+};
+use crate::problem::Problem;
+use crate::tokens::traces;
+use crate::wire::field::Name;
+
+record! {
+    /// A request for a forecast.
+    pub struct ForecastRequest {
+        /// The end: a date, which is included, a time, or `today` or `tomorrow`.
+        pub until: Name => "until",
+        /// The changes to simulate, as in `what-if`.
+        pub changes: Vec<Change> => "changes" = Vec::new(),
+        /// Traces as answers carry them; without any, those that this node keeps.
+        pub traces: Vec<String> => "traces" = Vec::new(),
+        /// In their place: customers as they are today.
+        pub profiles: Option<Sample> => "profiles" = None,
+        /// The number of decisions a day. Default: yesterday's.
+        pub decisions_per_day: Option<u64> => "decisionsPerDay" = None,
+        /// The share of a day's customers who came before. Default: the share in the sample who have seen an offer on an earlier day.
+        pub returning_percent: Option<Percent> => "returningPercent" = None,
+    }
+}
+
+/// A line about the progress of a forecast.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct ForecastProgress {
+    r#type: &'static str,
+    /// `sampling`, `forecasting` or `checking`.
+    stage: &'static str,
+    /// The customers sampled so far, or the number of the day under way.
+    done: u64,
+}
+
+/// Returns the schema of the response lines.
+pub(in crate::handlers::decisions) fn line_schema(generator: &mut SchemaGenerator) -> Schema {
+    let own = [generator.subschema_for::<ForecastProgress>(), generator.subschema_for::<ForecastReport>()];
+    lines::line_schema(&own, generator)
+}
+
+/// `POST /api/v1/forecast`.
+pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
+    let body: ForecastRequest = typed(&ctx.json()?)?;
+    let span = read_span(&ctx, &body.until.0)?;
+    let ops = read_changes(&ctx.view.catalog, &body.changes)?;
+    let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
+    let (batch_run, traces) = read_sample(&ctx, &body)?;
+    let (days, accounts) = tokio::join!(
+        biased;
+        ctx.handle().days(ctx.tenant(), ctx.deadline),
+        ctx.handle().spending(ctx.tenant(), ctx.deadline)
+    );
+    let (calendar, mut at) = (ctx.view.snapshot.calendar(), span.from);
+    let [today, yesterday, before] = std::array::from_fn(|_| {
+        let day = calendar.span_at(Period::Day, at);
+        at = day.from.plus_ms(-1);
+        // A part of a day would pass for the whole.
+        let is_whole = days.unreachable.is_empty() && days.answers.iter().all(|(_, report)| report.since <= day.from);
+        if is_whole { Day::sum(day, &days.answers) } else { Day::empty(day) }
+    });
+    let per_day = match body.decisions_per_day.unwrap_or(yesterday.decisions()) {
+        per_day @ 1..=FORECAST_DECISIONS_MAX => per_day,
+        _ if body.decisions_per_day.is_some() => {
+            return Err(Problem::invalid("/decisionsPerDay", format!("must be from 1 to {FORECAST_DECISIONS_MAX}")));
+        }
+        _ => {
+            return Err(Problem::invalid(
+                "/decisionsPerDay",
+                "is required: yesterday had no decisions, or not every node has counted them since its midnight",
+            ));
+        }
+    };
+    let (has_changes, trying) = (!ops.is_empty(), Arc::clone(&ctx));
+    let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, None)).await??;
+    let returning = body.returning_percent.map(|percent| f64::from(percent.0) / 100.0);
+    let setting =
+        Setting { variant, has_changes, span, per_day, returning, accounts: accounts?, today, yesterday, before };
+    let stage = Stage::Sampling(batch_run, traces);
+    Ok(stream(
+        Forecasting { app: Arc::clone(&ctx.app), view: Arc::clone(&ctx.view), setting: Arc::new(setting), stage },
+        place,
+    ))
+}
+
+fn read_span(ctx: &RequestContext, until: &str) -> Result<Span, Problem> {
+    let (calendar, from) = (ctx.view.snapshot.calendar(), ctx.now());
+    let fault = |message: String| Problem::invalid("/until", message);
+    let at = calendar.parse_relative(until, from);
+    let at = at.ok_or_else(|| fault("must be a date, a time, today or tomorrow, as in 2026-12-31".to_owned()))?;
+    let until = if until.contains(':') { at } else { calendar.span_at(Period::Day, at).until };
+    if until <= from || at.since_ms(from) > FORECAST_DAYS_MAX * DAY_MS {
+        return Err(fault(format!("must be in the future, and at most {FORECAST_DAYS_MAX} days ahead")));
+    }
+    Ok(Span { from, until })
+}
+
+fn read_sample(ctx: &RequestContext, body: &ForecastRequest) -> Result<(Option<Box<BatchRun>>, Vec<Trace>), Problem> {
+    match &body.profiles {
+        Some(_) if !body.traces.is_empty() => Err(Problem::invalid("/profiles", "give traces or profiles, not both")),
+        Some(profiles) => {
+            let spec = profiles.spec(ctx, WHAT_IF_PROFILES)?;
+            Ok((Some(Box::new(BatchRun::new(spec, WHAT_IF_PROFILES_PROGRESS))), Vec::new()))
+        }
+        None => match read_traces(ctx, &body.traces)? {
+            traces if traces.is_empty() => Err(Problem::invalid(
+                "/traces",
+                "this node keeps no traces: set the setting tracePercent above 0 and wait for decisions, or give profiles",
+            )),
+            traces => Ok((None, traces)),
+        },
+    }
+}
+
+/// Everything that a forecast reads, except its sample.
+struct Setting {
+    variant: Variant,
+    has_changes: bool,
+    span: Span,
+    per_day: u64,
+    returning: Option<f64>,
+    accounts: Vec<Spending>,
+    today: Day,
+    yesterday: Day,
+    /// The day before yesterday.
+    before: Day,
+}
+
+impl Setting {
+    /// Returns the state of each global cap at an instant. `later` holds the days that have passed since.
+    fn balances(&self, at: Timestamp, later: &[&Day]) -> BTreeMap<CapKey, Balance> {
+        let catalog = self.variant.both()[0].catalog;
+        let current = self.accounts.iter().filter(|account| account.span.contains(at));
+        let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect();
+        let mut balances = BTreeMap::new();
+        for offer in catalog.offers().iter() {
+            let since = |span: Span| -> u64 {
+                later.iter().filter(|day| day.span.overlaps(&span)).filter_map(|day| day.proposed.get(&offer.key)).sum()
+            };
+            for (cap, account) in catalog.caps(offer.key).iter().filter_map(|cap| Some((cap, current.get(&cap.cap)?))) {
+                let used = account.used.saturating_sub(since(account.span).saturating_mul(cap.cost));
+                balances.insert(cap.cap, Balance { used, pacer: account.pacer.clone() });
+            }
+        }
+        balances
+    }
+
+    fn begin(&self, visitors: Arc<[Visitor]>) -> Forecast {
+        let returning = visitors.iter().filter(|visitor| visitor.is_returning()).count() as f64 / visitors.len() as f64;
+        let returning = self.returning.unwrap_or(returning);
+        let demand = Demand { visitors, per_day: self.per_day, by_hour: self.yesterday.by_hour, returning };
+        let catalogues = &self.variant.both()[..1 + usize::from(self.has_changes)];
+        Forecast::new(catalogues, &self.balances(self.span.from, &[]), demand, self.span)
+    }
+
+    /// Begins a forecast of yesterday, from the traffic of the day before if that is known.
+    fn begin_check(&self, demand: &Demand) -> Option<Forecast> {
+        let (span, traffic) =
+            (self.yesterday.span, if self.before.decisions() > 0 { &self.before } else { &self.yesterday });
+        let demand = Demand { per_day: traffic.decisions(), by_hour: traffic.by_hour, ..demand.clone() };
+        let balances = self.balances(span.from, &[&self.yesterday, &self.today]);
+        (!self.yesterday.proposed.is_empty()).then(|| Forecast::new(&self.variant.both()[..1], &balances, demand, span))
+    }
+}
+
+enum Stage {
+    /// The decisions to make again are collected, with the batch that still brings some.
+    Sampling(Option<Box<BatchRun>>, Vec<Trace>),
+    Forecasting(Box<Forecast>),
+    /// The complete forecast, and that of yesterday, which is under way.
+    Checking(Box<[Forecast; 2]>),
+    Over,
+}
+
+struct Forecasting {
+    app: Arc<App>,
+    view: Arc<TenantView>,
+    setting: Arc<Setting>,
+    stage: Stage,
+}
+
+impl Lines for Forecasting {
+    async fn next(&mut self) -> Option<Bytes> {
+        let stepped = match std::mem::replace(&mut self.stage, Stage::Over) {
+            Stage::Over => return None,
+            Stage::Sampling(Some(batch_run), traces) => self.sample(batch_run, traces).await,
+            stage @ (Stage::Sampling(..) | Stage::Forecasting(_) | Stage::Checking(_)) => {
+                let (setting, app) = (Arc::clone(&self.setting), Arc::clone(&self.app));
+                run_for(&self.app, &self.view, move |pause| compute(&app, pause, &setting, stage)).await
+            }
+        };
+        Some(match stepped {
+            Ok((stage, line)) => {
+                self.stage = stage;
+                line
+            }
+            Err(problem) => line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await),
+        })
+    }
+}
+
+fn progress(stage: &'static str, done: usize) -> Bytes {
+    line(&ForecastProgress { r#type: "progress", stage, done: done as u64 })
+}
+
+impl Forecasting {
+    /// Collects dry runs up to the next line of progress.
+    async fn sample(&self, mut batch_run: Box<BatchRun>, mut sampled: Vec<Trace>) -> Result<(Stage, Bytes), Problem> {
+        let keys = &self.app.config.token_keys;
+        let goes_on = loop {
+            match batch_run.next().await {
+                Some(Step::Decided(_, answer)) => {
+                    sampled.extend(trace_in(&answer).and_then(|text| traces::open(keys, &text)))
+                }
+                Some(Step::Failed(..)) => {}
+                Some(Step::BrokenOff(problem)) => return Err(problem),
+                Some(Step::Progress(_)) => break true,
+                Some(Step::Done(_)) | None => break false,
+            }
+        };
+        let line = progress("sampling", sampled.len());
+        Ok((Stage::Sampling(goes_on.then_some(batch_run), sampled), line))
+    }
+}
+
+/// Does one slice of the work. Returns the next stage and a line.
+fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Result<(Stage, Bytes), Problem> {
+    let (clock, catalogues) = (&app.config.clock, setting.variant.both());
+    let goes_on = |forecast: &mut Forecast| {
+        let until = clock.thread_time() + FORECAST_SLICE;
+        let mut visits = (0..FORECAST_SLICE_VISITS).take_while(|_| clock.thread_time() < until).inspect(|_| pause());
+        visits.all(|_| forecast.advance(&catalogues))
+    };
+    let report = |forecast, check| (Stage::Over, line(&ForecastReport::new(setting, forecast, check)));
+    Ok(match stage {
+        Stage::Sampling(_, traces) if traces.is_empty() => {
+            return Err(Problem::invalid(
+                "/profiles",
+                "no decision could be made for any of these customers, or there are none",
+            ));
+        }
+        Stage::Sampling(_, traces) => {
+            let forecast = setting.begin(traces.into_iter().map(Visitor::new).collect());
+            (Stage::Forecasting(Box::new(forecast)), progress("forecasting", 1))
+        }
+        Stage::Forecasting(mut forecast) => match (goes_on(&mut forecast), forecast.days().len()) {
+            (true, day) => (Stage::Forecasting(forecast), progress("forecasting", day)),
+            (false, _) => match setting.begin_check(forecast.demand()) {
+                Some(check) => (Stage::Checking(Box::new([*forecast, check])), progress("checking", 1)),
+                None => report(&forecast, None),
+            },
+        },
+        Stage::Checking(mut both) => match goes_on(&mut both[1]) {
+            true => (Stage::Checking(both), progress("checking", 1)),
+            false => report(&both[0], Some(&both[1])),
+        },
+        Stage::Over => return Err(Problem::Internal),
+    })
+}

@@ -1,0 +1,300 @@
+//! `GET /budgets`: the paced and the exhausted budgets, and yesterday's certificate.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::TenantView;
+use proffer_cluster::delivery::Day;
+use proffer_cluster::requests::Spending;
+use proffer_engine::budget::pacing::{self, Pacer, Verdict};
+use proffer_engine::calendar::{Calendar, iso};
+use proffer_engine::catalog::{CapDefinition, CapOrigin};
+use proffer_engine::model::Status;
+use proffer_engine::model::offer::CapScope;
+use proffer_engine::time::{Period, Timestamp};
+
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::pages::limit;
+use crate::response::json;
+use crate::wire::node::NodeName;
+use crate::wire::value::{Number, about, round_score, round_significant};
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Budgets<'a> {
+    /// The first `limit` budgets, worst first.
+    items: Vec<BudgetEntry<'a>>,
+    /// The number of all paced and exhausted budgets of active offers.
+    total: usize,
+    /// Null if yesterday had no paced budget, or none of its decisions was a sample.
+    yesterday: Option<Certificate>,
+    /// Nodes that did not answer. The certificate leaves their decisions out.
+    unreachable_nodes: Vec<NodeName>,
+}
+
+/// One global cap in its current period.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BudgetEntry<'a> {
+    offer_id: &'a str,
+    offer_name: &'a str,
+    key: &'a str,
+    /// Money is in currency units, everything else in counts.
+    unit: &'static str,
+    limit: Number,
+    /// Reserved and spent.
+    used: Number,
+    state: BudgetState,
+    /// Absent for a budget that is not paced.
+    #[serde(flatten)]
+    outlook: Option<Outlook>,
+    /// The state in one sentence.
+    summary: String,
+}
+
+/// The state of a budget. The worst comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+enum BudgetState {
+    EndsEarly,
+    Exhausted,
+    StaysUnused,
+    OnPlan,
+}
+
+impl BudgetState {
+    fn of(cap: &CapDefinition, outlook: &pacing::Outlook) -> Self {
+        match outlook.verdict {
+            Verdict::EndsEarly => BudgetState::EndsEarly,
+            Verdict::StaysUnused => BudgetState::StaysUnused,
+            Verdict::OnPlan if outlook.used.saturating_add(cap.cost) > cap.limit => BudgetState::Exhausted,
+            Verdict::OnPlan => BudgetState::OnPlan,
+        }
+    }
+}
+
+/// The prospects of a paced budget.
+#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "BudgetOutlook")]
+#[serde(rename_all = "camelCase")]
+struct Outlook {
+    /// `value` or `even`.
+    pacing: &'static str,
+    /// The amount that the plan allows by now.
+    planned: Number,
+    /// The score that one more counted action would bring. Decisions subtract it.
+    unit_worth: Number,
+    /// The time at which the last unit went, or goes at the recent pace. Null if some will be left over.
+    lasts_until: Option<String>,
+    /// The amount that will be left over at the recent pace.
+    left_over: Number,
+    /// The end of the period, or of the offer's last open hour in it.
+    ends_at: String,
+}
+
+/// The pacing of one account, with its history.
+#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct AccountPacing {
+    state: BudgetState,
+    /// Reserved and spent, by the shards' last reports.
+    used: Number,
+    #[serde(flatten)]
+    outlook: Outlook,
+    /// The totals at the start of the plan and after each hour, or each 168th of a period longer than a week. An edit begins the plan anew.
+    history: Vec<PacingPoint>,
+}
+
+#[derive(Clone, schemars::JsonSchema, serde::Serialize)]
+struct PacingPoint {
+    at: String,
+    used: Number,
+    planned: Number,
+}
+
+/// Yesterday's earnings beside the most that anybody could have earned with the paced budgets. Amounts are sums of scores.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Certificate {
+    decisions: u64,
+    /// The decisions that were ranked again.
+    samples: u64,
+    earned: Number,
+    at_most: Number,
+    /// Half the width of a 95 % interval around `atMost`.
+    plus_minus: Number,
+    /// `earned / atMost`.
+    share: Number,
+    /// True if the bound is loose, so that the true share may be much higher.
+    at_least: bool,
+    summary: String,
+}
+
+/// Returns an amount of a cap as it is shown: money in currency units.
+pub(super) fn amount(cap: &CapDefinition, units: u64) -> Number {
+    Number(if cap.origin == CapOrigin::BudgetDaily { units as f64 / 1e6 } else { units as f64 })
+}
+
+/// The same, rounded down to what whole actions cost.
+fn whole_actions(cap: &CapDefinition, units: u64) -> Number {
+    amount(cap, units / cap.cost * cap.cost)
+}
+
+impl Outlook {
+    fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Self {
+        let outlook = pacer.outlook(now);
+        Outlook {
+            pacing: cap.pacing.as_str(),
+            planned: whole_actions(cap, outlook.planned),
+            unit_worth: Number(round_score(outlook.worth.score())),
+            lasts_until: outlook.lasts_until.map(iso),
+            left_over: amount(cap, outlook.left_over),
+            ends_at: iso(pacer.timetable().open.until),
+        }
+    }
+}
+
+impl AccountPacing {
+    /// Returns `None` unless the offer runs in the account's period, and that has begun.
+    pub(super) fn new(cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> Option<Self> {
+        let point = |(at, used)| PacingPoint {
+            at: iso(at),
+            used: amount(cap, used),
+            planned: whole_actions(cap, pacer.planned(at)),
+        };
+        let outlook = pacer.is_running(now).then(|| pacer.outlook(now))?;
+        Some(AccountPacing {
+            state: BudgetState::of(cap, &outlook),
+            used: amount(cap, outlook.used),
+            outlook: Outlook::new(cap, pacer, now),
+            history: pacer.history(now).map(point).collect(),
+        })
+    }
+}
+
+/// `GET /api/v1/budgets?limit=`. O(offers + accounts · log).
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (limit, now, view) = (limit(&ctx)?, ctx.now(), &*ctx.view);
+    let (days, accounts) = tokio::join!(
+        biased;
+        ctx.handle().days(ctx.tenant(), ctx.deadline),
+        ctx.handle().spending(ctx.tenant(), ctx.deadline)
+    );
+    let (accounts, calendar) = (accounts?, view.snapshot.calendar());
+    let mut items = entries(view, &accounts, now);
+    let total = items.len();
+    items.truncate(limit);
+    let yesterday = calendar.span_at(Period::Day, calendar.span_at(Period::Day, now).from.plus_ms(-1));
+    let yesterday = certify(view, &Day::sum(yesterday, &days.answers), &accounts);
+    let unreachable_nodes = days.unreachable.into_iter().map(NodeName).collect();
+    Ok(json(StatusCode::OK, &Budgets { items, total, yesterday, unreachable_nodes }))
+}
+
+fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> Vec<BudgetEntry<'a>> {
+    let current = accounts.iter().filter(|account| account.span.contains(now));
+    let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect();
+    let mut ranked = Vec::new();
+    for offer in view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active) {
+        for cap in view.catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global) {
+            let Some(account) = current.get(&cap.cap) else { continue };
+            let pacer = account.pacer.as_ref().filter(|pacer| pacer.is_running(now));
+            let (state, off_plan, summary) = match pacer {
+                Some(pacer) => {
+                    let outlook = pacer.outlook(now);
+                    let off_plan = outlook.used.abs_diff(outlook.planned) as f64 / account.limit.max(1) as f64;
+                    (BudgetState::of(cap, &outlook), off_plan, summary(view.snapshot.calendar(), cap, pacer, now))
+                }
+                None if account.pacer.is_none() && account.used.saturating_add(cap.cost) > account.limit => (
+                    BudgetState::Exhausted,
+                    0.0,
+                    "It is used up. It is not paced, so it went to whoever came first.".to_owned(),
+                ),
+                None => continue,
+            };
+            let entry = BudgetEntry {
+                offer_id: &offer.id,
+                offer_name: &offer.body.name,
+                key: &cap.key,
+                unit: if cap.origin == CapOrigin::BudgetDaily { "money" } else { "count" },
+                limit: amount(cap, account.limit),
+                used: amount(cap, account.used),
+                state,
+                outlook: pacer.map(|pacer| Outlook::new(cap, pacer, now)),
+                summary,
+            };
+            ranked.push((off_plan, entry));
+        }
+    }
+    ranked.sort_by(|(left_off, left), (right_off, right)| {
+        left.state.cmp(&right.state).then(right_off.total_cmp(left_off))
+    });
+    ranked.into_iter().map(|(_, entry)| entry).collect()
+}
+
+fn summary(calendar: &Calendar, cap: &CapDefinition, pacer: &Pacer, now: Timestamp) -> String {
+    let outlook = pacer.outlook(now);
+    let when = |at: Timestamp| {
+        // `2026-12-24T18:05:00+01:00`: the date and the time of day.
+        let (text, today) = (calendar.format(at), calendar.span_at(Period::Day, now));
+        match at {
+            _ if at == today.until => "midnight".to_owned(),
+            _ if today.contains(at) => text[11..16].to_owned(),
+            _ => format!("{} {}", &text[..10], &text[11..16]),
+        }
+    };
+    let Some(until) = outlook.lasts_until else {
+        let (left_over, verb) =
+            (amount(cap, outlook.left_over).0, if now < pacer.timetable().open.until { "will be" } else { "are" });
+        return format!(
+            "About {left_over} {verb} left over. Too few customers want it, or another limit stops it, so a higher budget brings nothing."
+        );
+    };
+    let lasts = format!("It {} until {}.", if until <= now { "lasted" } else { "lasts" }, when(until));
+    match outlook.worth.score() {
+        0.0 => lasts,
+        worth => format!("{lasts} One more unit would bring about {} of score.", about(worth)),
+    }
+}
+
+fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certificate> {
+    let paced = || accounts.iter().filter_map(|account| Some((account, account.pacer.as_ref()?)));
+    let offered = day
+        .proposed
+        .iter()
+        .flat_map(|(offer, count)| view.catalog.caps(*offer).iter().map(move |cap| (cap.cap, (count, cap.cost))));
+    let offered: BTreeMap<_, _> = offered.collect();
+    let left_over = paced().map(|(account, pacer)| {
+        // The worth is paid for each proposition. If only some of them are counted, a unit that is left allows several.
+        let per_unit = offered
+            .get(&account.cap)
+            .map_or(1.0, |(count, cost)| **count as f64 / (account.spent / cost).max(1) as f64);
+        pacer.left_over_worth(day.span, account.spent) * per_unit.max(1.0)
+    });
+    let found = day.earnings.certificate(left_over.sum())?;
+    let is_first_day = paced().any(|(_, pacer)| pacer.began_in(day.span));
+    let (share, at_least) = (found.earned / found.at_most, found.is_loose || is_first_day);
+    let caveat = match (is_first_day, found.is_loose) {
+        (true, _) => " A budget had its first day, so the true share is probably much higher.",
+        (false, true) => " The measure ignores other limits, which did bind, so the true share is higher.",
+        (false, false) => "",
+    };
+    let summary = format!(
+        "Yesterday the decisions earned {}{:.1} % (± {:.1}) of the score that the paced budgets allowed.{caveat}",
+        if at_least { "at least " } else { "" },
+        100.0 * share,
+        100.0 * share * found.plus_minus / found.at_most
+    );
+    let [earned, at_most, plus_minus, share] =
+        [found.earned, found.at_most, found.plus_minus, share].map(|number| Number(round_significant(number)));
+    Some(Certificate {
+        decisions: found.decisions,
+        samples: found.samples,
+        earned,
+        at_most,
+        plus_minus,
+        share,
+        at_least,
+        summary,
+    })
+}

@@ -1,0 +1,62 @@
+//! Runs a long computation, of an import or a forecast, on a background thread, with pauses while other tenants are busy (docs/adr/0044).
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proffer_cluster::TenantView;
+use proffer_cluster::ports::offload::{self, Pool};
+
+use crate::context::app::App;
+use crate::context::request::RequestContext;
+use crate::limits::COMPUTATION_SLICE;
+use crate::problem::Problem;
+
+/// Runs `work` off the threads that answer requests. It gets a function to call after each line, which may block.
+///
+/// # Errors
+/// Those of `work`, and [`Problem::Internal`] if it panics.
+pub(super) async fn run_with_pauses<T: Send + 'static>(
+    ctx: &Arc<RequestContext>,
+    work: impl FnOnce(&RequestContext, &dyn Fn()) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let own = Arc::clone(ctx);
+    run_for(&ctx.app, &ctx.view, move |pause| work(&own, pause)).await
+}
+
+/// The same for work that outlasts its request, and so must not keep the request's place.
+///
+/// # Errors
+/// As [`run_with_pauses`].
+pub(super) async fn run_for<T: Send + 'static>(
+    app: &Arc<App>,
+    view: &Arc<TenantView>,
+    work: impl FnOnce(&dyn Fn()) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let (own, view) = (Arc::clone(app), Arc::clone(view));
+    let job = move || {
+        let slice_begun = Cell::new(None);
+        work(&|| pause(&own, &view, &slice_begun))
+    };
+    offload::call(&*app.config.offload, Pool::Background, job).await.map_err(|lost| {
+        tracing::error!(%lost, "a long computation failed");
+        Problem::Internal
+    })?
+}
+
+/// Pauses after each slice of processor time. A tenant that is alone reads no processor clock.
+fn pause(app: &App, view: &TenantView, slice_begun: &Cell<Option<Duration>>) {
+    if !app.handle.activity().is_contended(view.number) {
+        return slice_begun.set(None);
+    }
+    let config = &app.config;
+    let now = config.clock.thread_time();
+    let used = slice_begun.get().map(|begun| now.saturating_sub(begun));
+    if used.is_some_and(|used| used < COMPUTATION_SLICE) {
+        return;
+    }
+    slice_begun.set(Some(now));
+    if let Some((used, throttle)) = used.zip(app.handle.throttle_in_force(&view.tenant)) {
+        config.offload.pause(throttle.computation_pause(used));
+    }
+}

@@ -1,0 +1,73 @@
+//! The effect of pacing on a score, as an explanation shows it.
+
+use proffer_engine::budget::worth::Worth;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::keys::OfferKey;
+use proffer_engine::profile::decision::PacedScore;
+
+use crate::wire::value::{Number, about, round_score};
+
+/// A worth has no more decimals than this.
+const DECIMALS_MAX: usize = 10;
+
+/// The score that ranks is `before − unitWorth`.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PacingEntry<'a> {
+    /// The key of the paced cap. Of several, the one whose unit is worth most.
+    cap: &'a str,
+    /// The score before pacing.
+    before: Number,
+    /// The worth of one unit of each paced cap, together. Null while the budget is too far ahead of its plan.
+    unit_worth: Option<Number>,
+    /// The same in one sentence.
+    pub summary: String,
+}
+
+impl<'a> PacingEntry<'a> {
+    /// Puts the numbers of one offer into words.
+    pub fn new(catalog: &'a TenantCatalog, offer: OfferKey, paced: PacedScore) -> Self {
+        let (before, worth) = (paced.before, (paced.unit_worth != Worth::HELD).then(|| paced.unit_worth.score()));
+        PacingEntry {
+            cap: catalog.caps(offer).iter().find(|cap| cap.cap == paced.cap).map_or("a cap", |cap| &cap.key),
+            before: Number(round_score(before)),
+            unit_worth: worth.map(|worth| Number(round_score(worth))),
+            summary: match worth {
+                Some(worth) => subtraction(before, worth),
+                None => format!("It scored {}, but its budget is too far ahead of its plan and waits.", about(before)),
+            },
+        }
+    }
+}
+
+/// Writes three numbers with equal decimals, and so many that the subtraction reads right.
+fn subtraction(before: f64, worth: f64) -> String {
+    let least = if before.max(worth) < 10.0 { 2 } else { 0 };
+    let shown = |number: f64, decimals: usize| format!("{number:.decimals$}").parse().unwrap_or(number);
+    let left = |decimals| shown(before, decimals) - shown(worth, decimals);
+    let is_readable = |decimals: &usize| shown(worth, *decimals) > 0.0 && (before <= worth || left(*decimals) > 0.0);
+    let largest = about(before.max(worth)).split_once('.').map_or(0, |(_, decimals)| decimals.len());
+    let decimals = (largest.max(least)..DECIMALS_MAX).find(is_readable).unwrap_or(DECIMALS_MAX);
+    let counted = if before <= worth { "nothing".to_owned() } else { format!("{:.decimals$}", left(decimals)) };
+    format!("It scored {before:.decimals$}, a unit is worth {worth:.decimals$} now, so {counted} counted.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_numbers_of_the_sentence_subtract_as_they_are_shown() {
+        for (before, worth, [shown, unit, counted]) in [
+            (0.624, 0.346, ["0.62", "0.35", "0.27"]),
+            (0.4831, 0.4793, ["0.483", "0.479", "0.004"]),
+            (0.0041, 0.0052, ["0.0041", "0.0052", "nothing"]),
+            (1_250.4, 310.2, ["1250", "310", "940"]),
+        ] {
+            assert_eq!(
+                subtraction(before, worth),
+                format!("It scored {shown}, a unit is worth {unit} now, so {counted} counted.")
+            );
+        }
+    }
+}

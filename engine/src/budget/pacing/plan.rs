@@ -1,0 +1,213 @@
+//! The plan of a paced account: the share of its units that should be used by each instant.
+
+use bincode::{Decode, Encode};
+
+use crate::budget::worth::Worth;
+use crate::limits::PLAN_SLICES_MAX;
+use crate::time::{Span, Timestamp};
+
+/// The mean weight of a slice.
+const WEIGHT: u32 = 1 << 20;
+/// Learning spreads one part in this many evenly, so that a slice can always recover.
+const EVEN_PARTS: i128 = 32;
+/// Learning trusts the old plan this many times as much as one period's use.
+const INERTIA: i128 = 4;
+/// A slice in which a unit was dearer by a tenth of the mean score gets this many tenths more.
+const GAIN: i128 = 2;
+
+/// The times at which a paced account can be spent. The meta leader computes it, because that needs a calendar.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Timetable {
+    /// The time that the plan divides into equal slices. It begins at a midnight.
+    pub period: Span,
+    /// From the first to the last instant at which the offer is open. It is empty if the offer stays closed.
+    pub open: Span,
+    /// For each slice, the percentage of its time within `open` in which the offer is open.
+    pub open_percent: Vec<u8>,
+    /// True if each period learns its plan from the one before.
+    pub learns: bool,
+    /// True if the account may hardly run ahead of its plan.
+    pub is_even: bool,
+}
+
+impl Timetable {
+    /// Returns true if a plan can follow it.
+    pub fn is_sound(&self) -> bool {
+        let (period, open) = (self.period, self.open);
+        (1..=PLAN_SLICES_MAX).contains(&self.open_percent.len())
+            && period.until.0.checked_sub(period.from.0).is_some_and(|length| length > 0)
+            && [period.from, open.from, open.until, period.until].is_sorted()
+    }
+}
+
+/// One slice of a period, usually an hour.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+struct Slice {
+    /// Its learned share of the units, relative to the others.
+    weight: u32,
+    /// The sum of weight × percentage open, through this slice.
+    through: u64,
+    /// The amount used in it. Returned reservations can make it negative.
+    used: i64,
+    /// The milliseconds of it that have been booked.
+    booked_ms: u64,
+    /// The mean worth in those milliseconds.
+    worth: Worth,
+}
+
+/// A timetable with a weight for each slice, and the books from which the next period learns.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Plan {
+    pub(super) timetable: Timetable,
+    slices: Vec<Slice>,
+}
+
+impl Plan {
+    /// A straight line over the open hours.
+    pub(super) fn straight(timetable: Timetable) -> Self {
+        Plan::weighted(std::iter::repeat_n(WEIGHT, timetable.open_percent.len()), timetable)
+    }
+
+    fn weighted(weights: impl Iterator<Item = u32>, timetable: Timetable) -> Self {
+        let slice = |weight| Slice { weight, ..Slice::default() };
+        let mut plan = Plan { slices: weights.map(slice).collect(), timetable };
+        plan.sum_up();
+        plan
+    }
+
+    fn sum_up(&mut self) {
+        let mut through = 0;
+        for (slice, percent) in self.slices.iter_mut().zip(&self.timetable.open_percent) {
+            through += u64::from(slice.weight) * u64::from(*percent);
+            slice.through = through;
+        }
+    }
+
+    /// Follows an edited timetable. A plan that learns keeps what it knows.
+    pub(super) fn follow(&mut self, timetable: Timetable) {
+        if timetable.period != self.timetable.period || timetable.open_percent.len() != self.slices.len() {
+            *self = Plan::straight(timetable);
+            return;
+        }
+        if !timetable.learns {
+            self.slices.iter_mut().for_each(|slice| slice.weight = WEIGHT);
+        }
+        self.timetable = timetable;
+        self.sum_up();
+    }
+
+    pub(super) fn is_sound(&self) -> bool {
+        let mut summed = self.clone();
+        let fits = self.timetable.is_sound() && self.slices.len() == self.timetable.open_percent.len();
+        fits && {
+            summed.sum_up();
+            summed == *self
+        }
+    }
+
+    /// Returns the slice of an instant, and its progress there as a numerator of the period's length.
+    fn locate(&self, at: Timestamp) -> (usize, i128) {
+        let Span { from, until } = self.timetable.period;
+        let (length, count) = (i128::from(until.since_ms(from)), self.slices.len());
+        let scaled = i128::from(at.clamp(from, until).since_ms(from)) * count as i128;
+        let index = ((scaled / length) as usize).min(count - 1);
+        (index, scaled - index as i128 * length)
+    }
+
+    /// Returns the first instant of a slice. One past the last slice is the end of the period.
+    fn start_of(&self, index: usize) -> Timestamp {
+        let Span { from, until } = self.timetable.period;
+        let into = (until.since_ms(from) as u128 * index as u128).div_ceil(self.slices.len() as u128);
+        from.plus_ms(into as i64)
+    }
+
+    /// Returns the plan's height at an instant. Only ratios of its differences mean anything. O(1).
+    pub(super) fn height(&self, at: Timestamp) -> i128 {
+        let Timetable { period, open, .. } = self.timetable;
+        let (index, progress) = self.locate(at.clamp(open.from, open.until));
+        let before = index.checked_sub(1).map_or(0, |earlier| self.slices[earlier].through);
+        let rise = i128::from(self.slices[index].through - before);
+        i128::from(before) + rise * progress / i128::from(period.until.since_ms(period.from))
+    }
+
+    /// Returns the rise of the plan from an instant to its end.
+    pub(super) fn rest(&self, at: Timestamp) -> i128 {
+        self.height(Timestamp::FOREVER) - self.height(at)
+    }
+
+    /// Books the worth that held during `span`, and an amount that was used at its end. O(slices in `span`).
+    pub(super) fn book(&mut self, span: Span, worth: Worth, used: i64) {
+        let (first, last) = (self.locate(span.from).0, self.locate(span.until).0);
+        for index in first..=last {
+            let (from, until) = (span.from.max(self.start_of(index)), span.until.min(self.start_of(index + 1)));
+            let (slice, ms) = (&mut self.slices[index], until.since_ms(from).max(0).unsigned_abs());
+            slice.booked_ms = slice.booked_ms.saturating_add(ms);
+            slice.worth = super::blend(slice.worth, worth, ms, slice.booked_ms);
+        }
+        self.slices[last].used = self.slices[last].used.saturating_add(used);
+    }
+
+    /// Returns the start of the slice that lies `back` before that of `at`, and the amount used since.
+    pub(super) fn recent(&self, at: Timestamp, back: usize) -> (Timestamp, i64) {
+        let first = self.locate(at).0.saturating_sub(back);
+        (self.start_of(first), self.slices[first..].iter().fold(0, |sum, slice| slice.used.saturating_add(sum)))
+    }
+
+    /// Returns the end of each slice through that of `now`, and the amount used after it. The last one ends at `now`.
+    pub(super) fn history(&self, now: Timestamp) -> impl Iterator<Item = (Timestamp, i64)> {
+        let mut later = self.recent(now, self.slices.len()).1;
+        self.slices[..=self.locate(now).0].iter().enumerate().map(move |(index, slice)| {
+            later = later.saturating_sub(slice.used);
+            (self.start_of(index + 1).min(now), later)
+        })
+    }
+
+    /// Returns the mean worth of the booked slices within `span`, weighted by their shares of the plan.
+    pub(super) fn mean_worth(&self, span: Span) -> Option<Worth> {
+        let within = self.locate(span.from).0..=self.locate(span.until.plus_ms(-1)).0;
+        let weighted = within.filter(|index| self.slices[*index].booked_ms > 0).map(|index| {
+            let share = i128::from(self.slices[index].weight) * i128::from(self.timetable.open_percent[index]);
+            (share, share * i128::from(self.slices[index].worth.0))
+        });
+        let (shares, sum) = weighted.fold((0, 0), |(shares, sum), (share, part)| (shares + share, sum + part));
+        (shares > 0).then(|| Worth((sum / shares) as i64))
+    }
+
+    /// Returns the next period's plan, and its first worth if this period was ever open. The use is known for the slices within `watched`.
+    ///
+    /// A slice moves toward the share that it really used. It gets more if a unit was worth more then than on average. O(slices).
+    pub(super) fn learn(&self, next: Timetable, watched: Span, mean_score: Worth, limit: u64) -> (Plan, Option<Worth>) {
+        let mean = self.mean_worth(self.timetable.period);
+        if !next.learns || next.open_percent.len() != self.slices.len() {
+            return (Plan::straight(next), mean);
+        }
+        let (open, whole) = (self.timetable.open, self.rest(self.timetable.open.from));
+        let (scale, mut learned) = (i128::from(mean_score.0.max(1)), self.clone());
+        let mut raw = Vec::new();
+        for (index, (slice, percent)) in self.slices.iter().zip(&self.timetable.open_percent).enumerate() {
+            let (from, until) = (self.start_of(index), self.start_of(index + 1));
+            if *percent == 0 || slice.booked_ms == 0 || !open.overlaps(&Span { from, until }) {
+                continue;
+            }
+            let old = i128::from(slice.weight);
+            let by_use = match watched.from.max(open.from) <= from && until <= watched.until.min(open.until) {
+                true => {
+                    i128::from(slice.used.max(0)).min(limit.into()) * whole
+                        / (i128::from(*percent) * i128::from(limit.max(1)))
+                }
+                false => old,
+            };
+            let dearer = i128::from(slice.worth.0) - i128::from(mean.unwrap_or(slice.worth).0);
+            raw.push((index, (by_use + INERTIA * old) * (scale + GAIN * dearer).clamp(scale / 2, scale * 2) / scale));
+        }
+        // The slices that learn keep their total weight. The others stay as they are.
+        let before: i128 = raw.iter().map(|(index, _)| i128::from(self.slices[*index].weight)).sum();
+        let (after, count) = (raw.iter().map(|(_, weight)| weight).sum::<i128>().max(1), raw.len() as i128);
+        for (index, weight) in raw {
+            let weight = ((EVEN_PARTS - 1) * weight * before / after + before / count) / EVEN_PARTS;
+            learned.slices[index].weight = u32::try_from(weight.max(1)).unwrap_or(u32::MAX);
+        }
+        let weights = learned.slices.iter().map(|slice| slice.weight);
+        (Plan::weighted(weights, next), learned.mean_worth(self.timetable.period))
+    }
+}
