@@ -37,7 +37,7 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
         ("proffer-fuzz", vec![]),
         ("proffer-model", vec!["proffer-cluster", "proffer-engine"]),
         ("proffer-oracle", vec!["proffer-engine"]),
-        ("proffer-studies", vec!["proffer-engine"]),
+        ("proffer-studies", vec!["proffer-cluster", "proffer-engine"]),
         ("proffer-tests", vec!["proffer-api", "proffer-chaos", "proffer-cluster", "proffer-engine", "proffer-node"]),
     ]);
     for (name, dependencies) in dependencies() {

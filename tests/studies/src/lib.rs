@@ -1,5 +1,6 @@
 //! Studies of how the product learns, on data that it did not collect. docs/studies.md has their results.
 //!
-//! Only a caller of `engine`: what is judged is the product's own code, driven as pure functions.
+//! They judge the product's own code, driven as pure functions.
 
 pub mod off_policy;
+pub mod pacing;

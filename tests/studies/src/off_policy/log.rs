@@ -55,7 +55,7 @@ fn count_bernoulli_thompson() -> ([[u64; ITEMS]; POSITIONS], f64) {
 }
 
 /// The first numbers of each line.
-fn read<const N: usize>(text: &'static str) -> impl Iterator<Item = [usize; N]> {
+pub(crate) fn read<const N: usize>(text: &'static str) -> impl Iterator<Item = [usize; N]> {
     csv::Reader::from_reader(text.as_bytes()).into_records().map(|record| {
         let record = record.expect("the data is part of the program");
         std::array::from_fn(|column| record[column].parse().expect("the first columns are whole numbers"))

@@ -11,5 +11,6 @@ mod synthetic;
 
 pub use judge::{Estimate, Judgement, Matched, judge, replay};
 pub use learner::{Chances, Learner};
+pub(crate) use log::read;
 pub use log::{ITEMS, Log, POSITIONS, Row};
 pub use synthetic::{ClickRates, Power, power};
