@@ -80,7 +80,7 @@ pub enum Role {
     Daily,
     /// Money a day.
     Costly,
-    /// Few units, paced. Without pacing it scores [`PACED_PRIORITY`] / 100.
+    /// Few units, paced. Without pacing it scores `PACED_PRIORITY` / 100.
     Paced {
         /// Number of units for all customers together, if it is not per day.
         limit: Option<u64>,
