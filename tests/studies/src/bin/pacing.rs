@@ -207,7 +207,7 @@ fn picture() {
     );
     label(8, 44, "#555", &budget.to_string());
     (0..=4).for_each(|part| label(34 + 150 * part, 248, "#555", &format!("{:02}:00", 6 * part)));
-    label(250, 60, "#b3541e", &format!("asap: the shop earns {:.0} % of the best possible", asap.earned / bound));
+    label(285, 60, "#b3541e", &format!("asap: the shop earns {:.0} % of the best possible", asap.earned / bound));
     label(470, 215, "#1f62b0", &format!("value: it earns {:.0} %", paced.earned / bound));
     println!("</svg>");
 }
