@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
 export const DEV_KEY = "proffer-dev-key";
+export const BINARY = process.env.PROFFER_BIN ?? "../target/debug/proffer";
 
 export const startBrowser = () => chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium" });
 
@@ -30,7 +31,7 @@ export async function api(url, path, body, method = body ? "POST" : "GET") {
 
 /** Runs `proffer` with these arguments until the demo has filled its screens. Returns its console's URL, its nodes, and a function that ends it. */
 export async function startDemo(...args) {
-  const demo = spawn(process.env.PROFFER_BIN ?? "../target/debug/proffer", args, { stdio: ["ignore", "pipe", "ignore"] });
+  const demo = spawn(BINARY, args, { stdio: ["ignore", "pipe", "ignore"] });
   const [ended, nodes] = [once(demo, "exit"), []];
   process.on("exit", () => demo.kill());
   for await (const line of createInterface({ input: demo.stdout })) {
