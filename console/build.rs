@@ -1,7 +1,8 @@
-//! Compresses the files of `web/`, and writes their table for `src/lib.rs`.
+//! Compresses the files of the console, the browser client and the demo's shop, and writes their tables for `src/lib.rs`.
 
 use std::error::Error;
-use std::io::Write;
+use std::ffi::OsString;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::{env, fs};
 
@@ -9,13 +10,28 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use xxhash_rust::xxh3::xxh3_64;
 
+const CLIENT: &str = "../clients/typescript/src/browser.js";
+
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=web");
-    let out = PathBuf::from(env::var("OUT_DIR")?);
-    let mut paths = fs::read_dir("web")?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
-    paths.sort();
+    write_table("console", list("web")?)?;
+    write_table("shop", list("../clients/typescript/example")?)?;
+    println!("cargo::rerun-if-changed={CLIENT}");
+    write_table("client", vec![("proffer.js".into(), CLIENT.into())])
+}
+
+/// Returns the name and the path of each file in a folder.
+fn list(folder: &str) -> io::Result<Vec<(OsString, PathBuf)>> {
+    println!("cargo::rerun-if-changed={folder}");
+    fs::read_dir(folder)?.map(|entry| entry.map(|entry| (entry.file_name(), entry.path()))).collect()
+}
+
+/// Writes the compressed files and `files.rs` to the folder `group` of the build's output.
+fn write_table(group: &str, mut files: Vec<(OsString, PathBuf)>) -> Result<(), Box<dyn Error>> {
+    let out = PathBuf::from(env::var("OUT_DIR")?).join(group);
+    fs::create_dir_all(&out)?;
+    files.sort();
     let mut table = Vec::new();
-    for path in paths {
+    for (name, path) in files {
         let content_type = match path.extension().and_then(|extension| extension.to_str()) {
             Some("html") => "text/html; charset=utf-8",
             Some("js") => "text/javascript; charset=utf-8",
@@ -24,10 +40,10 @@ fn main() -> Result<(), Box<dyn Error>> {
             // For example an editor's backup.
             _ => continue,
         };
-        let (name, bytes) = (path.file_name().ok_or("a file has a name")?, fs::read(&path)?);
+        let bytes = fs::read(&path)?;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&bytes)?;
-        let compressed = out.join(name);
+        let compressed = out.join(&name);
         fs::write(&compressed, encoder.finish()?)?;
         let etag = format!("W/\"{:016x}\"", xxh3_64(&bytes));
         writeln!(

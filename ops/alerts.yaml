@@ -194,3 +194,11 @@ groups:
         annotations:
           summary: "{{ $value }} paced budgets will stay partly unused"
           runbook: docs/operations/runbooks.md#profferbudgetstaysunused
+
+      - alert: ProfferSitesDegraded
+        expr: sum by (degraded) (rate(proffer_site_decisions_total{degraded!="none"}[5m])) / scalar(sum(rate(proffer_site_decisions_total[5m]))) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the pages' decisions get less than they could: {{ $labels.degraded }}"
+          runbook: docs/operations/runbooks.md#proffersitesdegraded

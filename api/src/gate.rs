@@ -270,7 +270,7 @@ pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem 
 }
 
 /// Returns true if the client sends its body only when it is read.
-fn waits_to_be_asked(parts: &Parts) -> bool {
+pub(crate) fn waits_to_be_asked(parts: &Parts) -> bool {
     parts.headers.contains_key(header::EXPECT)
 }
 

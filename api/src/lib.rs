@@ -16,6 +16,7 @@
 //! | [`context`] | the node's shared state, the admitted request, each tenant's share of the node |
 //! | `gate` | authenticates, admits and times a call before its handler runs |
 //! | `handlers` | one folder for each subject, with its routes |
+//! | `sites` | the routes that browsers call without a key |
 //! | `metrics`, `openapi` | the Prometheus page and the OpenAPI document |
 //! | [`server`] | the list of routes and the service around it |
 //!
@@ -36,6 +37,7 @@ mod openapi;
 pub mod problem;
 pub mod response;
 pub mod server;
+mod sites;
 pub mod spans;
 pub mod tokens;
 pub mod wire;

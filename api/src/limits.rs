@@ -183,3 +183,30 @@ pub const COMPARED_BYTES_MAX: usize = 512;
 pub const STRESSED_MAX: usize = 100;
 /// Node ids whose names are rendered once, for headers. The name of a higher id is rendered for each answer.
 pub const NODE_NAMES_KEPT: u64 = 1_024;
+
+/// Body of a call to a site. A browser's beacon has at most 64 KiB.
+pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
+/// Events of one alloy call that are read. Alloy itself sends one.
+pub const SITE_EVENTS_MAX: usize = 10;
+/// Length of a customer token or an event token.
+pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
+/// Length of a click's target.
+pub const CLICK_TARGET_BYTES_MAX: usize = 2 * 1024;
+/// Life of a customer token, unless its request says otherwise.
+pub const CUSTOMER_TOKEN_SECONDS: u32 = 86_400;
+/// The longest life of a customer token.
+pub const CUSTOMER_TOKEN_SECONDS_MAX: u32 = 30 * 86_400;
+/// Outcomes that an address may report for each decision that it may ask for.
+pub const OUTCOMES_PER_DECISION: u32 = 10;
+/// Changes of consent an hour that an anonymous address may store.
+pub const CONSENTS_PER_HOUR_PER_ADDRESS: u32 = 600;
+/// The same for a whole site.
+pub const CONSENTS_PER_HOUR: u32 = 36_000;
+/// Time for which a node retries the outcomes of a site's call.
+pub const OUTCOME_PATIENCE: Duration = Duration::from_secs(30);
+/// Pause between two such tries.
+pub const OUTCOME_RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Calls of one tenant whose outcomes a node retries at a time.
+pub const RETRYING_CALLS_PER_TENANT: usize = 4_096;
+/// Rates of addresses and customers that a node tracks for all sites. Beyond that, only a site's own limits apply to a new one.
+pub const SITE_RATES_MAX: usize = 1 << 20;

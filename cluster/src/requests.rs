@@ -57,6 +57,10 @@ pub struct Call {
     pub at: Option<Timestamp>,
     /// The only offer that a dry run explains.
     pub focus: Option<OfferKey>,
+    /// Anybody could have made this decision call. It is refused well before the tenant's tables or the node's memory are full.
+    pub is_anonymous: bool,
+    /// Decides as if every global cap were used up.
+    pub spares_budgets: bool,
 }
 
 impl Call {
@@ -71,6 +75,8 @@ impl Call {
             page: None,
             at: None,
             focus: None,
+            is_anonymous: false,
+            spares_budgets: false,
         }
     }
 }
@@ -78,15 +84,38 @@ impl Call {
 // The deadline travels beside a request, and the leader reads only that one.
 impl Encode for Call {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        let Call { deadline: _, idempotency, supersedes, dry_run, trace, page, at, focus } = self;
-        (idempotency, supersedes, dry_run, trace, page, at, focus).encode(encoder)
+        let Call {
+            deadline: _,
+            idempotency,
+            supersedes,
+            dry_run,
+            trace,
+            page,
+            at,
+            focus,
+            is_anonymous,
+            spares_budgets,
+        } = self;
+        (idempotency, supersedes, dry_run, trace, page, at, focus, is_anonymous, spares_budgets).encode(encoder)
     }
 }
 
 impl<C> Decode<C> for Call {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (idempotency, supersedes, dry_run, trace, page, at, focus) = Decode::decode(decoder)?;
-        Ok(Call { deadline: Instant::now(), idempotency, supersedes, dry_run, trace, page, at, focus })
+        let (idempotency, supersedes, dry_run, trace, page, at, focus, is_anonymous, spares_budgets) =
+            Decode::decode(decoder)?;
+        Ok(Call {
+            deadline: Instant::now(),
+            idempotency,
+            supersedes,
+            dry_run,
+            trace,
+            page,
+            at,
+            focus,
+            is_anonymous,
+            spares_budgets,
+        })
     }
 }
 bincode::impl_borrow_decode!(Call);

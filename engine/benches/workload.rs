@@ -438,6 +438,7 @@ impl Workload {
             arbitration: None,
             explain: Explain::Off,
             counters: true,
+            hides_profile: false,
         }
     }
 

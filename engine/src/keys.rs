@@ -50,6 +50,8 @@ key! {
     MetricKey(u32);
     /// A model that P comes from.
     ModelKey(u32);
+    /// A site. Pages name it by its `siteKey`, which is text.
+    SiteRowKey(u32);
     /// One cap of one offer (its `capId`): survives edits of the limit; a new one is given when `per`, `window`, `countOn`,
     /// `scope` or the placement changes.
     CapKey(u32);

@@ -249,3 +249,10 @@ pub const EXPLANATION_BUDGETS: u32 = 20;
 pub const EVENT_STEPS_MAX: u32 = 100_000;
 /// Bytes of one text among the attributes or the context of a request.
 pub const REQUEST_TEXT_BYTES_MAX: usize = 8 * 1_024;
+
+/// Length of a `siteKey`, in bytes.
+pub const SITE_KEY_BYTES_MAX: usize = 64;
+/// Origins, slots and events of one site, each.
+pub const SITE_ITEMS_MAX: usize = 200;
+/// Length of a site's origin, scope or selector, in characters.
+pub const SITE_TEXT_CHARS_MAX: usize = 512;

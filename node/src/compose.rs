@@ -11,6 +11,7 @@ use anyhow::Context;
 use proffer_api as api;
 use proffer_api::Interface;
 use proffer_api::admission::connections::Connections;
+use proffer_api::admission::proxies::IpNet;
 use proffer_api::admission::rates::Rates;
 use proffer_api::server::starting::Starting;
 use proffer_api::spans::Spans;
@@ -60,6 +61,8 @@ pub struct Composition {
     pub admin: Option<SocketAddr>,
     /// True if the operators' address, or the only one, serves the console.
     pub has_console: bool,
+    /// True if the node serves the demo's shop.
+    pub has_shop: bool,
     /// The certificate presented to clients and operators. Without it, they are served without TLS.
     pub certificate: Option<Pair>,
     /// Address for other nodes.
@@ -88,6 +91,8 @@ pub struct Composition {
     pub jwks: Option<Jwks>,
     /// The rate limits for each client.
     pub rates: Rates,
+    /// The proxies whose `X-Forwarded-For` names the visitors of sites.
+    pub trusted_proxies: Vec<IpNet>,
     /// The time after which erased data has left the disk.
     pub erase_within: Duration,
     /// Bytes of memory that the process may use; by default all that the system gives it.
@@ -105,6 +110,7 @@ impl Composition {
             listen,
             admin: None,
             has_console: true,
+            has_shop: false,
             certificate: None,
             peer: SocketAddr::new(listen.ip(), 0),
             peer_files: None,
@@ -119,6 +125,7 @@ impl Composition {
             first_key: FirstKey::Dev,
             jwks: None,
             rates: Rates::default(),
+            trusted_proxies: Vec::new(),
             erase_within: Duration::from_secs(ERASE_WITHIN_S),
             memory_limit: None,
             level: Level::NEWEST,
@@ -233,7 +240,8 @@ impl Node {
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
         let serve = |(_, listener, role, connections)| {
-            serve(listener, certificate.clone(), connections, switch.behind(role, composition.has_console))
+            let service = switch.behind(role, composition.has_console).with_shop(composition.has_shop);
+            serve(listener, certificate.clone(), connections, service)
         };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
         let memory_limit = composition.memory_limit;
@@ -322,6 +330,8 @@ async fn recover(
         first_key,
         jwks,
         rates,
+        trusted_proxies,
+        certificate,
         erase_within,
         level,
         spans,
@@ -379,7 +389,8 @@ async fn recover(
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     let background = Some(offload.background().clone());
     let defaults = api::Config::new(clock.clone(), entropy, offload, token_keys);
-    let config = api::Config { connections, background, rates, spans, issuer, ..defaults };
+    let has_tls = certificate.is_some();
+    let config = api::Config { connections, background, rates, trusted_proxies, has_tls, spans, issuer, ..defaults };
     let interface = api::interface(handle.clone(), config);
     let waiting = handle.clone();
     let settled = tokio::spawn(async move { waiting.wait_until_started().await });

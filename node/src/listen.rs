@@ -25,6 +25,7 @@ use proffer_api::admission::rates::Client;
 use proffer_api::problem::Problem;
 use proffer_api::response::Pause;
 use proffer_api::server::starting::Starting;
+use proffer_console::{CLIENT, CONSOLE, SHOP};
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -100,7 +101,12 @@ impl<N: Responder> StartupSwitch<N> {
 
     /// Returns the service that exposes the endpoints of `role`. The console needs all of them.
     pub(crate) fn behind(&self, role: ListenerRole, has_console: bool) -> ListenerService<N> {
-        ListenerService { switch: self.clone(), role, has_console: has_console && role == ListenerRole::Whole }
+        ListenerService {
+            switch: self.clone(),
+            role,
+            has_console: has_console && role == ListenerRole::Whole,
+            has_shop: false,
+        }
     }
 }
 
@@ -110,6 +116,14 @@ pub(crate) struct ListenerService<N> {
     switch: StartupSwitch<N>,
     role: ListenerRole,
     has_console: bool,
+    has_shop: bool,
+}
+
+impl<N> ListenerService<N> {
+    /// Sets whether the address serves the demo's shop.
+    pub(crate) fn with_shop(self, has_shop: bool) -> Self {
+        ListenerService { has_shop, ..self }
+    }
 }
 
 impl<N: Responder> Responder for ListenerService<N> {
@@ -118,8 +132,9 @@ impl<N: Responder> Responder for ListenerService<N> {
         if let Some(problem) = ambiguity(&request) {
             return starting.finish(&request, ([(header::CONNECTION, "close")], *problem));
         }
-        if self.has_console
-            && let Some(file) = proffer_console::answer(&request)
+        let folders = [(&CLIENT, true), (&CONSOLE, self.has_console), (&SHOP, self.has_shop)];
+        if let Some(file) =
+            folders.iter().filter(|(_, is_served)| *is_served).find_map(|(folder, _)| folder.answer(&request))
         {
             return file.map(Body::from);
         }
@@ -448,6 +463,19 @@ mod tests {
                     expected,
                     "{role:?} {path}"
                 );
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn every_address_serves_the_browser_client_and_only_a_demo_the_shop() {
+        let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
+        switch.open(Router::new());
+        let plain = switch.behind(ListenerRole::Clients, false);
+        for (service, expected) in [(plain.clone(), [200, 404]), (plain.with_shop(true), [200, 200])] {
+            for (path, expected) in ["/web/v1/proffer.js", "/demo/shop"].into_iter().zip(expected) {
+                let request = Request::get(path).header("Host", "x").body(Body::empty()).unwrap();
+                assert_eq!(service.respond(request).await.status(), expected, "{path}");
             }
         }
     }

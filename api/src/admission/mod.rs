@@ -2,4 +2,6 @@
 
 pub mod connections;
 pub(crate) mod load;
+pub mod proxies;
 pub mod rates;
+pub mod sites;

@@ -272,7 +272,7 @@ macro_rules! kinds {
 }
 
 /// Kinds with plain routes of their own: where all are, and where one is.
-pub(crate) const KINDS: [(EntityKind, &str, &str); 14] = kinds! {
+pub(crate) const KINDS: [(EntityKind, &str, &str); 15] = kinds! {
     Category "categories"
     Offer "offers"
     Creative "creatives"
@@ -287,6 +287,7 @@ pub(crate) const KINDS: [(EntityKind, &str, &str); 14] = kinds! {
     Guardrail "guardrails"
     Metric "behavioral-metrics"
     Model "algorithm-models"
+    Site "sites"
 };
 
 /// Returns the kind of entity that `{id}` names in the pattern of a route.

@@ -9,6 +9,7 @@ use proffer_engine::model::quotas::TableUse;
 
 use crate::admission::load::Load;
 use crate::admission::rates::Throttle;
+use crate::admission::sites::{SiteMeters, SiteRates};
 use crate::auth::access::Route;
 use crate::auth::key::Pepper;
 use crate::context::config::Config;
@@ -26,6 +27,10 @@ pub struct App {
     pub(crate) load: Arc<Load>,
     /// Recent call rates per client.
     pub(crate) throttle: Throttle,
+    /// Recent rates of sites and their callers.
+    pub(crate) site_rates: SiteRates,
+    /// Counts of the calls to sites.
+    pub(crate) site_meters: SiteMeters,
     /// Metrics for monitoring the node.
     pub(crate) meters: Meters,
 }
@@ -36,7 +41,8 @@ impl App {
         let fairness = Fairness::new(config.offload.processors());
         let meters = Meters { requests: Requests::new(routes), panics: Counter::default() };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        App { handle, config, pepper, fairness, load: Arc::default(), throttle, meters }
+        let (load, site_rates, site_meters) = Default::default();
+        App { handle, config, pepper, fairness, load, throttle, site_rates, site_meters, meters }
     }
 
     /// Returns a tenant's use of the tables that each node has for itself.

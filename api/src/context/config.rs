@@ -9,6 +9,7 @@ use proffer_cluster::ports::entropy::Entropy;
 use proffer_cluster::ports::offload::Offload;
 
 use crate::admission::connections::Connections;
+use crate::admission::proxies::IpNet;
 use crate::admission::rates::Rates;
 use crate::auth::jwt::Issuer;
 use crate::limits::REQUEST_TIMEOUT;
@@ -34,6 +35,10 @@ pub struct Config {
     pub connections: Arc<Connections>,
     /// Rate limits per client.
     pub rates: Rates,
+    /// The proxies whose `X-Forwarded-For` names the visitors of sites.
+    pub trusted_proxies: Vec<IpNet>,
+    /// True if the node speaks TLS to its clients.
+    pub has_tls: bool,
     /// Has calls followed, if somebody wants that.
     pub spans: Option<Arc<dyn Spans>>,
     /// The issuer whose tokens are also accepted; the same on every node. The task that tracks its keys swaps in new ones.
@@ -56,6 +61,8 @@ impl Config {
             request_timeout: REQUEST_TIMEOUT,
             connections: Arc::default(),
             rates: Rates::default(),
+            trusted_proxies: Vec::new(),
+            has_tls: false,
             spans: None,
             background: None,
             issuer: None,

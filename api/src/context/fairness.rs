@@ -33,7 +33,7 @@ use crate::context::unread::Unread;
 use crate::limits::{
     BATCHES_MAX, BATCHES_PER_TENANT, BODY_BYTES_MAX, BULK_REQUESTS_MAX, BULK_RETRY_AFTER_MS, DISCARD_TIME_PER_MIB,
     EDIT_PAUSE, FOREGROUND_CALLS_PER_PROCESSOR, HEAVY_CALLS_PER_TENANT, OPEN_CALLS_PER_TENANT,
-    OVERFLOW_CALLS_PER_PROCESSOR, SMALL_BODY_BYTES, UPLOADS_PER_TENANT,
+    OVERFLOW_CALLS_PER_PROCESSOR, RETRYING_CALLS_PER_TENANT, SMALL_BODY_BYTES, UPLOADS_PER_TENANT,
 };
 use crate::problem::Problem;
 
@@ -74,6 +74,8 @@ struct Share {
     bulk: Pool,
     throttled_bulk: Arc<Queue<()>>,
     batches: Pool,
+    /// Calls to sites whose outcomes the node retries by itself.
+    retrying: Pool,
     /// Calls at full priority, beside another tenant.
     foreground: Pool,
     /// Further calls, at low priority.
@@ -192,6 +194,7 @@ impl Fairness {
             bulk: Pool::new(BULK_REQUESTS_MAX / 2),
             throttled_bulk: Arc::default(),
             batches: Pool::new(BATCHES_PER_TENANT),
+            retrying: Pool::new(RETRYING_CALLS_PER_TENANT),
             foreground: Pool::new(FOREGROUND_CALLS_PER_PROCESSOR * self.processors),
             overflow: Pool::new(OVERFLOW_CALLS_PER_PROCESSOR * self.processors),
             heavy: Pool::new(HEAVY_CALLS_PER_TENANT),
@@ -346,6 +349,11 @@ impl Fairness {
                 "other tenants are busy, and the calls of this tenant exceed its share of the node".to_owned();
             Problem::Busy { message, retry_after_ms: BULK_RETRY_AFTER_MS }
         })
+    }
+
+    /// Takes the place of a call whose outcomes the node retries by itself.
+    pub fn admit_retries(&self, tenant: &TenantId) -> Option<impl Send + use<>> {
+        self.share(tenant).retrying.try_take(1)
     }
 
     /// Takes the place of a backup.

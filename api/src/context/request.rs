@@ -26,6 +26,7 @@ use crate::context::fairness::Ticket;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT, PACED_DISCARD_TIMEOUT};
 use crate::problem::Problem;
 use crate::response::{LEADER, NODE};
+use crate::tokens::site::SiteCipher;
 use crate::wire::node::NodeName;
 use crate::wire::value;
 
@@ -184,6 +185,11 @@ impl RequestContext {
         self.app.config.clock.wall()
     }
 
+    /// Returns the cipher for the tokens of one of the tenant's sites.
+    pub fn site_cipher<'a>(&'a self, site_id: &'a str) -> SiteCipher<'a> {
+        SiteCipher { keys: &self.app.config.token_keys, tenant: self.tenant(), site_id }
+    }
+
     /// A catalogue command of this caller.
     pub fn command(&self, op: Op) -> Command {
         self.command_for(self.tenant(), op)
@@ -194,6 +200,12 @@ impl RequestContext {
         // Cluster time, by which keys expire; the lease that it comes with was there when the call came.
         let at = self.handle().time().unwrap_or_else(|_| self.now());
         Command::V1(CommandV1 { tenant: tenant.clone(), actor: self.actor(), at, op })
+    }
+
+    /// A command to try on a copy of the view. It names no key: the view can be older than a key that the gate has accepted.
+    pub fn trial_command(&self, op: Op) -> Command {
+        let Command::V1(command) = self.command(op);
+        Command::V1(CommandV1 { actor: Actor { key: None, ..command.actor }, ..command })
     }
 
     /// The caller, as changes name it.

@@ -13,6 +13,7 @@ use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::model::quotas::TableUse;
 
 use super::MetricsEncoder;
+use crate::admission::sites::{Degraded, SiteMeters};
 use crate::context::app::App;
 use crate::context::request_meters::Meters;
 use crate::handlers::admin::cluster::{META, spare_nodes};
@@ -161,7 +162,21 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     let refused = connections.refused.get();
     encoder.counter("proffer_http_connections_refused", "Connections refused at the connection limit.", refused)?;
     let rows = app.throttle.refused().map(|(by, count)| ([("by", by)], count));
-    encoder.counters("proffer_http_throttled", "Calls refused by a client's rate limit.", rows)
+    encoder.counters("proffer_http_throttled", "Calls refused by a client's rate limit.", rows)?;
+    sites(encoder, &app.site_meters)
+}
+
+fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Error> {
+    let degraded = Degraded::ALL.map(|reason| (reason.as_str(), &meters.degraded[reason as usize]));
+    let rows = [("none", &meters.decided)].into_iter().chain(degraded);
+    let rows = rows.map(|(reason, counter)| ([("degraded", reason)], counter.get()));
+    encoder.counters("proffer_site_decisions", "Decisions that the pages of sites asked for.", rows)?;
+    let rows = [("recorded", &meters.recorded), ("ignored", &meters.ignored), ("lost", &meters.lost)];
+    let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
+    encoder.counters("proffer_site_outcomes", "Outcomes that the pages of sites reported.", rows)?;
+    encoder.counter("proffer_site_errors", "Calls to sites that were answered with an error.", meters.refused.get())?;
+    let help = "Calls to sites from a proxy that hides the visitor's address.";
+    encoder.counter("proffer_site_hidden_addresses", help, meters.hidden.get())
 }
 
 fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {

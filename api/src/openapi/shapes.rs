@@ -113,6 +113,7 @@ impl Shapes {
             | EntityKind::Policy
             | EntityKind::Schema
             | EntityKind::Guardrail
+            | EntityKind::Site
             | EntityKind::Metric
             | EntityKind::Model => {}
         }

@@ -25,6 +25,7 @@ use crate::ids::request_id;
 use crate::limits::BUSY_PAUSE;
 use crate::problem::Problem;
 use crate::response::{Pause, add_common_headers};
+use crate::sites;
 
 /// The HTTP interface of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -72,6 +73,9 @@ impl Interface {
     async fn route(&self, mut request: Request) -> Response {
         let (path, method) = (request.uri().path(), request.method().as_str());
         let hot = self.hot.iter().find(|gated| gated.route.path == path && gated.route.method == method);
+        if hot.is_none() && sites::is_public(path) {
+            return Box::pin(sites::answer(&self.app, request)).await;
+        }
         // At tenfold overload the gate would refuse most calls. That is cheaper here.
         if let Some(gated) = hot.filter(|_| self.app.load.is_full()) {
             return Box::pin(self.shed(gated.index, request)).await;

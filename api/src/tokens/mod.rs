@@ -2,4 +2,5 @@
 
 pub mod idempotency;
 pub mod recommendation;
+pub mod site;
 pub(crate) mod traces;

@@ -6,7 +6,9 @@
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;
+use std::sync::Arc;
 
+use aws_lc_rs::aead::{AES_256_GCM_SIV, LessSafeKey, UnboundKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bincode::{Decode, Encode};
@@ -98,9 +100,11 @@ pub enum Refused {
 /// A secret that signs ids.
 #[derive(Clone)]
 pub struct TokenKey {
-    id: u32,
+    pub(super) id: u32,
     mac: Hmac<Sha256>,
     hasher: SipHasher13,
+    /// Encrypts the tokens of sites.
+    pub(super) cipher: Arc<LessSafeKey>,
 }
 
 impl TokenKey {
@@ -108,7 +112,10 @@ impl TokenKey {
     pub fn new(id: u32, secret: &[u8; 32]) -> Self {
         let mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
         let key = mac.clone().chain_update(b"customer pseudonyms").finalize().into_bytes();
-        TokenKey { id, mac, hasher: SipHasher13::new_with_key(&std::array::from_fn(|index| key[index])) }
+        let hasher = SipHasher13::new_with_key(&std::array::from_fn(|index| key[index]));
+        let key = mac.clone().chain_update(b"tokens of sites").finalize().into_bytes();
+        let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM_SIV, &key).expect("the key has 256 bits"));
+        TokenKey { id, mac, hasher, cipher: Arc::new(cipher) }
     }
 
     /// Returns what stands for a customer in an id. It differs from decision to decision, so two ids cannot be linked.
@@ -141,8 +148,8 @@ impl std::fmt::Debug for TokenKey {
 /// `outcomeWindowDays`.
 #[derive(Clone, Debug)]
 pub struct TokenKeys {
-    current: TokenKey,
-    previous: Vec<TokenKey>,
+    pub(super) current: TokenKey,
+    pub(super) previous: Vec<TokenKey>,
 }
 
 impl TokenKeys {

@@ -120,6 +120,16 @@ pub enum Content<'a> {
     Filled(Value),
 }
 
+impl Content<'_> {
+    /// Returns the content as it is shown.
+    pub fn value(&self) -> &Value {
+        match self {
+            Content::Authored(content) => content,
+            Content::Filled(content) => content,
+        }
+    }
+}
+
 looks_like! {
     Content<'_> => {},
     Personalization<'_> => {"type": "object"},
@@ -127,10 +137,7 @@ looks_like! {
 
 impl Serialize for Content<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Content::Authored(content) => Json(content).serialize(serializer),
-            Content::Filled(content) => Json(content).serialize(serializer),
-        }
+        Json(self.value()).serialize(serializer)
     }
 }
 

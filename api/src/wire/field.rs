@@ -163,7 +163,8 @@ impl Field for NamedValues {
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct Facts(pub Vec<(Arc<str>, Value)>);
 
-fn is_short(value: &Value) -> bool {
+/// Returns true if rules may read `value`: its lists and texts are within their limits.
+pub fn is_short(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => true,
         Value::Text(text) => text.len() <= REQUEST_TEXT_BYTES_MAX,

@@ -141,6 +141,7 @@ impl Resolver<'_> {
             arbitration: body.arbitration,
             explain: if body.explain { Explain::Full { limit: explain_limit } } else { Explain::Off },
             counters: true,
+            hides_profile: false,
         }
     }
 
@@ -291,4 +292,35 @@ fn context(body: &Recommend) -> Vec<(Arc<str>, Value)> {
         }
     }
     context
+}
+
+/// Returns a request for the slots of activities, with nothing else set. Its channel is that of the slots, if they share one.
+pub fn for_activities(view: &TenantView, customer: CustomerId, slots: Vec<SlotRequest>) -> Request {
+    let mut channels = slots.iter().filter_map(|slot| match slot.target {
+        SlotTarget::Activity(activity) => channel_of_activity(&view.catalog, activity),
+        SlotTarget::Placement(placement) => view.catalog.channel_of(placement),
+    });
+    Request {
+        tenant: view.tenant.clone(),
+        customer,
+        channel: channels.next().filter(|first| channels.all(|other| other == *first)),
+        slots,
+        flow: None,
+        limit: None,
+        attributes: Vec::new(),
+        context: Vec::new(),
+        segments: Vec::new(),
+        exclude_offers: Vec::new(),
+        exclude_creatives: Vec::new(),
+        duplicates: Duplicates::Never,
+        arbitration: None,
+        explain: Explain::Off,
+        counters: true,
+        hides_profile: false,
+    }
+}
+
+/// Returns the channel of an activity's placement.
+pub fn channel_of_activity(catalog: &TenantCatalog, activity: ActivityKey) -> Option<ChannelKey> {
+    catalog.channel_of(catalog.placements().key_of(&catalog.activities().get(activity)?.body.placement_id.0)?)
 }

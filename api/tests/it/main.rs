@@ -40,6 +40,7 @@ mod remote_leader;
 mod retries;
 mod scrape;
 mod security;
+mod sites;
 mod tenants;
 mod traces;
 mod tutorial;

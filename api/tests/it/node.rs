@@ -145,6 +145,12 @@ impl Node {
         Node { interface: interface(self.handle.clone(), config), ..self }
     }
 
+    /// The same node behind proxies in this network.
+    pub fn behind(self, proxies: &str) -> Node {
+        let config = Config { trusted_proxies: vec![proxies.parse().unwrap()], ..config(&self.clock, 7) };
+        Node { interface: interface(self.handle.clone(), config), ..self }
+    }
+
     /// Ends what is behind the interface.
     pub async fn stop(&self) {
         self.handle.shutdown().await;

@@ -864,6 +864,11 @@ class ImportedChange(TypedDict):
     line: int
 
 
+class IssuedCustomerToken(TypedDict):
+    expiresAt: str
+    token: str
+
+
 class IssuedKey(TypedDict):
     id: str
     key: str
@@ -954,6 +959,12 @@ class Moved(TypedDict):
     after: int
     before: int
     offerId: str
+
+
+class NewCustomerToken(TypedDict):
+    customerId: str
+    expiresInSeconds: NotRequired[int | None]
+    profileAccess: NotRequired[bool | None]
 
 
 class Node(TypedDict):
@@ -1502,6 +1513,56 @@ class SignedHead(TypedDict):
     publicKey: str
     signature: str
     tenant: str
+
+
+class SiteEvent(TypedDict):
+    id: int
+    maxValue: float
+    outcome: str
+
+
+class SiteEventInput(TypedDict):
+    id: int
+    maxValue: NotRequired[float | None]
+    outcome: str
+
+
+class SiteSlot(TypedDict):
+    activityId: str
+    adType: int | None
+    scope: str | None
+    selector: str | None
+    siteId: int | None
+    zoneId: int | None
+
+
+class SiteSlotInput(TypedDict):
+    activityId: str
+    adType: NotRequired[int | None]
+    scope: NotRequired[str | None]
+    selector: NotRequired[str | None]
+    siteId: NotRequired[int | None]
+    zoneId: NotRequired[int | None]
+
+
+class SiteUpdate(TypedDict):
+    allowedOrigins: NotRequired[list[str] | None]
+    callsPerSecond: NotRequired[int | None]
+    callsPerSecondPerAddress: NotRequired[int | None]
+    description: NotRequired[str | None]
+    events: NotRequired[list[SiteEventInput] | None]
+    id: NotRequired[str]
+    kind: NotRequired[Literal["alloy", "kevel", "proffer"] | None]
+    mergeOnSignIn: NotRequired[bool | None]
+    name: NotRequired[str | None]
+    orgId: NotRequired[str | None]
+    publicUrl: NotRequired[str | None]
+    reservationsPerHour: NotRequired[int | None]
+    reservationsPerHourPerAddress: NotRequired[int | None]
+    siteKey: NotRequired[str | None]
+    slots: NotRequired[list[SiteSlotInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    trustClaimedIds: NotRequired[bool | None]
 
 
 class SlotEntry(TypedDict):
@@ -2479,6 +2540,49 @@ class Shard(TypedDict):
 
 class Shards(TypedDict):
     shards: list[Shard]
+
+
+class Site(TypedDict):
+    allowedOrigins: list[str]
+    callsPerSecond: int
+    callsPerSecondPerAddress: int
+    createdAt: str
+    description: str
+    events: list[SiteEvent]
+    id: str
+    kind: Literal["alloy", "kevel", "proffer"]
+    mergeOnSignIn: bool
+    name: str
+    orgId: str | None
+    publicUrl: str | None
+    reservationsPerHour: int
+    reservationsPerHourPerAddress: int
+    revision: int
+    siteKey: str
+    slots: list[SiteSlot]
+    status: Literal["draft", "active", "paused", "archived"]
+    trustClaimedIds: bool
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class SiteInput(TypedDict):
+    allowedOrigins: NotRequired[list[str] | None]
+    callsPerSecond: NotRequired[int | None]
+    callsPerSecondPerAddress: NotRequired[int | None]
+    description: NotRequired[str | None]
+    events: NotRequired[list[SiteEventInput] | None]
+    kind: Literal["alloy", "kevel", "proffer"]
+    mergeOnSignIn: NotRequired[bool | None]
+    name: str
+    orgId: NotRequired[str | None]
+    publicUrl: NotRequired[str | None]
+    reservationsPerHour: NotRequired[int | None]
+    reservationsPerHourPerAddress: NotRequired[int | None]
+    siteKey: str
+    slots: NotRequired[list[SiteSlotInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    trustClaimedIds: NotRequired[bool | None]
 
 
 class Trouble(TypedDict):

@@ -1347,6 +1347,62 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/sites": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Those there are, oldest first */
+        get: operations["getSites"];
+        /** Replaces the members given; null puts back a default */
+        put: operations["putSites"];
+        /** Makes one */
+        post: operations["postSites"];
+        /** Removes one */
+        delete: operations["deleteSites"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/sites/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** One of them */
+        get: operations["getSitesId"];
+        /** Replaces the members given; null puts back a default */
+        put: operations["putSitesId"];
+        post?: never;
+        /** Removes one */
+        delete: operations["deleteSitesId"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/sites/{id}/customer-tokens": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Issues the token by which a site's page proves who its customer is */
+        post: operations["postSitesIdCustomerTokens"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/tags": {
         parameters: {
             query?: never;
@@ -3053,6 +3109,10 @@ export interface components {
             id: string;
             line: number;
         };
+        IssuedCustomerToken: {
+            expiresAt: string;
+            token: string;
+        };
         IssuedKey: {
             id: string;
             key: string;
@@ -3169,6 +3229,13 @@ export interface components {
             after: number;
             before: number;
             offerId: string;
+        };
+        NewCustomerToken: {
+            customerId: string;
+            /** @default 86400 */
+            expiresInSeconds?: number | null;
+            /** @default false */
+            profileAccess?: boolean | null;
         };
         Node: {
             httpAddress: string;
@@ -4084,6 +4151,114 @@ export interface components {
             publicKey: string;
             signature: string;
             tenant: string;
+        };
+        Site: {
+            allowedOrigins: string[];
+            callsPerSecond: number;
+            callsPerSecondPerAddress: number;
+            createdAt: string;
+            description: string;
+            events: components["schemas"]["SiteEvent"][];
+            id: string;
+            /** @enum {string} */
+            kind: "alloy" | "kevel" | "proffer";
+            mergeOnSignIn: boolean;
+            name: string;
+            orgId: string | null;
+            publicUrl: string | null;
+            reservationsPerHour: number;
+            reservationsPerHourPerAddress: number;
+            revision: number;
+            siteKey: string;
+            slots: components["schemas"]["SiteSlot"][];
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            trustClaimedIds: boolean;
+            updatedAt: string;
+            warnings?: string[];
+        };
+        SiteEvent: {
+            id: number;
+            maxValue: number;
+            outcome: string;
+        };
+        SiteEventInput: {
+            id: number;
+            /** @default 10000 */
+            maxValue?: number | null;
+            outcome: string;
+        };
+        SiteInput: {
+            /** @default [] */
+            allowedOrigins?: string[] | null;
+            /** @default 2000 */
+            callsPerSecond?: number | null;
+            /** @default 50 */
+            callsPerSecondPerAddress?: number | null;
+            /** @default  */
+            description?: string | null;
+            /** @default [] */
+            events?: components["schemas"]["SiteEventInput"][] | null;
+            /** @enum {string} */
+            kind: "alloy" | "kevel" | "proffer";
+            /** @default false */
+            mergeOnSignIn?: boolean | null;
+            name: string;
+            /** @default null */
+            orgId?: string | null;
+            /** @default null */
+            publicUrl?: string | null;
+            /** @default 0 */
+            reservationsPerHour?: number | null;
+            /** @default 120 */
+            reservationsPerHourPerAddress?: number | null;
+            siteKey: string;
+            /** @default [] */
+            slots?: components["schemas"]["SiteSlotInput"][] | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+            /** @default false */
+            trustClaimedIds?: boolean | null;
+        };
+        SiteSlot: {
+            activityId: string;
+            adType: number | null;
+            scope: string | null;
+            selector: string | null;
+            siteId: number | null;
+            zoneId: number | null;
+        };
+        SiteSlotInput: {
+            activityId: string;
+            /** @default null */
+            adType?: number | null;
+            /** @default null */
+            scope?: string | null;
+            /** @default null */
+            selector?: string | null;
+            /** @default null */
+            siteId?: number | null;
+            /** @default null */
+            zoneId?: number | null;
+        };
+        SiteUpdate: {
+            allowedOrigins?: string[] | null;
+            callsPerSecond?: number | null;
+            callsPerSecondPerAddress?: number | null;
+            description?: string | null;
+            events?: components["schemas"]["SiteEventInput"][] | null;
+            id?: string;
+            kind?: ("alloy" | "kevel" | "proffer") | null;
+            mergeOnSignIn?: boolean | null;
+            name?: string | null;
+            orgId?: string | null;
+            publicUrl?: string | null;
+            reservationsPerHour?: number | null;
+            reservationsPerHourPerAddress?: number | null;
+            siteKey?: string | null;
+            slots?: components["schemas"]["SiteSlotInput"][] | null;
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+            trustClaimedIds?: boolean | null;
         };
         SlotEntry: {
             activity?: string | null;
@@ -8460,6 +8635,214 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["RecommendAnswer"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getSites: {
+        parameters: {
+            query?: {
+                status?: "draft" | "active" | "paused" | "archived";
+                categoryId?: string;
+                tags?: string;
+                limit?: number;
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": {
+                        items: components["schemas"]["Site"][];
+                        nextCursor: string | null;
+                    };
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putSites: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: {
+                "If-Match"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SiteUpdate"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postSites: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SiteInput"];
+            };
+        };
+        responses: {
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteSites: {
+        parameters: {
+            query: {
+                id: string;
+                force?: boolean;
+                wait?: "all";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getSitesId: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putSitesId: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: {
+                "If-Match"?: string;
+            };
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SiteUpdate"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Site"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteSitesId: {
+        parameters: {
+            query?: {
+                force?: boolean;
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postSitesIdCustomerTokens: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewCustomerToken"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["IssuedCustomerToken"];
                 };
             };
             default: components["responses"]["problem"];

@@ -99,6 +99,7 @@ impl Compiler {
         }
         let (mut tenants, mut broken) = (before.tenants.clone(), before.broken.clone());
         let (mut reached, mut held) = (BTreeMap::new(), before.held.clone());
+        let mut have_sites_changed = false;
         for Compiled { compile, snapshot } in self.finished.drain(..) {
             let Compile { tenant, number, revision, catalog, .. } = compile;
             let Backlog { touched, exclusion } = &self.lagging[&tenant];
@@ -116,6 +117,8 @@ impl Compiler {
             };
             broken.remove(&tenant);
             let view = TenantView { tenant: tenant.clone(), number, revision: catalog.revision(), catalog, snapshot };
+            let older = tenants.get(&tenant).into_iter().flat_map(|older| site_keys(older));
+            have_sites_changed |= !older.eq(site_keys(&view));
             tenants.insert(tenant, Arc::new(view));
         }
         let mut lagging = BTreeMap::new();
@@ -130,10 +133,22 @@ impl Compiler {
         } else {
             Arc::clone(&before.keys)
         };
+        let sites = if have_sites_changed { Arc::new(index_sites(&tenants)) } else { Arc::clone(&before.sites) };
         let compiled = lagging.values().copied().min().unwrap_or(state.revision());
         let lagging_set = TenantSet::of(lagging.keys().filter_map(|tenant| state.number(tenant)));
-        Some(InForce { revision: state.revision(), compiled, tenants, lagging, lagging_set, held, keys, broken })
+        Some(InForce { revision: state.revision(), compiled, tenants, lagging, lagging_set, held, keys, sites, broken })
     }
+}
+
+fn site_keys(view: &TenantView) -> impl Iterator<Item = &String> {
+    view.catalog.sites().iter().map(|site| &site.body.site_key)
+}
+
+/// Returns the tenant of each `siteKey`. A view that lags may still have a key that has moved on, so the newest view wins. O(sites).
+fn index_sites(tenants: &BTreeMap<TenantId, Arc<TenantView>>) -> BTreeMap<String, TenantId> {
+    let mut views: Vec<_> = tenants.values().filter(|view| !view.catalog.sites().is_empty()).collect();
+    views.sort_by_key(|view| view.revision);
+    views.into_iter().flat_map(|view| site_keys(view).map(|key| (key.clone(), view.tenant.clone()))).collect()
 }
 
 impl Compile {

@@ -72,6 +72,8 @@ pub(crate) struct InForce {
     /// Tenants whose calls wait: their view lacks an emergency exclusion, or their first compile has not ended.
     pub(crate) held: BTreeSet<TenantId>,
     pub(crate) keys: Arc<Keyring>,
+    /// The tenant of each `siteKey` in the views.
+    pub(crate) sites: Arc<BTreeMap<String, TenantId>>,
     /// Tenants whose catalogue of this revision cannot be compiled: an older one, or none, decides.
     pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
 }
@@ -150,6 +152,12 @@ impl Views {
     /// Returns the holder of the key whose secret has this MAC.
     pub(crate) fn identity(&self, mac: &[u8; 32]) -> Option<Arc<Identity>> {
         self.in_force.load().keys.holder(mac).cloned()
+    }
+
+    /// Returns the view that has the site with this `siteKey`.
+    pub(crate) fn of_site(&self, site_key: &str) -> Option<Arc<TenantView>> {
+        let in_force = self.in_force.load();
+        in_force.tenants.get(in_force.sites.get(site_key)?).cloned()
     }
 
     /// Returns [`InForce::revision`].

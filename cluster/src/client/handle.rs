@@ -181,6 +181,11 @@ impl Handle {
         identity.filter(|identity| !self.time().is_ok_and(|now| now >= identity.until))
     }
 
+    /// Returns the view of the tenant that has the site with this `siteKey`, lease or not.
+    pub fn tenant_of_site(&self, site_key: &str) -> Option<Arc<TenantView>> {
+        self.inner.views.of_site(site_key)
+    }
+
     /// The catalogue of a tenant as it was at this revision, if it is in force or can be gone back to.
     pub fn catalogue_at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogueAt> {
         self.inner.views.at(tenant, revision)

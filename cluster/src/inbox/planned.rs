@@ -48,7 +48,7 @@ pub(crate) struct Searched<'a, L: ?Sized> {
     reader: &'a L,
     tenant: u32,
     pub(crate) missed: RefCell<Vec<AccountId>>,
-    /// No unit counts as free. This is the last resort of a decision that keeps losing units to others.
+    /// No unit counts as free. This is the last resort of a decision that keeps losing units to others, and the lot of a robot.
     hides_escrow: bool,
     /// The present, in a dry run at another instant. Other periods than its own have units.
     present: Option<Timestamp>,
@@ -80,7 +80,7 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
         }
         let mut free = escrow.free(cap, now)?;
         if self.hides_escrow {
-            free.amount = 0;
+            (free.amount, free.left) = (0, free.left.map(|_| 0));
         }
         if is(InjectedFault::WorthAdded) {
             free.worth.0 = -free.worth.0;

@@ -234,6 +234,7 @@ pub(super) fn messages() -> Vec<Message> {
         arbitration: None,
         explain: Explain::Off,
         counters: true,
+        hides_profile: false,
     };
     let outcome = RespondRequest {
         tenant: tenant(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
+use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
 use proffer_engine::profile::measuring;
@@ -21,7 +22,7 @@ use crate::shard::plan::{Caches, Params, PlanJob, Planner, guarded};
 use crate::shard::retry::{first_call, seed_of, stored_key};
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS};
+use crate::types::limits::{ANONYMOUS_ROOM_PERCENT, BATCH_STEPS_MAX, ESCROW_WAIT_MS};
 
 impl ShardLeader {
     /// Plans a decision, unless `stage` brings a plan that is still valid.
@@ -45,6 +46,9 @@ impl ShardLeader {
         if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.check_active(now))
         {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
+        }
+        if call.is_anonymous && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none() {
+            self.check_anonymous_room(view, &id)?;
         }
         if let Some(earlier) = call.supersedes
             && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none()
@@ -89,6 +93,24 @@ impl ShardLeader {
         }
     }
 
+    /// Refuses an anonymous decision that could eat into the room kept for callers with a key. Its outcomes need no check: they follow a decision.
+    fn check_anonymous_room(&self, view: &TenantView, id: &ProfileId) -> Result<(), Error> {
+        let (usage, is_new) = (self.state.usage(&id.tenant), self.overlay.view(&self.state).profile(id).is_none());
+        let is_tight = |table: &ShardTable| {
+            let used = usage[*table].saturating_mul(table.parts(self.context.shards));
+            used > 0 && is_beyond_anonymous_share(used, view.catalog.quotas().of(*table))
+        };
+        let tables = [ShardTable::ProfileBytes, ShardTable::DecisionKeyBytes, ShardTable::OutcomeKeys];
+        let (used, limit) = self.context.memory.get();
+        match tables.into_iter().chain(is_new.then_some(ShardTable::Profiles)).find(is_tight) {
+            Some(table) => Err(Error::QuotaExceeded(table)),
+            None if is_new && limit > 0 && is_beyond_anonymous_share(used, limit) => {
+                Err(Error::QuotaExceeded(ShardTable::Profiles))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Waits for units, answers with the plan, or proposes what it takes.
     fn carry_out(
         &mut self,
@@ -129,6 +151,10 @@ impl ShardLeader {
         tracing::error!(shard = self.context.shard.0, what, "a request caused a panic; it is refused");
         self.caches = Caches::default();
     }
+}
+
+fn is_beyond_anonymous_share(used: u64, limit: u64) -> bool {
+    u128::from(used) * 100 >= u128::from(limit) * u128::from(ANONYMOUS_ROOM_PERCENT)
 }
 
 /// Gives `result` once the uncommitted command that it has read, if any, has committed.

@@ -140,7 +140,8 @@ impl Planner<'_> {
         let Planner { request, params, attempts, state, overlay, view, binding, scratch } = self;
         let Params { ref id, ref call, at, seed, ref learned } = *params;
         let now = at.now;
-        let hides_escrow = attempts.contended >= CONTENTION_TRIES;
+        let is_contended = attempts.contended >= CONTENTION_TRIES;
+        let hides_escrow = is_contended || call.spares_budgets;
         let mut request = request.clone();
         let explain = std::mem::replace(&mut request.explain, Explain::Off);
         request.exclude_offers.extend(&attempts.masked);
@@ -160,7 +161,7 @@ impl Planner<'_> {
         let missed = if hides_escrow { Vec::new() } else { escrow.missed.into_inner() };
         // After three refusals, offers that take units are left out. After one more, for a policy or the mandatory limit, so is every offer
         // that takes anything.
-        let contention = match (hides_escrow, attempts.contended > CONTENTION_TRIES) {
+        let contention = match (is_contended, attempts.contended > CONTENTION_TRIES) {
             (false, _) => Contention::None,
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
@@ -182,7 +183,7 @@ impl Planner<'_> {
                 .idempotency
                 .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
             supersedes: call.supersedes,
-            contended: hides_escrow,
+            contended: is_contended,
             enrols: !enrolments.is_empty(),
             page: call.page,
         };
@@ -205,7 +206,7 @@ impl Planner<'_> {
                 duplicate: false,
                 excluded: BTreeMap::new(),
                 comparisons: BTreeMap::new(),
-                degraded: hides_escrow.then_some(Degraded::Contention),
+                degraded: is_contended.then_some(Degraded::Contention),
                 view: Arc::clone(view),
                 decision,
                 trace: None,

@@ -171,6 +171,7 @@ pub(super) fn request(customer: CustomerId) -> Request {
         arbitration: None,
         explain: Explain::Off,
         counters: true,
+        hides_profile: false,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::text;
+use crate::catalog::validate::{site, text};
 use crate::catalog::{Catalog, delete, mandatory, publish, reference, tenancy, trail};
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
@@ -51,6 +51,9 @@ impl Catalog {
         }
         if let Some(tenant) = self.tenants.get(tenant_id) {
             mandatory::check_inputs(tenant, &stamp, op)?;
+        }
+        if actor.admin {
+            site::check_key_is_free(self, tenant_id, op)?;
         }
         let changed = match op {
             Op::CreateTenant => {

@@ -199,12 +199,14 @@ choice! {
         Metric => "behavioral-metrics",
         /// A model that P comes from.
         Model => "algorithm-models",
+        /// A website that calls without a key.
+        Site => "sites",
     }
 }
 
 impl EntityKind {
     /// Every kind after those that it may refer to.
-    pub const REFERRED_FIRST: [EntityKind; 15] = [
+    pub const REFERRED_FIRST: [EntityKind; 16] = [
         EntityKind::Channel,
         EntityKind::Placement,
         EntityKind::Metric,
@@ -220,6 +222,7 @@ impl EntityKind {
         EntityKind::Guardrail,
         EntityKind::Flow,
         EntityKind::Activity,
+        EntityKind::Site,
     ];
 
     /// Place in [`EntityKind::REFERRED_FIRST`].
@@ -246,6 +249,7 @@ impl EntityKind {
             EntityKind::Guardrail => "guardrail",
             EntityKind::Metric => "behavioural metric",
             EntityKind::Model => "algorithm model",
+            EntityKind::Site => "site",
         }
     }
 
@@ -267,6 +271,7 @@ impl EntityKind {
             EntityKind::Guardrail => "grd_",
             EntityKind::Metric => "met_",
             EntityKind::Model => "mdl_",
+            EntityKind::Site => "site_",
         }
     }
 }

@@ -218,6 +218,8 @@ fn check_target(
         | EntityKind::Policy
         | EntityKind::Schema
         | EntityKind::Guardrail => {}
+        EntityKind::Site if stamp.actor.admin => {}
+        EntityKind::Site => return Err(Refusal::Forbidden(crate::catalog::validate::site::ADMINS_ONLY.to_owned())),
         EntityKind::Metric => {
             let read = tenant.metrics.get(target.key()).is_some_and(|row| metric::is_read(tenant, &row.body));
             if read {
@@ -287,6 +289,7 @@ fn is_only_about(tenant: &TenantCatalog, user: EntityRef, targets: &BTreeSet<Ent
         | EntityKind::Schema
         | EntityKind::Flow
         | EntityKind::Guardrail
+        | EntityKind::Site
         | EntityKind::Metric
         | EntityKind::Model => false,
     }
@@ -351,6 +354,7 @@ fn unlink(
         | EntityKind::Schema
         | EntityKind::Flow
         | EntityKind::Guardrail
+        | EntityKind::Site
         | EntityKind::Metric
         | EntityKind::Model => {}
     }

@@ -178,6 +178,10 @@ macro_rules! for_kind {
                 type $body_type = $crate::model::algorithm::AlgorithmModel;
                 $body
             }
+            EntityKind::Site => {
+                type $body_type = $crate::model::site::Site;
+                $body
+            }
         }
     }};
 }

@@ -93,6 +93,7 @@ impl Step {
                 | EntityKind::Policy
                 | EntityKind::Schema
                 | EntityKind::Guardrail
+                | EntityKind::Site
                 | EntityKind::Metric
                 | EntityKind::Model => {}
             }
@@ -231,6 +232,7 @@ fn put_back(tenant: &mut TenantCatalog, record: &Record) {
         Record::Guardrail(guardrail) => row(tenant, guardrail),
         Record::Metric(metric) => row(tenant, metric),
         Record::Model(model) => row(tenant, model),
+        Record::Site(site) => row(tenant, site),
         Record::Version(flow, version) => {
             tenant.flow_versions.entry(*flow).or_default().push(Arc::clone(version));
         }

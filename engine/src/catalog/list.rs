@@ -81,6 +81,7 @@ impl TenantCatalog {
             | EntityKind::Policy
             | EntityKind::Schema
             | EntityKind::Guardrail
+            | EntityKind::Site
             | EntityKind::Metric => None,
         };
         for_kind!(kind, Body => {
@@ -205,6 +206,7 @@ impl TenantCatalog {
             | EntityKind::Policy
             | EntityKind::Schema
             | EntityKind::Guardrail
+            | EntityKind::Site
             | EntityKind::Model
             | EntityKind::Metric => {}
         }

@@ -186,6 +186,7 @@ impl<'a> Reach<'a> {
             | EntityKind::Offer
             | EntityKind::Rule
             | EntityKind::Guardrail
+            | EntityKind::Site
             | EntityKind::Model => {}
         }
     }

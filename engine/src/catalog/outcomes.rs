@@ -24,10 +24,14 @@ pub const BUILT_IN: [(&str, Sentiment); 10] = [
 
 /// The key of `impression`.
 pub const IMPRESSION: OutcomeKey = OutcomeKey(0);
+/// The key of `click`.
+pub const CLICK: OutcomeKey = OutcomeKey(1);
 /// The key of `conversion`.
 pub const CONVERSION: OutcomeKey = OutcomeKey(2);
 /// The key of `opt_out`.
 pub const OPT_OUT: OutcomeKey = OutcomeKey(4);
+/// The key of `dismiss`.
+pub const DISMISS: OutcomeKey = OutcomeKey(6);
 
 /// The properties of an outcome type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

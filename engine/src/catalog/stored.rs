@@ -19,7 +19,7 @@ use crate::catalog::validate::algorithm;
 use crate::codec::{self, DecodeError};
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
-    OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SubCategoryKey, TenantId,
+    OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey, TenantId,
 };
 use crate::limits::{IDS_PER_RECORD, PIECE_BYTES};
 use crate::model::Entity;
@@ -38,6 +38,7 @@ use crate::model::policy::ContactPolicy;
 use crate::model::rule::QualificationRule;
 use crate::model::schema::Schema;
 use crate::model::settings::TracePercent;
+use crate::model::site::Site;
 
 /// A record of a stored catalogue, by format version.
 #[derive(Encode, Decode)]
@@ -90,6 +91,7 @@ pub(crate) enum Record {
     Trail(u64, [u8; 32]),
     /// One of the last, oldest first.
     Noted(Arc<TrailEntry>),
+    Site(Arc<Entity<SiteRowKey, Site>>),
 }
 
 macro_rules! rows {
@@ -116,6 +118,7 @@ rows! {
     Guardrail: GuardrailKey => Guardrail;
     Metric: MetricKey => BehavioralMetric;
     Model: ModelKey => AlgorithmModel;
+    Site: SiteRowKey => Site;
 }
 
 impl From<Arc<Entity<OfferKey, Offer>>> for Record {
@@ -154,6 +157,7 @@ impl Record {
             | Record::Guardrail(_)
             | Record::Metric(_)
             | Record::Model(_)
+            | Record::Site(_)
             | Record::Published(..)
             | Record::Settings(_) => true,
         }
@@ -211,7 +215,8 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         let retired: Vec<Record> =
             retired.chunks(IDS_PER_RECORD).map(|ids| Record::Retired(*kind, ids.to_vec())).collect();
         // A kind that came later is not mentioned before there ever was one: what was stored without it reads on.
-        let is_later = matches!(kind, EntityKind::Guardrail | EntityKind::Metric | EntityKind::Model);
+        let is_later =
+            matches!(kind, EntityKind::Guardrail | EntityKind::Metric | EntityKind::Model | EntityKind::Site);
         let table = (next > 0 || !is_later).then_some(Record::Table(*kind, next));
         table.into_iter().chain(retired)
     });
@@ -241,6 +246,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .chain(tenant.guardrails.iter().cloned().map(Record::Guardrail))
         .chain(tenant.metrics.iter().cloned().map(Record::Metric))
         .chain(tenant.models.iter().cloned().map(Record::Model))
+        .chain(tenant.sites.iter().cloned().map(Record::Site))
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
         .chain(std::iter::once(Record::Trail(tenant.trail.count, tenant.trail.head)))
         .chain(tenant.trail.after(0).map(Record::Noted))
@@ -282,6 +288,7 @@ struct Pending {
     guardrails: Vec<Entity<GuardrailKey, Guardrail>>,
     metrics: Vec<Entity<MetricKey, BehavioralMetric>>,
     models: Vec<Entity<ModelKey, AlgorithmModel>>,
+    sites: Vec<Entity<SiteRowKey, Site>>,
     /// True if the following records are replaced values from the history.
     is_past: bool,
     reference: BTreeMap<SchemaKey, Vec<ReferenceRow>>,
@@ -334,6 +341,7 @@ impl Builder {
             Record::Policy(row) => pending.policies.push(Arc::unwrap_or_clone(row)),
             Record::Schema(row) => pending.schemas.push(Arc::unwrap_or_clone(row)),
             Record::Flow(row) => pending.flows.push(Arc::unwrap_or_clone(row)),
+            Record::Site(row) => pending.sites.push(Arc::unwrap_or_clone(row)),
             Record::Guardrail(row) => pending.guardrails.push(Arc::unwrap_or_clone(row)),
             Record::Metric(row) => pending.metrics.push(Arc::unwrap_or_clone(row)),
             Record::Model(row) => pending.models.push(Arc::unwrap_or_clone(row)),
@@ -384,6 +392,8 @@ impl Pending {
         tenant.metrics = rebuild(&mut self.memory, self.metrics)?;
         self.memory.entry(EntityKind::Model).or_default();
         tenant.models = rebuild(&mut self.memory, self.models)?;
+        self.memory.entry(EntityKind::Site).or_default();
+        tenant.sites = rebuild(&mut self.memory, self.sites)?;
         for (schema, rows) in self.reference {
             let body = tenant.schemas.get(schema).map(|schema| &schema.body);
             let key = body.and_then(|schema| schema.fields.iter().position(|field| field.is_unique));
@@ -449,6 +459,7 @@ pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     reindex::<Guardrail>(tenant);
     reindex::<BehavioralMetric>(tenant);
     reindex::<AlgorithmModel>(tenant);
+    reindex::<Site>(tenant);
     tenant.recount_flows();
 }
 

@@ -9,7 +9,7 @@ use immutable_chunkmap::set::Set;
 use crate::catalog::by_key::ByKey;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
-    OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SubCategoryKey,
+    OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
 };
 use crate::model::{Entity, Ref};
 
@@ -58,6 +58,7 @@ table_key!(
     SchemaKey(u32),
     FlowKey(u32),
     GuardrailKey(u32),
+    SiteRowKey(u32),
     MetricKey(u32),
     ModelKey(u32)
 );

@@ -17,7 +17,7 @@ use crate::catalog::table::Table;
 use crate::catalog::trail::Trail;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
-    OfferKey, PlacementKey, PolicyKey, Revision, RuleKey, SchemaKey, SubCategoryKey,
+    OfferKey, PlacementKey, PolicyKey, Revision, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
 };
 use crate::model::Entity;
 use crate::model::activity::Activity;
@@ -36,6 +36,7 @@ use crate::model::quotas::Quotas;
 use crate::model::rule::{QualificationRule, RuleConfig};
 use crate::model::schema::Schema;
 use crate::model::settings::Settings;
+use crate::model::site::Site;
 use crate::primitives::score::LargestValues;
 use crate::time::Timestamp;
 
@@ -64,6 +65,7 @@ pub struct TenantCatalog {
     pub(crate) schemas: Table<SchemaKey, Schema>,
     pub(crate) flows: Table<FlowKey, DecisionFlow>,
     pub(crate) guardrails: Table<GuardrailKey, Guardrail>,
+    pub(crate) sites: Table<SiteRowKey, Site>,
     pub(crate) metrics: Table<MetricKey, BehavioralMetric>,
     pub(crate) models: Table<ModelKey, AlgorithmModel>,
     pub(crate) rule_configs: ByKey<RuleKey, Arc<RuleConfig>>,
@@ -128,6 +130,8 @@ tables! {
     flows: FlowKey => DecisionFlow;
     /// Guardrails.
     guardrails: GuardrailKey => Guardrail;
+    /// Sites.
+    sites: SiteRowKey => Site;
     /// Behavioural metrics.
     metrics: MetricKey => BehavioralMetric;
     /// Models that P comes from.
@@ -206,6 +210,11 @@ impl TenantCatalog {
         key.map_or_else(|| self.activities.by_name(reference), |key| self.activities.get(key))
     }
 
+    /// Returns the site that pages name by `site_key`. O(sites).
+    pub fn site(&self, site_key: &str) -> Option<&Arc<Entity<SiteRowKey, Site>>> {
+        self.sites.iter().find(|site| site.body.site_key == site_key)
+    }
+
     /// The placement of a channel with this key, id or name.
     pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
         if let Some(key) = self.index.placement_keys.get(&(channel, reference.to_owned())) {
@@ -255,6 +264,7 @@ impl TenantCatalog {
             | EntityKind::Schema
             | EntityKind::Flow
             | EntityKind::Guardrail
+            | EntityKind::Site
             | EntityKind::Metric
             | EntityKind::Model => {}
         });

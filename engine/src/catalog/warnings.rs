@@ -46,6 +46,7 @@ impl TenantCatalog {
             | EntityKind::Placement
             | EntityKind::Collection
             | EntityKind::Activity
+            | EntityKind::Site
             | EntityKind::Policy
             | EntityKind::Schema
             | EntityKind::Metric

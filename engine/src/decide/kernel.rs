@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::decide::case::{Case, Scratch, StrataRead, TauRead, measured, recent_history};
-use crate::decide::compute::compute;
+use crate::decide::compute::{compute, compute_without_profile};
 use crate::decide::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
@@ -107,7 +107,10 @@ pub fn decide(
         if control == Some(ControlGroupAction::NoOffers) { withhold(&case, &mut outcomes) } else { Vec::new() };
     let funnel = filling.pools.counters.funnel();
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
-    let propositions = propositions(&case, &evaluation, &lanes, &outcomes);
+    let mut propositions = propositions(&case, &evaluation, &lanes, &outcomes);
+    if request.hides_profile {
+        compute_without_profile(&case, &evaluation, subject, binding, &mut propositions, &mut scratch.rows);
+    }
     let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
     let feature_bins = if is_evidence { evaluation.facts.feature_bins(&flow.learners) } else { Vec::new() };
     let explanation = filling.reasons.take().map(|reasons| {
@@ -263,7 +266,10 @@ fn propositions(
                 }
                 PropositionKind::Fallback => Vec::new(),
             },
-            computed: compute(case, evaluation, pick.global, pick.creative),
+            computed: match case.request.hides_profile {
+                true => Vec::new(),
+                false => compute(case, evaluation.flow, &evaluation.facts, pick.global, pick.creative),
+            },
         }));
     }
     propositions

@@ -41,6 +41,8 @@ pub struct Request {
     pub explain: Explain,
     /// True if the funnel's counters must be exact (they may be left at zero otherwise).
     pub counters: bool,
+    /// True if placeholders, computed fields and properties read an empty profile. The caller has not proved who the customer is.
+    pub hides_profile: bool,
 }
 
 /// The scope within which one offer may appear more than once in a response.

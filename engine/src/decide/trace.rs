@@ -424,6 +424,7 @@ mod tests {
             arbitration: None,
             explain: Explain::Full { limit: 10 },
             counters: true,
+            hides_profile: false,
         };
         let mut symbols = Symbols::default();
         for name in ["unused", "age", "other", "vip"] {

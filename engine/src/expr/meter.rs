@@ -117,6 +117,12 @@ pub(crate) fn condition_steps(actual: &Value, expected: &Value) -> u64 {
 }
 
 impl Meter {
+    /// Exchanges the budgets of two meters. Other facts of the same decision can so spend its steps.
+    pub(crate) fn swap(&self, other: &Meter) {
+        self.left.swap(&other.left);
+        self.top.swap(&other.top);
+    }
+
     /// A budget of so many steps.
     pub fn new(steps: u32) -> Self {
         Meter { left: Cell::new(steps.into()), top: Cell::new(None), lists: RefCell::new(None) }

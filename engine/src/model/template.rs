@@ -105,6 +105,13 @@ impl Escape {
         }
     }
 
+    /// Returns `text` escaped.
+    pub fn apply(self, text: &str) -> String {
+        let mut escaped = String::with_capacity(text.len());
+        self.write(text, &mut escaped);
+        escaped
+    }
+
     fn write(self, text: &str, into: &mut String) {
         for letter in text.chars() {
             match (self, letter) {

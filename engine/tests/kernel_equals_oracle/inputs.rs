@@ -543,6 +543,7 @@ pub fn request(catalog: &TenantCatalog, tenant: &TenantId, seed: u64) -> Request
         arbitration: dice.pick(&[None, None, Some(Arbitration::Greedy), Some(Arbitration::Optimal)]),
         explain: Explain::Full { limit: dice.pick(&[100, 100, 100, 3, 0]) },
         counters: true,
+        hides_profile: dice.below(4) == 0,
     }
 }
 

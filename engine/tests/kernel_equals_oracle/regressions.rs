@@ -48,6 +48,7 @@ fn plain_request(made: &Made) -> Request {
         arbitration: None,
         explain: Explain::Off,
         counters: true,
+        hides_profile: false,
     }
 }
 

@@ -147,6 +147,7 @@ impl Scene {
             arbitration: None,
             explain: Explain::Full { limit: 100 },
             counters: true,
+            hides_profile: false,
         }
     }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cli::{serve, table};
 use crate::client::{Client, Target};
 use crate::compose::{Composition, Node};
-use crate::demo::{coffee, open_bandit, visitors};
+use crate::demo::{coffee, open_bandit, shop, visitors};
 use crate::first_key::DEV_KEY;
 
 /// Arguments of `proffer demo`.
@@ -52,7 +52,8 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         Some(file) => Some(read_members(&file)?),
         None => None,
     };
-    let node = Node::start(Composition::alone(args.listen)).await?;
+    let has_shop = args.data == Data::Rewards;
+    let node = Node::start(Composition { has_shop, ..Composition::alone(args.listen) }).await?;
     serve::announce(&node, true)?;
     let url = node.url();
     let client = Client::new(Target::dev(url.clone()))?;
@@ -60,11 +61,17 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         Data::Rewards => show_rewards(&client, members).await?,
         Data::OpenBandit => show_open_bandit(&client).await?,
     };
+    if has_shop {
+        shop::load(&client).await?;
+    }
     writeln!(
         std::io::stdout(),
         "Still serving. Ask it yourself (Ctrl-C ends it):\n\n  curl -s '{url}/api/v1/recommend?explain=true' -H 'X-API-Key: {DEV_KEY}' \\\n    -H 'Content-Type: application/json' \\\n    -d '{example}'\n"
     )?;
     let stopped = serve::stop_signal();
+    if has_shop {
+        writeln!(std::io::stdout(), "Click through a shop, and see caps work:\n{url}{}\n", proffer_console::SHOP_PATH)?;
+    }
     invite(&url)?;
     let visitors = (args.data == Data::Rewards).then(|| tokio::spawn(visitors::run(vec![client])));
     stopped.await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
+use proffer_api::admission::proxies::{IpNet, parse_network};
 use proffer_api::admission::rates::Rates;
 use proffer_api::auth::key::KeyText;
 use proffer_cluster::Timing;
@@ -110,6 +111,9 @@ pub struct ServeArgs {
     /// Rate limit per API key or token subject on this node, in calls per second; also the burst size.
     #[arg(long, value_name = "N")]
     pub key_rate: Option<NonZeroU32>,
+    /// Networks of the proxies whose X-Forwarded-For names the visitors of sites. Without it, visitors behind a proxy have no limits of their own.
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_network)]
+    pub trusted_proxies: Vec<IpNet>,
     /// Memory limit of the node. Above 90 % of it, the node accepts no new customers or data [default: the memory of its container or machine].
     #[arg(long, value_name = "MIB")]
     pub memory_limit: Option<NonZeroU32>,
@@ -312,6 +316,7 @@ impl ServeArgs {
             listen: self.listen,
             admin: self.admin,
             has_console: self.console == ConsoleArg::On,
+            has_shop: false,
             certificate,
             peer,
             peer_files,
@@ -326,6 +331,7 @@ impl ServeArgs {
             reads: self.reads.into(),
             timing: self.timing.into(),
             rates: Rates { by_address: self.address_rate, by_key: self.key_rate },
+            trusted_proxies: self.trusted_proxies.clone(),
             erase_within: Duration::from_secs(self.erase_within),
             memory_limit: self.memory_limit.map(|mebibytes| u64::from(mebibytes.get()) << 20),
             #[cfg(debug_assertions)]

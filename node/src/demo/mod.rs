@@ -11,6 +11,7 @@ use crate::limits::{LOAD_PATIENCE, LOAD_PAUSE};
 pub mod coffee;
 pub mod generated;
 pub mod open_bandit;
+pub mod shop;
 pub mod visitors;
 
 /// Creates an entity and returns its id. Of one that may have been created already it is looked for first: a cluster that is

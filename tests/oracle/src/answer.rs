@@ -517,6 +517,9 @@ fn proposition(case: &Case<'_>, slot: &Slot, pick: &Pick) -> Proposition {
 /// The computed fields of the offer's category that the flow asks for, by their index in the schema, and the properties that
 /// the flow sets.
 fn computed(case: &Case<'_>, offer: &OfferRow, creative: Option<&CreativeRow>) -> Vec<(u16, Value)> {
+    let empty = proffer_engine::profile::state::Profile::default();
+    let stranger = case.request.hides_profile.then(|| case.of_stranger(&empty));
+    let case = stranger.as_ref().unwrap_or(case);
     let wanted = &case.flow.computed;
     let fields = case.custom_fields(offer).iter().zip(0..);
     let mut computed: Vec<(u16, Value)> = fields

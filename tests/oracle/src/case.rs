@@ -105,6 +105,22 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// The same case on the same way through its flow, for a customer with the `empty` profile.
+    pub(super) fn of_stranger<'b>(&self, empty: &'b Profile) -> Case<'b>
+    where
+        'a: 'b,
+    {
+        Case {
+            profile: empty,
+            calendar: self.calendar.clone(),
+            flow: self.flow.clone(),
+            segments: self.request.segments.iter().map(|segment| fold_case(segment).into_owned()).collect(),
+            facts: facts(self.catalog, empty, &Symbols::default(), self.request, &self.flow),
+            computed: RefCell::default(),
+            ..*self
+        }
+    }
+
     pub(super) fn now(&self) -> Timestamp {
         self.at.now
     }

@@ -19,6 +19,7 @@ use proffer_engine::profile::decision::{FlowChoice, RemovalReason};
 use proffer_engine::value::Value;
 
 /// The settings of the chosen flow, by subject.
+#[derive(Clone)]
 pub(super) struct Flow {
     pub(super) choice: FlowChoice,
     /// The flow's own key, the default name of its experiment.

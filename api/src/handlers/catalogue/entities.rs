@@ -23,16 +23,18 @@ use crate::wire::value::Json;
 
 /// The seven routes of a kind.
 pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static str) -> Routes {
+    let writers = if kind == EntityKind::Site { access::ADMIN } else { WRITE };
+    let updating = |path| updated(Route { access: writers, ..access::update(path) }, kind);
     routes
         .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
-        .on(created(write("POST", all, WRITE), kind), move |ctx| create(ctx, kind))
-        .on(updated(access::update(all), kind), move |ctx| update(ctx, kind))
-        .on(deleted(write("DELETE", all, WRITE)).query(&["id", "force"]).needs(&["id"]), move |ctx| {
+        .on(created(write("POST", all, writers), kind), move |ctx| create(ctx, kind))
+        .on(updating(all), move |ctx| update(ctx, kind))
+        .on(deleted(write("DELETE", all, writers)).query(&["id", "force"]).needs(&["id"]), move |ctx| {
             delete_named(ctx, kind)
         })
         .on(found(route("GET", one, READ), kind), move |ctx| get(ctx, kind))
-        .on(updated(access::update(one), kind), move |ctx| update(ctx, kind))
-        .on(deleted(write("DELETE", one, WRITE)), move |ctx| delete(ctx, kind))
+        .on(updating(one), move |ctx| update(ctx, kind))
+        .on(deleted(write("DELETE", one, writers)), move |ctx| delete(ctx, kind))
 }
 
 const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];

@@ -511,8 +511,8 @@ impl<'a> DryRun<'a> {
                     Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
                 }
             };
-            let command = self.ctx.command(op);
-            match self.catalog.apply(self.revision, &command) {
+            let command = self.ctx.command(op.clone());
+            match self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
                 Ok(changed) => {
                     tried.warnings.extend(self.tenant().warning(kind, &changed.id));
                     tried.reads.extend(self.tenant().attributes_read(kind, &changed.id));

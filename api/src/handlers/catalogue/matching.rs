@@ -69,6 +69,7 @@ pub fn existing(
         EntityKind::Rule => named(catalog.rules(), id, name),
         EntityKind::Policy => named(catalog.policies(), id, name),
         EntityKind::Schema => named(catalog.schemas(), id, name),
+        EntityKind::Site => named(catalog.sites(), id, name),
         EntityKind::Guardrail => named(catalog.guardrails(), id, name),
         EntityKind::Metric => named(catalog.metrics(), id, name),
         EntityKind::Model => named(catalog.models(), id, name),

@@ -133,3 +133,37 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
             import::import,
         )
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, OnceLock};
+    use std::time::Duration;
+
+    use proffer_cluster::catalogue::keyring::Identity;
+    use proffer_engine::catalog::Role;
+    use proffer_engine::keys::TenantId;
+    use proffer_engine::time::Timestamp;
+
+    use crate::context::request::{QueryParams, RequestContext};
+
+    #[tokio::test]
+    async fn an_import_passes_its_check_with_a_key_newer_than_the_view() {
+        let (app, tenant) = (crate::gate::tests::app(Duration::from_secs(5)).await, TenantId::new("default"));
+        let (view, key) = (app.handle.tenant(&tenant).unwrap(), Some("new".to_owned()));
+        let identity =
+            Identity { tenant, key, name: "new".to_owned(), roles: vec![Role::Admin], until: Timestamp::FOREVER };
+        let ctx = RequestContext {
+            app,
+            identity: Arc::new(identity),
+            view,
+            deadline: tokio::time::Instant::now() + Duration::from_secs(5),
+            path: Vec::new(),
+            query: QueryParams::read(&"/?dryRun".parse().unwrap()).unwrap(),
+            headers: axum::http::HeaderMap::new(),
+            body: r#"{"channels": [{"name": "web"}]}"#.into(),
+            ticket: None,
+            customer: OnceLock::new(),
+        };
+        assert_eq!(super::import::import_catalogue(Arc::new(ctx)).await.err(), None);
+    }
+}

@@ -3,13 +3,16 @@
 mod attributes;
 mod export;
 pub(super) mod preferences;
-pub(super) mod profiles;
+pub(crate) mod profiles;
+mod tokens;
 
 use proffer_engine::fields::record::Field;
 
 use crate::auth::access::{CHANNEL, CUSTOMERS, Route, TENANT, Takes, bulk, customer, route};
 use crate::gate::Routes;
-use crate::wire::profile::{MergeProfile, PatchPreferences, PatchProfile, PutPreferences, PutProfile};
+use crate::wire::profile::{
+    MergeProfile, NewCustomerToken, PatchPreferences, PatchProfile, PutPreferences, PutProfile,
+};
 
 /// Adds the routes of this folder.
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -80,5 +83,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .takes(Takes::Whole(MergeProfile::shape))
                 .tells::<profiles::Profile<'_>>(),
             profiles::merge,
+        )
+        .on(
+            customer("POST", "/api/v1/sites/{id}/customer-tokens", CHANNEL)
+                .says("Issues the token by which a site's page proves who its customer is")
+                .takes(Takes::Whole(NewCustomerToken::shape))
+                .tells::<tokens::IssuedCustomerToken>(),
+            tokens::issue,
         )
 }

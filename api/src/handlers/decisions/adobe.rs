@@ -1,15 +1,15 @@
 //! `POST /adobe/decisions`: decisions in the shape of Adobe's decisioning API, so that a client written for it changes its URL and key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::{HeaderValue, StatusCode};
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::request::{Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
-use proffer_engine::keys::{ChannelKey, CustomerId};
+use proffer_engine::keys::CustomerId;
 use proffer_engine::model::Entity;
 use proffer_engine::profile::decision::{Proposition, PropositionKind};
 
@@ -24,6 +24,7 @@ use crate::wire::adobe::{
     Thing,
 };
 use crate::wire::answer::Words;
+use crate::wire::resolve::for_activities;
 use crate::wire::value::{Json, Number, round_score};
 
 /// `POST /api/v1/adobe/decisions`.
@@ -70,31 +71,11 @@ fn request(ctx: &RequestContext, body: &AdobeRequest, customer: CustomerId) -> R
         return Err(Problem::Invalid(faults.into_vec()));
     }
     let context = body.profiles.iter().flat_map(|profile| profile.context());
-    let channels: BTreeSet<_> = slots.iter().filter_map(|slot| channel_of(&ctx.view.catalog, slot.target)).collect();
     Ok(Request {
-        tenant: ctx.view.tenant.clone(),
-        customer,
-        // What is asked of the request's channel is asked of the slots', if they have one together.
-        channel: channels.first().copied().filter(|_| channels.len() == 1),
-        slots,
-        flow: None,
-        limit: None,
-        attributes: Vec::new(),
         context: context.map(|(name, value)| (Arc::from(name), value.clone())).collect(),
-        segments: Vec::new(),
-        exclude_offers: Vec::new(),
-        exclude_creatives: Vec::new(),
         duplicates: body.allow_duplicates.duplicates(),
-        arbitration: None,
-        explain: Explain::Off,
-        counters: true,
+        ..for_activities(&ctx.view, customer, slots)
     })
-}
-
-fn channel_of(catalog: &TenantCatalog, slot: SlotTarget) -> Option<ChannelKey> {
-    let SlotTarget::Activity(activity) = slot else { return None };
-    let placement = catalog.placements().key_of(&catalog.activities().get(activity)?.body.placement_id.0)?;
-    catalog.channel_of(placement)
 }
 
 fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> Vec<SlotRequest> {

@@ -107,6 +107,7 @@ fn members(kind: EntityKind) -> &'static [&'static str] {
         EntityKind::Placement => Placement::MEMBERS,
         EntityKind::Collection => Collection::MEMBERS,
         EntityKind::Activity => Activity::MEMBERS,
+        EntityKind::Site => crate::model::site::Site::MEMBERS,
         EntityKind::Rule => QualificationRule::MEMBERS,
         EntityKind::Policy => ContactPolicy::MEMBERS,
         EntityKind::Schema => Schema::MEMBERS,

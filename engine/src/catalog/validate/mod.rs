@@ -24,4 +24,5 @@ pub(crate) mod rule;
 mod schema;
 pub(crate) mod scope;
 pub(crate) mod settings;
+pub(crate) mod site;
 pub(crate) mod text;

@@ -329,6 +329,7 @@ impl Bank {
             arbitration: None,
             explain: Explain::Off,
             counters: false,
+            hides_profile: false,
         }
     }
 

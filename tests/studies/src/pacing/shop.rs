@@ -252,6 +252,7 @@ impl Shop {
             arbitration: None,
             explain: Explain::Off,
             counters: false,
+            hides_profile: false,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proffer_cluster::catalogue::view::TenantView;
-use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, Op, TenantCatalog};
+use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::decide::what_if::{Comparison, Under};
 use proffer_engine::keys::{FlowKey, Revision};
@@ -31,11 +31,9 @@ impl Variant {
     pub(super) fn new(ctx: &RequestContext, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
         let view = Arc::clone(&ctx.view);
         let mut variant = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
-        let actor = Actor { key: None, ..ctx.actor() };
         let revision = Revision(view.revision.0 + 1);
         for op in ops {
-            let command = CommandV1 { tenant: ctx.tenant().clone(), actor: actor.clone(), at: ctx.now(), op };
-            variant.apply(revision, &Command::V1(command))?;
+            variant.apply(revision, &ctx.trial_command(op))?;
         }
         let changed = variant.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
         let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;

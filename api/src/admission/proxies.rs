@@ -1,0 +1,82 @@
+//! Finds the address of a visitor behind proxies (docs/adr/0051).
+
+use std::net::{IpAddr, SocketAddr};
+
+use axum::http::HeaderMap;
+pub use ipnet::IpNet;
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
+
+/// Parses a network such as `10.0.0.0/8`, or a single address.
+///
+/// # Errors
+/// A sentence, if it is neither.
+pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
+    let network = text.trim().parse().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
+    network.map_err(|_| "must be an address, or a network such as 10.0.0.0/8")
+}
+
+/// Returns the address of the visitor whose call came from `peer`. `None` if a proxy hides it.
+///
+/// Each proxy appends the address of its caller to `X-Forwarded-For`. So the last entry that is no trusted proxy is the visitor,
+/// and entries before it are the visitor's own claims.
+pub fn visitor_address(trusted: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
+    let peer = peer.to_canonical();
+    let is_trusted = |address: &IpAddr| trusted.iter().any(|network| network.contains(address));
+    if !is_trusted(&peer) {
+        let is_proxy = trusted.is_empty() && is_private(peer) && headers.contains_key(FORWARDED_FOR);
+        return (!is_proxy).then_some(peer);
+    }
+    let lines = headers.get_all(FORWARDED_FOR).iter().rev();
+    let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    entries.map(parse_entry).find(|address| !address.as_ref().is_some_and(is_trusted))?
+}
+
+/// Some proxies add the port.
+fn parse_entry(entry: &[u8]) -> Option<IpAddr> {
+    let entry = str::from_utf8(entry).ok()?.trim();
+    let address: Option<IpAddr> = entry.parse().ok().or_else(|| Some(entry.parse::<SocketAddr>().ok()?.ip()));
+    address.map(|address| address.to_canonical())
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_private() || address.is_loopback() || address.is_link_local(),
+        IpAddr::V6(address) => address.is_unique_local() || address.is_loopback() || address.is_unicast_link_local(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(trusted: &[&str], peer: &str, lines: &[&str]) -> Option<String> {
+        let trusted: Vec<_> = trusted.iter().map(|network| parse_network(network).unwrap()).collect();
+        let mut headers = HeaderMap::new();
+        lines.iter().for_each(|line| _ = headers.append(FORWARDED_FOR, line.parse().unwrap()));
+        visitor_address(&trusted, peer.parse().unwrap(), &headers).map(|address| address.to_string())
+    }
+
+    #[test]
+    fn the_visitor_is_the_last_entry_that_is_no_trusted_proxy() {
+        let trusted = ["10.0.0.0/8", "192.0.2.1"];
+        for lines in [&["198.51.100.1, 203.0.113.7, 192.0.2.1"][..], &["198.51.100.1", "203.0.113.7:4711", "10.1.1.1"]]
+        {
+            assert_eq!(found(&trusted, "::ffff:10.0.0.1", lines).as_deref(), Some("203.0.113.7"));
+        }
+        assert_eq!(found(&trusted, "10.0.0.1", &["198.51.100.1, unknown"]), None);
+        assert_eq!(found(&trusted, "10.0.0.1", &[]), None);
+    }
+
+    #[test]
+    fn the_header_of_a_stranger_changes_nothing() {
+        assert_eq!(found(&[], "203.0.113.7", &["198.51.100.1"]).as_deref(), Some("203.0.113.7"));
+        assert_eq!(found(&["10.0.0.0/8"], "192.168.0.1", &["198.51.100.1"]).as_deref(), Some("192.168.0.1"));
+    }
+
+    #[test]
+    fn a_private_proxy_that_nobody_declared_hides_the_address() {
+        assert_eq!(found(&[], "10.0.0.1", &["198.51.100.1"]), None);
+        assert_eq!(found(&[], "10.0.0.1", &[]).as_deref(), Some("10.0.0.1"));
+    }
+}

@@ -1,0 +1,140 @@
+//! The browser's ECID and cookies, and the person that an `identityMap` names.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::http::header;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use percent_encoding::percent_decode_str;
+use proffer_engine::value::Value;
+use serde::Serialize;
+
+use crate::sites::json::{Lenient, members};
+use crate::sites::visit::{Person, Visit};
+
+/// The namespace of the id that a browser keeps in its cookie.
+pub(super) const ECID: &str = "ECID";
+/// The tag of the cookie's first protobuf field, which holds the ECID.
+const ECID_FIELD: u8 = 0x0a;
+/// The longest ECID whose length takes one byte in protobuf. Adobe's have 38 digits.
+const ECID_BYTES_MAX: usize = 127;
+/// The identity cookie lives 395 days, as Adobe's does.
+const IDENTITY_SECONDS: u32 = 395 * 86_400;
+
+/// A cookie for alloy to write.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Cookie {
+    pub(super) key: String,
+    pub(super) value: String,
+    pub(super) max_age: u32,
+}
+
+/// The browser that makes a call.
+pub(super) struct Browser<'a> {
+    visit: &'a Visit,
+    body: &'a Value,
+    pub(super) ecid: Arc<str>,
+    /// False if the ECID is new.
+    pub(super) is_known: bool,
+    has_cookie: bool,
+}
+
+impl<'a> Browser<'a> {
+    /// Takes the ECID that Adobe's older libraries pass on, or else the cookie's, or else a new one.
+    pub(super) fn of(visit: &'a Visit, body: &'a Value, request_id: Option<&str>) -> Self {
+        let stored = cookie(visit, body, "identity").and_then(|cookie| decode_identity(&cookie));
+        let in_map = |xdm: &Value| {
+            let id = xdm.at("identityMap").at(ECID).items().first()?.at("id").as_id();
+            id.filter(|id| id.len() <= ECID_BYTES_MAX)
+        };
+        let event = body.at("events").items().first().unwrap_or_else(|| body.at("event"));
+        let known = in_map(body.at("xdm"))
+            .or_else(|| stored.clone())
+            .or_else(|| in_map(event.at("xdm")))
+            .or_else(|| in_map(body));
+        let (is_known, has_cookie) = (known.is_some(), known.is_some() && known == stored);
+        let ecid = known.unwrap_or_else(|| new_ecid(visit.draw_visitor(request_id)).into());
+        Browser { visit, body, ecid, is_known, has_cookie }
+    }
+
+    /// Returns the value of the cookie `kndctr_{org}_{name}`.
+    pub(super) fn cookie(&self, name: &str) -> Option<Cow<'a, str>> {
+        cookie(self.visit, self.body, name)
+    }
+
+    /// Returns the identity cookie, if the browser lacks it or it `is_needed` anyway.
+    pub(super) fn identity_cookie(&self, is_needed: bool) -> Option<Cookie> {
+        (is_needed || !self.has_cookie).then(|| Cookie {
+            key: cookie_name(self.visit, "identity"),
+            value: STANDARD.encode([&[ECID_FIELD, self.ecid.len() as u8], self.ecid.as_bytes()].concat()),
+            max_age: IDENTITY_SECONDS,
+        })
+    }
+
+    /// Returns the customer of a token in any namespace; or else the primary identity, the first one, or the browser's own visitor.
+    pub(super) fn person(&self, identity_map: &Value) -> Person {
+        let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
+        let current = all.filter(|identity| identity.at("authenticatedState").as_text() != Some("loggedOut"));
+        let current: Vec<_> = current.take(IDENTITIES_MAX).collect();
+        let signed = current.iter().find_map(|identity| self.visit.signed(identity.at("id").as_text()?));
+        let is_primary = |identity: &Value| *identity.at("primary") == Value::Bool(true);
+        let named = || {
+            let is_ecid_primary = identity_map.at(ECID).items().iter().any(is_primary);
+            let first = current.first().filter(|_| !is_ecid_primary);
+            self.visit.named(&current.iter().find(|identity| is_primary(identity)).or(first)?.at("id").as_id()?)
+        };
+        signed.or_else(named).unwrap_or_else(|| self.visit.visitor(&self.ecid))
+    }
+}
+
+/// Identities of one event that are read.
+const IDENTITIES_MAX: usize = 20;
+
+/// Returns the full name of one of the site's cookies.
+pub(super) fn cookie_name(visit: &Visit, name: &str) -> String {
+    ["kndctr_", &visit.site.body.org_id.as_deref().unwrap_or_default().replace('@', "_"), "_", name].concat()
+}
+
+/// The cookies are in the body if the node is on another domain than the page, and in the header otherwise.
+fn cookie<'a>(visit: &'a Visit, body: &'a Value, name: &str) -> Option<Cow<'a, str>> {
+    let name = cookie_name(visit, name);
+    let entries = body.at("meta").at("state").at("entries").items().iter();
+    let carried = entries.filter_map(|entry| entry.at("key").as_text().zip(entry.at("value").as_text()));
+    // Other cookies of the domain may hold any bytes.
+    let pairs =
+        visit.ctx.headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let sent = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+    percent_decode_str(carried.chain(sent).find(|(key, _)| *key == name)?.1).decode_utf8().ok()
+}
+
+/// Returns the ECID in an identity cookie. Adobe's own cookies have more fields after it, and either alphabet of base64.
+fn decode_identity(cookie: &str) -> Option<Arc<str>> {
+    let bytes = URL_SAFE_NO_PAD.decode(cookie.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()?;
+    let [ECID_FIELD, length @ 1..=127, rest @ ..] = &bytes[..] else { return None };
+    Some(str::from_utf8(rest.get(..usize::from(*length))?).ok()?.into())
+}
+
+/// Returns 38 digits: two numbers below 2⁶³ of 19 digits each, as Adobe's older libraries expect.
+fn new_ecid(bits: u128) -> String {
+    format!("{:019}{:019}", (bits >> 65) as u64, bits as u64 >> 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ecid_is_read_from_a_cookie_with_further_fields() {
+        let ecid = new_ecid(u128::MAX);
+        assert_eq!(ecid, "92233720368547758079223372036854775807");
+        let bytes = [&[ECID_FIELD, 38], ecid.as_bytes(), &[0x52, 0xfb, 0xff, 0xfe]].concat();
+        for cookie in [STANDARD.encode(&bytes), URL_SAFE_NO_PAD.encode(&bytes)] {
+            assert_eq!(decode_identity(&cookie).as_deref(), Some(&*ecid));
+        }
+        for other in [&bytes[..20], &bytes[1..], &[ECID_FIELD, 0], &[]] {
+            assert_eq!(decode_identity(&STANDARD.encode(other)), None);
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The routes that Adobe's Web SDK calls, below `/ee/` (docs/reference/sites.md, docs/reference/sdk-behaviours.md).
+
+mod consent;
+mod identity;
+mod notifications;
+mod propositions;
+
+use axum::http::StatusCode;
+use proffer_engine::decide::request::Explain;
+use proffer_engine::value::Value;
+use serde::Serialize;
+
+use self::identity::{Browser, Cookie};
+use self::propositions::{Proposition, Scopes};
+use crate::context::request::HandlerResult;
+use crate::limits::SITE_EVENTS_MAX;
+use crate::problem::Problem;
+use crate::response::{json, no_content};
+use crate::sites::json::{Lenient, context};
+use crate::sites::offers::{Offers, Question};
+use crate::sites::visit::Visit;
+
+/// The end of the path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    /// Events, with an answer.
+    Interact,
+    /// Events of a page that is closing. Nobody reads the answer, so nothing is decided.
+    Collect,
+    /// `getIdentity`.
+    Acquire,
+    /// `setConsent`.
+    SetConsent,
+}
+
+impl Action {
+    /// Reads the parts of the path after `ee`. A location hint, such as `or2`, may come first.
+    pub(super) fn of(parts: &[&str]) -> Option<Self> {
+        let (["v1" | "v2", action @ ..] | [_, "v1" | "v2", action @ ..]) = parts else { return None };
+        match action {
+            ["interact"] => Some(Action::Interact),
+            ["collect"] => Some(Action::Collect),
+            ["identity", "acquire"] => Some(Action::Acquire),
+            ["privacy", "set-consent"] => Some(Action::SetConsent),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Answer<'a> {
+    request_id: Option<&'a str>,
+    handle: Vec<Handle<'a>>,
+    /// Alloy logs these in its debug mode.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<Warning>,
+}
+
+/// One part of an answer.
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all_fields = "camelCase")]
+enum Handle<'a> {
+    #[serde(rename = "identity:result")]
+    Identity { payload: [Identity<'a>; 1] },
+    #[serde(rename = "personalization:decisions")]
+    Decisions { payload: Vec<Proposition<'a>>, event_index: usize },
+    #[serde(rename = "state:store")]
+    Cookies { payload: Vec<Cookie> },
+}
+
+#[derive(Serialize)]
+struct Identity<'a> {
+    id: &'a str,
+    namespace: Namespace,
+}
+
+#[derive(Serialize)]
+struct Namespace {
+    code: &'static str,
+}
+
+#[derive(Serialize)]
+struct Warning {
+    title: String,
+}
+
+pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> HandlerResult {
+    let request_id = visit.ctx.query.get("requestId").filter(|id| !id.is_empty());
+    let browser = Browser::of(visit, body, request_id);
+    let mut cookies = Vec::from_iter(browser.identity_cookie(action == Action::SetConsent));
+    let mut decisions = Vec::new();
+    match action {
+        Action::Interact | Action::Collect => {
+            decisions = handle_events(visit, &browser, action, body, request_id).await?
+        }
+        Action::Acquire => {}
+        Action::SetConsent => cookies.push(Box::pin(consent::set(visit, &browser, body)).await?),
+    }
+    if action == Action::Collect {
+        return Ok(no_content());
+    }
+    let identity = Identity { id: &browser.ecid, namespace: Namespace { code: identity::ECID } };
+    let mut answer =
+        Answer { request_id, handle: vec![Handle::Identity { payload: [identity] }], warnings: Vec::new() };
+    for (event_index, scopes, offers) in &decisions {
+        answer
+            .handle
+            .push(Handle::Decisions { payload: scopes.propositions(visit, offers), event_index: *event_index });
+        let unknown = scopes.unknown.iter();
+        answer
+            .warnings
+            .extend(unknown.map(|scope| Warning { title: format!("the site has no slot for the scope {scope:?}") }));
+    }
+    answer.handle.extend((!cookies.is_empty()).then_some(Handle::Cookies { payload: cookies }));
+    Ok(json(StatusCode::OK, &answer))
+}
+
+/// Records the notifications of each event, and then decides for it. An event without either reaches no shard.
+async fn handle_events<'a>(
+    visit: &'a Visit,
+    browser: &Browser<'_>,
+    action: Action,
+    body: &'a Value,
+    request_id: Option<&str>,
+) -> Result<Vec<(usize, Scopes<'a>, Offers)>, Problem> {
+    // The server API has one `event` where the browser has `events`.
+    let events = match (body.at("events").as_list(), body.at("event")) {
+        (Some(events), _) => events,
+        (None, event @ Value::Map(_)) => std::slice::from_ref(event),
+        (None, _) => return Err(Problem::invalid("/events", "must be a list")),
+    };
+    let mut decisions = Vec::new();
+    for (index, event) in events.iter().enumerate().take(SITE_EVENTS_MAX) {
+        let notices = notifications::read(visit, event.at("xdm"));
+        if !notices.is_empty() {
+            Box::pin(visit.record(notices)).await;
+        }
+        let person = browser.person(event.at("xdm").at("identityMap"));
+        if browser.is_known {
+            visit.sign_in(&browser.ecid, &person).await;
+        }
+        let asked =
+            [event, body].map(|of| of.at("query").at("personalization")).into_iter().find(|asked| !asked.is_null());
+        let Some(asked) = asked.filter(|_| action == Action::Interact) else { continue };
+        let scopes = Scopes::read(visit, asked);
+        let question = Question {
+            person: &person,
+            slots: scopes.slots(),
+            context: context(["xdm", "data"].map(|name| (name, event.at(name)))),
+            retry: request_id.map(|id| (id, index)),
+            explain: Explain::Off,
+        };
+        let offers = visit.decide(question).await;
+        decisions.push((index, scopes, offers));
+    }
+    Ok(decisions)
+}

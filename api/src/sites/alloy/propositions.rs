@@ -1,0 +1,270 @@
+//! Matches scopes and surfaces with a site's slots, and writes offers in the shapes that pages read.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use proffer_engine::keys::ActivityKey;
+use proffer_engine::model::template::Escape;
+use proffer_engine::value::Value;
+use serde::Serialize;
+
+use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITIONS_MAX};
+use crate::sites::json::Lenient;
+use crate::sites::offers::{ActivityRow, Item, Offers};
+use crate::sites::visit::Visit;
+use crate::wire::value::{self, Json};
+
+/// The scope that alloy adds to the first event of a page.
+const VIEW: &str = "__view__";
+
+/// The slots that one event asks for.
+#[derive(Default)]
+pub(super) struct Scopes<'a> {
+    asked: Vec<Asked<'a>>,
+    /// Scopes that no slot matches.
+    pub(super) unknown: Vec<&'a str>,
+}
+
+struct Asked<'a> {
+    /// As the page wrote it.
+    scope: &'a str,
+    activity: &'a ActivityRow,
+    /// The page's own ids of the activity and its placement, if its scope holds them.
+    ids: Value,
+    limit: u32,
+    shape: Shape<'a>,
+}
+
+/// The form of an item. It depends on who shows the offer.
+#[derive(Clone, Copy)]
+enum Shape<'a> {
+    /// A page that was written for Offer Decisioning reads it.
+    Offer,
+    /// The page reads it, or passes it to `applyPropositions`.
+    Content,
+    /// Alloy puts it into the element with this selector.
+    DomAction(&'a str),
+}
+
+impl<'a> Scopes<'a> {
+    /// Reads `query.personalization`. An activity is asked for once, by the first scope that names it.
+    pub(super) fn read(visit: &'a Visit, personalization: &'a Value) -> Self {
+        let names = ["decisionScopes", "surfaces"].into_iter().flat_map(|list| personalization.at(list).items());
+        let (mut scopes, mut is_view) = (Scopes::default(), false);
+        for scope in names.take(PROPOSITIONS_MAX as usize).filter_map(Value::as_text) {
+            match Asked::of(visit, scope) {
+                _ if scope == VIEW => is_view = true,
+                Some(asked) => scopes.add(asked),
+                None if is_page(scope) => {}
+                None => scopes.unknown.push(scope),
+            }
+        }
+        for (slot, activity) in visit.slots().filter(|_| is_view) {
+            if let Some(selector) = slot.selector.as_deref().filter(|_| !slot.scope.as_deref().is_some_and(is_page)) {
+                scopes.add(Asked {
+                    scope: VIEW,
+                    activity,
+                    ids: Value::Null,
+                    limit: 1,
+                    shape: Shape::DomAction(selector),
+                });
+            }
+        }
+        scopes
+    }
+
+    fn add(&mut self, asked: Asked<'a>) {
+        if self.asked.iter().all(|earlier| earlier.activity.key != asked.activity.key) {
+            self.asked.push(asked);
+        }
+    }
+
+    /// Returns the activities with their limits.
+    pub(super) fn slots(&self) -> Vec<(ActivityKey, u32)> {
+        self.asked.iter().map(|asked| (asked.activity.key, asked.limit)).collect()
+    }
+
+    /// Returns a proposition for each slot that is not empty.
+    pub(super) fn propositions(&'a self, visit: &Visit, offers: &'a Offers) -> Vec<Proposition<'a>> {
+        let filled = self.asked.iter().enumerate().map(|(slot, asked)| (asked, offers.items(slot)));
+        let propositions = filled.filter(|(_, items)| !items.is_empty()).map(|(asked, items)| {
+            let id = visit.seal(offers, &items, None);
+            let is_alone = items.len() == 1;
+            let entry = |item: Item<'a>| {
+                let token = if is_alone { id.clone() } else { visit.seal(offers, std::slice::from_ref(&item), None) };
+                let (schema, data) = data(&item, asked.shape);
+                Entry { id: &item.offer.id, schema, data, characteristics: Characteristics { tokens: [token] } }
+            };
+            let mut items: Vec<_> = items.into_iter().map(entry).collect();
+            items.extend(items.first().and_then(Entry::click_listener));
+            let activity = Reference { id: member(&asked.ids, "activityId").as_text().unwrap_or(&asked.activity.id) };
+            let placement = member(&asked.ids, "placementId").as_text().unwrap_or(&asked.activity.body.placement_id.0);
+            // Alloy reports clicks by itself only for this provider.
+            let scope_details = ScopeDetails { decision_provider: "AJO", activity };
+            Proposition {
+                id,
+                scope: asked.scope,
+                scope_details,
+                activity,
+                placement: Reference { id: placement },
+                items,
+            }
+        });
+        propositions.collect()
+    }
+}
+
+impl<'a> Asked<'a> {
+    /// Matches a plain name, a surface such as `web://shop.example/cart#hero`, or a scope of Offer Decisioning.
+    fn of(visit: &'a Visit, scope: &'a str) -> Option<Self> {
+        let by_fragment = || {
+            let fragment = &scope[scope.find('#')?..];
+            visit.slot_named(fragment).or_else(|| visit.slot_named(&fragment[1..]))
+        };
+        if let Some((slot, activity)) = visit.slot_named(scope).or_else(by_fragment) {
+            let shape = slot.selector.as_deref().filter(|_| is_page(scope)).map_or(Shape::Content, Shape::DomAction);
+            return Some(Asked { scope, activity, ids: Value::Null, limit: 1, shape });
+        }
+        let encoded = scope.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let ids = value::read(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
+        let (_, activity) = visit.slot_named(member(&ids, "activityId").as_text()?)?;
+        let limit = member(&ids, "itemCount").as_whole().unwrap_or(1).clamp(1, ADOBE_ITEMS_MAX);
+        Some(Asked { scope, activity, ids, limit, shape: Shape::Offer })
+    }
+}
+
+/// Returns true for the surface of a whole page. Alloy adds it by itself.
+fn is_page(scope: &str) -> bool {
+    scope.starts_with("web://") && !scope.contains('#')
+}
+
+/// Returns a member of a decoded scope. Adobe's documentation writes the names with and without `xdm:`.
+fn member<'a>(ids: &'a Value, name: &str) -> &'a Value {
+    let mut members = ids.as_map().into_iter().flatten();
+    members.find(|(key, _)| key.strip_prefix("xdm:").unwrap_or(key) == name).map_or(ids.at(name), |(_, value)| value)
+}
+
+/// The offers of one scope.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Proposition<'a> {
+    /// The event token of all items. Some pages send back nothing else.
+    id: String,
+    scope: &'a str,
+    scope_details: ScopeDetails<'a>,
+    activity: Reference<'a>,
+    placement: Reference<'a>,
+    items: Vec<Entry<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ScopeDetails<'a> {
+    decision_provider: &'static str,
+    activity: Reference<'a>,
+}
+
+#[derive(Clone, Copy, Serialize)]
+struct Reference<'a> {
+    id: &'a str,
+}
+
+#[derive(Serialize)]
+struct Entry<'a> {
+    id: &'a str,
+    schema: &'static str,
+    data: Data<'a>,
+    characteristics: Characteristics,
+}
+
+impl Entry<'_> {
+    /// Returns the item that makes alloy report clicks on what it has rendered of this one. Version 2.19 reports none without it.
+    fn click_listener(&self) -> Option<Self> {
+        let Body::DomAction { selector, .. } = self.data.body else { return None };
+        let data = Data { body: Body::DomAction { r#type: "click", selector, content: None }, ..self.data };
+        Some(Entry { data, characteristics: self.characteristics.clone(), ..*self })
+    }
+}
+
+#[derive(Clone, Serialize)]
+struct Characteristics {
+    tokens: [String; 1],
+}
+
+#[derive(Serialize)]
+struct Data<'a> {
+    id: &'a str,
+    format: &'a str,
+    #[serde(flatten)]
+    body: Body<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Body<'a> {
+    Content {
+        #[serde(serialize_with = "write_json")]
+        content: Value,
+    },
+    Image {
+        #[serde(rename = "deliveryURL", serialize_with = "write_json")]
+        url: Value,
+    },
+    DomAction {
+        r#type: &'static str,
+        selector: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        content: Option<String>,
+    },
+}
+
+fn write_json<S: serde::Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Error> {
+    Json(value).serialize(serializer)
+}
+
+macro_rules! schema {
+    (offer $kind:literal) => {
+        concat!("https://ns.adobe.com/experience/offer-management/content-component-", $kind)
+    };
+    ($kind:literal) => {
+        concat!("https://ns.adobe.com/personalization/", $kind)
+    };
+}
+
+/// Returns an item's schema and data.
+fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
+    let (content, content_type) = (item.content.value(), item.creative.body.content_type.as_str());
+    let as_given = || Body::Content { content: content.clone() };
+    let (schema, format, body) = match (content.as_text(), Escape::of(content_type), shape) {
+        (Some(_), _, Shape::Offer) if content_type.starts_with("image") => {
+            (schema!(offer "imagelink"), content_type, Body::Image { url: content.clone() })
+        }
+        (Some(_), Escape::Html, Shape::Offer) => (schema!(offer "html"), "text/html", as_given()),
+        (Some(_), Escape::Json, Shape::Offer) => (schema!(offer "json"), "application/json", as_given()),
+        (Some(_), Escape::None, Shape::Offer) => (schema!(offer "text"), "text/plain", as_given()),
+        // Pages of Offer Decisioning parse the JSON themselves.
+        (None, _, Shape::Offer) => {
+            let text = serde_json::to_string(&Json(content)).expect("values can be written");
+            (schema!(offer "json"), "application/json", Body::Content { content: Value::text(text) })
+        }
+        (None, ..) => (schema!("json-content-item"), "application/json", as_given()),
+        (Some(text), Escape::Json, _) => {
+            let content = value::read(text.as_bytes()).unwrap_or_else(|_| content.clone());
+            (schema!("json-content-item"), "application/json", Body::Content { content })
+        }
+        (Some(text), escape, Shape::Content) => {
+            (schema!("html-content-item"), "text/html", Body::Content { content: Value::text(as_html(text, escape)) })
+        }
+        (Some(text), escape, Shape::DomAction(selector)) => {
+            let content = Some(as_html(text, escape).into_owned());
+            (schema!("dom-action"), "text/html", Body::DomAction { r#type: "setHtml", selector, content })
+        }
+    };
+    (schema, Data { id: &item.offer.id, format, body })
+}
+
+/// Escapes plain text. Its placeholders were filled without escaping, and may hold what a visitor wrote.
+fn as_html(text: &str, escape: Escape) -> Cow<'_, str> {
+    if escape == Escape::Html { Cow::Borrowed(text) } else { Cow::Owned(Escape::Html.apply(text)) }
+}

@@ -1,0 +1,55 @@
+//! A visitor's consent, as an opt-out of the site's channels. A cookie banner so never changes what a customer said about email.
+
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
+
+use crate::problem::Problem;
+use crate::sites::visit::{Limited, Person, Trust, Visit};
+use crate::wire::resolve::channel_of_activity;
+
+impl Visit {
+    /// Returns the opt-outs of the channels that the site's slots are on.
+    pub(super) fn opt_outs(&self) -> Vec<OptOut> {
+        let catalog = &self.ctx.view.catalog;
+        let mut channels: Vec<_> =
+            self.slots().filter_map(|(_, activity)| channel_of_activity(catalog, activity.key)).collect();
+        channels.sort_unstable();
+        channels.dedup();
+        channels.into_iter().map(OptOut::Channel).collect()
+    }
+
+    /// Stores or lifts the person's opt-outs of the site's channels.
+    ///
+    /// # Errors
+    /// 403 if the profile is a known customer's and the caller has no proof. 429 and 503 as for any write.
+    pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
+        let (ctx, Person { customer, trust }) = (&self.ctx, person);
+        let unproved =
+            || Problem::Forbidden("a known customer's consent needs a customer token or an API key".to_owned());
+        if *trust == Trust::Claimed {
+            return Err(unproved());
+        }
+        self.admit(
+            if is_given { Limited::Calls } else { Limited::Consents },
+            (!trust.is_anonymous()).then_some(customer),
+        )?;
+        let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
+        let stored =
+            found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
+        let mut changes = self.opt_outs();
+        changes.retain(|opt_out| stored.clone().any(|known| known == opt_out) == is_given);
+        // After a merge, the visitor's id leads to a known customer.
+        if *trust == Trust::Visitor && found.customer != *customer {
+            return Err(unproved());
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let opt_outs = match is_given {
+            true => SetPatch { remove: changes, ..SetPatch::default() },
+            false => SetPatch { add: changes, ..SetPatch::default() },
+        };
+        let patch = ProfilePatch { opt_outs, ..ProfilePatch::default() };
+        Ok(ctx.handle().patch_profile(ctx.tenant(), customer, patch, ctx.deadline).await?)
+    }
+}

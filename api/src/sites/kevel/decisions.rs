@@ -1,0 +1,185 @@
+//! `POST /api/v2`: placements in, ads out.
+
+use std::collections::BTreeMap;
+
+use axum::http::uri::Authority;
+use axum::http::{StatusCode, header};
+use proffer_engine::decide::request::Explain;
+use proffer_engine::keys::ActivityKey;
+use proffer_engine::model::site::{SiteSlot, normal_origin};
+use proffer_engine::model::template::Escape;
+use proffer_engine::value::Value;
+use serde_json::json;
+
+use crate::context::request::HandlerResult;
+use crate::limits::{CLICK_TARGET_BYTES_MAX, PROPOSITIONS_MAX};
+use crate::problem::Problem;
+use crate::response::json;
+use crate::sites::json::{Lenient, context, members};
+use crate::sites::kevel::EXPLAIN;
+use crate::sites::offers::{Item, Offers, Question};
+use crate::sites::visit::Visit;
+use crate::wire::answer::Words;
+use crate::wire::value::Json;
+
+/// Kevel's limit of `count`.
+const COUNT_MAX: u32 = 20;
+/// Removed offers that an explanation lists.
+const EXPLAINED_MAX: u32 = 100;
+
+pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
+    let placements = body.at("placements").items();
+    if !(1..=PROPOSITIONS_MAX as usize).contains(&placements.len()) {
+        return Err(Problem::invalid("/placements", format!("must have 1 to {PROPOSITIONS_MAX} items")));
+    }
+    let key = body
+        .at("user")
+        .at("key")
+        .as_id()
+        .unwrap_or_else(|| format!("{NEW_USER}{:032x}", visit.draw_visitor(None)).into());
+    let person = super::users::person(visit, &key);
+    let activities: Vec<_> = placements.iter().map(|placement| activity_of(visit, placement)).collect();
+    let count = |placement: &Value| placement.at("count").as_whole().map(|count| count.clamp(1, COUNT_MAX));
+    let slots = activities
+        .iter()
+        .zip(placements)
+        .filter_map(|(activity, placement)| Some(((*activity)?, count(placement).unwrap_or(1))));
+    let properties = placements.iter().flat_map(|placement| members(placement.at("properties")));
+    let facts: BTreeMap<_, _> = properties
+        .chain(["keywords", "url", "referrer"].map(|name| (name, body.at(name))))
+        .filter(|(_, value)| !value.is_null())
+        .collect();
+    let explains = visit.has_key() && visit.ctx.headers.contains_key(EXPLAIN);
+    let explain = if explains { Explain::Full { limit: EXPLAINED_MAX } } else { Explain::Off };
+    let offers = visit
+        .decide(Question { person: &person, slots: slots.collect(), context: context(facts), retry: None, explain })
+        .await;
+
+    let (base, mut next_slot) = (pixel_base(visit), 0..);
+    let (mut decisions, mut explanations) = (serde_json::Map::new(), serde_json::Map::new());
+    for (index, (placement, activity)) in placements.iter().zip(&activities).enumerate() {
+        let name = placement.at("divName").as_id().map_or_else(|| format!("div{index}"), |name| name.to_string());
+        let items = activity.and_then(|_| next_slot.next()).map(|slot| offers.items(slot)).unwrap_or_default();
+        if explains {
+            explanations.insert(name.clone(), explanation(&offers, &items, activity.is_some()));
+        }
+        let mut ads = items.iter().map(|item| ad(visit, &offers, item, placement, &base));
+        decisions.insert(name, if count(placement).is_some() { ads.collect() } else { ads.next().unwrap_or_default() });
+    }
+    let mut answer = json!({"user": {"key": &*key}, "decisions": decisions});
+    if explains {
+        answer["explain"] = explanations.into();
+    }
+    Ok(json(StatusCode::OK, &answer))
+}
+
+/// The beginning of the keys that Proffer makes for new users.
+pub(super) const NEW_USER: &str = "pfv_";
+
+/// Returns the activity of the slot that matches most of the placement's numbers. Of equal ones, the first wins.
+fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
+    let has = |list: &str, number: u32| placement.at(list).items().iter().any(|item| item.as_whole() == Some(number));
+    let matches = |slot: &SiteSlot| {
+        slot.ad_type.is_some_and(|ad_type| has("adTypes", ad_type))
+            && slot.site_id.is_none_or(|site| placement.at("siteId").as_whole() == Some(site))
+            && slot.zone_id.is_none_or(|zone| has("zoneIds", zone))
+    };
+    let matching = visit.slots().filter(|(slot, _)| matches(slot));
+    matching.min_by_key(|(slot, _)| (slot.zone_id.is_none(), slot.site_id.is_none())).map(|(_, activity)| activity.key)
+}
+
+/// Returns the address below which the site's pixels are. A caller that forges its headers misleads only itself.
+fn pixel_base(visit: &Visit) -> String {
+    let (site, headers) = (&visit.site.body, &visit.ctx.headers);
+    let origin = site.public_url.clone().unwrap_or_else(|| {
+        let is_secure =
+            visit.ctx.app.config.has_tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+        let host = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        format!(
+            "{}://{}",
+            if is_secure { "https" } else { "http" },
+            host.as_ref().map_or("localhost", Authority::as_str)
+        )
+    });
+    format!("{origin}/kevel/{}", site.site_key)
+}
+
+/// Returns one of Kevel's decisions. Its ids are Proffer's keys plus one: the SDKs need whole numbers, and pages take 0 for none.
+fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: &str) -> serde_json::Value {
+    let token = visit.seal(offers, std::slice::from_ref(item), click_target(visit, item, placement));
+    let wanted = placement.at("eventIds").items();
+    let events = visit.site.body.events.iter().filter(|event| wanted.iter().any(|id| id.as_whole() == Some(event.id)));
+    let events: Vec<_> =
+        events.map(|event| json!({"id": event.id, "url": format!("{base}/e.gif?id={}&e={token}", event.id)})).collect();
+    let content = item.content.value();
+    let contents = match (content.as_text(), Escape::of(&item.creative.body.content_type)) {
+        (Some(html), Escape::Html) => json!({"type": "html", "body": html, "data": {}}),
+        (Some(text), Escape::Json) => json!({"type": "raw", "body": text, "data": {}}),
+        // Pages put `body` into the document, whatever its type.
+        (Some(text), Escape::None) => json!({"type": "html", "body": Escape::Html.apply(text), "data": {"text": text}}),
+        (None, _) => {
+            let data = Value::map(
+                members(content).map(|(name, value)| (name, value.clone())).chain([("customData", content.clone())]),
+            );
+            json!({"type": "raw", "body": json!(Json(content)).to_string(), "data": Json(&data)})
+        }
+    };
+    json!({
+        "adId": u64::from(item.offer.key.0) + 1,
+        "creativeId": u64::from(item.creative.key.0) + 1,
+        "flightId": item.proposition.activity.map(|activity| u64::from(activity.0) + 1),
+        "offerId": item.offer.id,
+        "impressionUrl": format!("{base}/i.gif?e={token}"),
+        "clickUrl": format!("{base}/r?e={token}"),
+        "events": events,
+        "contents": [contents],
+    })
+}
+
+/// Returns the address that a click leads to: the placement's `clickUrl`, or else the creative's.
+///
+/// Its origin must be one of the site's, or the one that the creative's author wrote. Otherwise anybody could have any address sealed.
+fn click_target(visit: &Visit, item: &Item<'_>, placement: &Value) -> Option<String> {
+    fn link(content: &Value) -> Option<&str> {
+        ["clickUrl", "url"].into_iter().find_map(|name| content.at(name).as_text())
+    }
+    let authored = link(&item.creative.body.content).and_then(origin_of);
+    let page = visit.ctx.headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
+    [placement.at("clickUrl").as_text(), link(item.content.value())].into_iter().flatten().find_map(|target| {
+        let target = if target.starts_with('/') && !target.starts_with("//") {
+            [page?, target].concat()
+        } else {
+            target.to_owned()
+        };
+        let target = percent_encoding::utf8_percent_encode(&target, UNSAFE_IN_URL).to_string();
+        let origin = origin_of(&target).filter(|_| target.len() <= CLICK_TARGET_BYTES_MAX)?;
+        (visit.has_key() || visit.site.body.allows_origin(&origin) || Some(origin) == authored).then_some(target)
+    })
+}
+
+/// Bytes that a `Location` cannot hold, or that browsers read as a slash.
+const UNSAFE_IN_URL: &percent_encoding::AsciiSet =
+    &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\');
+
+/// Returns the origin of an absolute address. `None` if it names a user, or has a placeholder in its host.
+fn origin_of(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    normal_origin(&[scheme, "://", rest.split(['/', '?', '#']).next()?].concat()).filter(|origin| !origin.contains('*'))
+}
+
+/// Returns the winners of a placement, and the reason why each other offer is not in the answer.
+fn explanation(offers: &Offers, items: &[Item<'_>], has_slot: bool) -> serde_json::Value {
+    let winners = items.iter().map(|item| {
+        json!({"phase": "selection", "offerId": item.offer.id, "offerName": item.offer.body.name, "info": "selected"})
+    });
+    let removed = offers.decided.iter().filter(|_| has_slot).flat_map(|decided| {
+        let entries = Words { catalog: &decided.view.catalog, compact: false }.removed(decided);
+        entries.into_iter().map(|entry| {
+            let mut result = json!(entry);
+            (result["phase"], result["info"]) = (entry.stage.into(), entry.detail.into());
+            result
+        })
+    });
+    let unmatched = (!has_slot).then(|| json!({"phase": "placement", "info": "no slot of the site has these numbers"}));
+    json!({"buckets": [], "results": winners.chain(removed).chain(unmatched).collect::<Vec<_>>()})
+}

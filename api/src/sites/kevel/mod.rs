@@ -1,0 +1,74 @@
+//! The routes that Kevel's decision SDK calls (docs/reference/sites.md, docs/reference/sdk-behaviours.md).
+
+mod decisions;
+mod pixels;
+mod users;
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, HeaderValue, Method};
+use proffer_engine::value::Value;
+
+use self::pixels::Pixel;
+use self::users::UserCall;
+use crate::context::request::HandlerResult;
+use crate::problem::Problem;
+use crate::sites::json::Lenient;
+use crate::sites::visit::Visit;
+use crate::wire::value;
+
+/// The header in which the SDK sends an API key to ask for an explanation.
+const EXPLAIN: &str = "x-adzerk-explain";
+
+/// The path, without a prefix `/kevel/{siteKey}`.
+pub(super) enum Action {
+    Decide,
+    Pixel(Pixel),
+    User(UserCall),
+}
+
+impl Action {
+    pub(super) fn of(parts: &[&str]) -> Option<Self> {
+        match parts {
+            ["api", "v2"] => Some(Action::Decide),
+            ["udb", _network, call @ ..] => UserCall::of(call).map(Action::User),
+            [name] => Pixel::of(name).map(Action::Pixel),
+            _ => None,
+        }
+    }
+
+    pub(super) fn method(&self) -> Method {
+        match self {
+            Action::Decide => Method::POST,
+            Action::Pixel(_) => Method::GET,
+            Action::User(call) => call.method(),
+        }
+    }
+
+    pub(super) fn is_pixel(&self) -> bool {
+        matches!(self, Action::Pixel(_))
+    }
+}
+
+/// Returns the API key that a server's SDK sends. With `desiredAds`, the header of explanations is a JSON object that holds it.
+pub(super) fn api_key(headers: &HeaderMap) -> Option<HeaderValue> {
+    let names = ["x-adzerk-apikey", "x-kevel-apikey", EXPLAIN];
+    let shown = names.into_iter().find_map(|name| headers.get(name).filter(|key| !key.is_empty()))?;
+    let inner = value::read(shown.as_bytes()).ok().and_then(|options| options.at("apiKey").as_text()?.parse().ok());
+    inner.or_else(|| Some(shown.clone()))
+}
+
+/// Returns the network of a decision request, which is its site's `siteKey`.
+pub(super) fn network(body: &Value) -> Result<Arc<str>, Problem> {
+    let mut networks = body.at("placements").items().iter().filter_map(|placement| placement.at("networkId").as_id());
+    let advice = "is required, unless the SDK's host ends with /kevel/{siteKey}";
+    networks.next().ok_or_else(|| Problem::invalid("/placements/0/networkId", advice))
+}
+
+pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> HandlerResult {
+    match action {
+        Action::Decide => decisions::decide(visit, body).await,
+        Action::Pixel(pixel) => pixels::fire(visit, pixel).await,
+        Action::User(call) => users::serve(visit, call, body).await,
+    }
+}

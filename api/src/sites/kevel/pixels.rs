@@ -1,0 +1,75 @@
+//! The impression, click and event addresses of an ad. A bad token counts nothing, and gets the same image as a good one.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
+use proffer_engine::keys::{Micros, OutcomeKey};
+
+use crate::context::request::HandlerResult;
+use crate::response::no_content;
+use crate::sites::outcomes::Notice;
+use crate::sites::visit::Visit;
+
+/// A transparent GIF of one pixel.
+const GIF: &[u8] =
+    b"GIF89a\x01\0\x01\0\x80\0\0\0\0\0\0\0\0!\xf9\x04\x01\0\0\0\0,\0\0\0\0\x01\0\x01\0\0\x02\x02D\x01\0;";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::sites) enum Pixel {
+    Impression,
+    Click,
+    Event,
+}
+
+impl Pixel {
+    pub(super) fn of(name: &str) -> Option<Self> {
+        match name {
+            "i.gif" => Some(Pixel::Impression),
+            "r" => Some(Pixel::Click),
+            "e.gif" => Some(Pixel::Event),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the answer to an `<img>`.
+pub(super) fn image() -> Response {
+    ([(header::CONTENT_TYPE, "image/gif")], GIF).into_response()
+}
+
+/// Records the outcome. A click leads on even after its token has expired.
+pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
+    let query = &visit.ctx.query;
+    let token = visit.open(query.get("e").unwrap_or_default());
+    let target = token.as_ref().and_then(|token| HeaderValue::from_str(token.target.as_deref()?).ok());
+    let happened = match pixel {
+        Pixel::Impression => Some((IMPRESSION, None)),
+        Pixel::Click => Some((CLICK, None)),
+        Pixel::Event => event(visit),
+    };
+    visit
+        .record(
+            token.zip(happened).map(|(token, (outcome, value))| Notice { token, outcome, value }).into_iter().collect(),
+        )
+        .await;
+    Ok(match target {
+        _ if pixel != Pixel::Click || query.get("noredirect").is_some() => image(),
+        Some(target) => (StatusCode::FOUND, [(header::LOCATION, target)]).into_response(),
+        // A browser stays on its page.
+        None => no_content(),
+    })
+}
+
+/// Returns the outcome of the event `id`. Its value is `gmv`, or else `override` plus `additional`.
+fn event(visit: &Visit) -> Option<(OutcomeKey, Option<Micros>)> {
+    let query = &visit.ctx.query;
+    let id: u32 = query.get("id")?.parse().ok()?;
+    let event = visit.site.body.events.iter().find(|event| event.id == id)?;
+    let number = |name| query.get(name)?.parse::<f64>().ok();
+    let revenue = ["override", "additional"].into_iter().filter_map(number).reduce(|sum, part| sum + part);
+    let value = number("gmv").or(revenue).filter(|value| (0.0..=event.max_value).contains(value));
+    Some((
+        visit.ctx.view.catalog.outcomes().get(&event.outcome)?.key,
+        value.map(|value| Micros((value * 1e6).round() as i64)),
+    ))
+}

@@ -1,0 +1,137 @@
+//! Kevel's UserDB calls, on profiles.
+
+use std::collections::BTreeMap;
+
+use axum::http::{Method, StatusCode};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::value::Value;
+use serde_json::json;
+
+use crate::context::request::HandlerResult;
+use crate::handlers::customers::profiles::{Replaces, read_patch};
+use crate::problem::Problem;
+use crate::response::{json, no_content};
+use crate::sites::json::Lenient;
+use crate::sites::kevel::decisions::NEW_USER;
+use crate::sites::kevel::pixels::image;
+use crate::sites::visit::{Limited, Person, Trust, Visit};
+use crate::wire::value::Json;
+
+/// The path after `/udb/{network}`.
+pub(in crate::sites) enum UserCall {
+    Read,
+    Custom,
+    Forget,
+    Interest,
+    /// Adds the segment with this name.
+    Retarget(String),
+    OptOut,
+    Consent,
+    /// `ipOverride` and `matchUser`.
+    Unsupported,
+}
+
+impl UserCall {
+    pub(super) fn of(parts: &[&str]) -> Option<Self> {
+        Some(match parts {
+            [] | [""] => UserCall::Forget,
+            ["read"] => UserCall::Read,
+            ["custom"] => UserCall::Custom,
+            ["consent"] => UserCall::Consent,
+            ["interest", "i.gif"] => UserCall::Interest,
+            ["optout", "i.gif"] => UserCall::OptOut,
+            ["rt", advertiser, segment, "i.gif"] => UserCall::Retarget(format!("rt-{advertiser}-{segment}")),
+            ["ip" | "sync", "i.gif"] => UserCall::Unsupported,
+            _ => return None,
+        })
+    }
+
+    pub(super) fn method(&self) -> Method {
+        match self {
+            UserCall::Forget => Method::DELETE,
+            UserCall::Custom | UserCall::Consent => Method::POST,
+            UserCall::Read | UserCall::Interest | UserCall::Retarget(_) | UserCall::OptOut | UserCall::Unsupported => {
+                Method::GET
+            }
+        }
+    }
+}
+
+/// Returns the person with a user key. A key that Proffer made is a visitor's, also when a server shows it.
+pub(super) fn person(visit: &Visit, key: &str) -> Person {
+    let named = (!key.starts_with(NEW_USER)).then(|| visit.named(key)).flatten();
+    let person = named.unwrap_or_else(|| visit.visitor(key));
+    if visit.has_key() { Person { trust: Trust::Key, ..person } } else { person }
+}
+
+pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> HandlerResult {
+    let (ctx, query) = (&visit.ctx, &visit.ctx.query);
+    let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
+    let key = query.get("userKey").filter(|key| !key.is_empty()).or(in_body.as_deref());
+    let key = key.ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
+    let person = person(visit, key);
+    let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
+    match call {
+        UserCall::OptOut => visit.set_consent(&person, false).await.map(|()| image()),
+        UserCall::Consent => {
+            let Value::Bool(is_given) = body.at("consent").at("gdpr") else {
+                return Err(Problem::invalid("/consent/gdpr", "must be true or false"));
+            };
+            visit.set_consent(&person, *is_given).await.map(|()| no_content())
+        }
+        UserCall::Read => read(visit, &person, key).await,
+        UserCall::Forget => {
+            admit(visit, &person)?;
+            ctx.handle().delete_profile(ctx.tenant(), &person.customer, ctx.deadline).await?;
+            Ok(no_content())
+        }
+        UserCall::Custom if body.as_map().is_none() => Err(Problem::invalid("", "must be an object")),
+        UserCall::Custom => {
+            patch(visit, &person, Value::map([("attributes", body.clone())])).await.map(|()| no_content())
+        }
+        UserCall::Interest => {
+            let interest = query.get("interest").ok_or_else(|| Problem::invalid("/query/interest", "is required"))?;
+            patch(visit, &person, segment(interest)).await.map(|()| image())
+        }
+        UserCall::Retarget(name) => patch(visit, &person, segment(&name)).await.map(|()| image()),
+        UserCall::Unsupported => {
+            Err(Problem::invalid("", "Proffer neither locates addresses nor matches users with partners"))
+        }
+    }
+}
+
+/// Admits a call that reads, changes or erases a profile.
+fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
+    match person.trust {
+        Trust::Key | Trust::Signed { has_profile_access: true } => visit.admit(Limited::Calls, None),
+        Trust::Signed { has_profile_access: false } => {
+            Err(Problem::Forbidden("the customer token was issued without profileAccess".to_owned()))
+        }
+        Trust::Visitor | Trust::Claimed => {
+            Err(Problem::Unauthenticated("a profile needs the SDK's apiKey, or a valid customer token as userKey"))
+        }
+    }
+}
+
+async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
+    admit(visit, person)?;
+    let ctx = &visit.ctx;
+    let found = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?;
+    let (is_new, profile) = (found.profile.is_none(), found.profile.unwrap_or_default());
+    let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect();
+    let (mut stored, own) = (profile.interactions.iter().flat_map(|history| &history.opt_outs), visit.opt_outs());
+    let is_opted_out = stored.any(|opt_out| *opt_out == OptOut::All || own.contains(opt_out));
+    let user =
+        json!({"key": key, "isNew": is_new, "custom": custom, "interests": profile.segments, "optOut": is_opted_out});
+    Ok(json(StatusCode::OK, &user))
+}
+
+/// Applies `changes`, which have the form of the body of `PATCH /profiles/{customerId}`.
+async fn patch(visit: &Visit, person: &Person, changes: Value) -> Result<(), Problem> {
+    admit(visit, person)?;
+    let (ctx, mut faults) = (&visit.ctx, Faults::new());
+    let read = read_patch(ctx, &changes, Replaces::Nothing, &mut faults);
+    let (_, patch) = read.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
+    Ok(ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, ctx.deadline).await?)
+}

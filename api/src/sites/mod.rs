@@ -1,0 +1,262 @@
+//! The routes that browsers call without a key (docs/reference/sites.md, docs/adr/0051).
+//!
+//! This file is their gate: it finds the site, checks the origin, admits the call for its tenant and adds the CORS headers.
+//! `alloy`, `kevel` and `web` translate one protocol each. `visit`, `offers`, `outcomes` and `consent` do the work for all three.
+
+mod alloy;
+mod consent;
+mod json;
+mod kevel;
+mod offers;
+mod outcomes;
+mod visit;
+mod web;
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use proffer_cluster::catalogue::keyring::Identity;
+use proffer_cluster::catalogue::view::TenantView;
+use proffer_engine::model::site::SiteKind;
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+use tokio::time::{Instant, timeout_at};
+
+use self::visit::{SiteRow, Visit};
+use crate::admission::proxies::visitor_address;
+use crate::admission::rates::Client;
+use crate::auth::access::{CHANNEL, Route, customer};
+use crate::context::app::App;
+use crate::context::fairness;
+use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body};
+use crate::gate::{admit, waits_to_be_asked};
+use crate::limits::{BUSY_PAUSE, SITE_BODY_BYTES_MAX, SMALL_ANSWER_BYTES};
+use crate::problem::Problem;
+use crate::response::{Pause, no_content};
+use crate::wire::value;
+
+/// The route as which the tenant's share counts every call here, and whose roles a server's key needs.
+const ROUTE: Route = customer("POST", "/api/v1/decisions", CHANNEL);
+
+/// Says why an answer has less than it could have had.
+const DEGRADED: HeaderName = HeaderName::from_static("proffer-degraded");
+
+/// Returns true if [`answer`] serves `path`.
+pub(crate) fn is_public(path: &str) -> bool {
+    path == "/api/v2" || ["/ee/", "/kevel/", "/udb/", "/web/"].iter().any(|prefix| path.starts_with(prefix))
+}
+
+/// A public route.
+enum Endpoint {
+    Alloy(alloy::Action),
+    Kevel(kevel::Action),
+    Web(web::Action),
+}
+
+impl Endpoint {
+    /// Returns the endpoint, and the `siteKey` if the address holds it.
+    fn of<'a>(path: &'a str, query: &'a QueryParams) -> Option<(Self, Option<&'a str>)> {
+        match path.split('/').skip(1).collect::<Vec<_>>()[..] {
+            ["ee", ref rest @ ..] => Some((Endpoint::Alloy(alloy::Action::of(rest)?), query.get("configId"))),
+            ["web", "v1", site_key, action] => Some((Endpoint::Web(web::Action::of(action)?), Some(site_key))),
+            ["kevel", site_key, ref rest @ ..] => Some((Endpoint::Kevel(kevel::Action::of(rest)?), Some(site_key))),
+            ref all @ ["udb", network, ..] => Some((Endpoint::Kevel(kevel::Action::of(all)?), Some(network))),
+            ref all => Some((Endpoint::Kevel(kevel::Action::of(all)?), None)),
+        }
+    }
+
+    fn kind(&self) -> SiteKind {
+        match self {
+            Endpoint::Alloy(_) => SiteKind::Alloy,
+            Endpoint::Kevel(_) => SiteKind::Kevel,
+            Endpoint::Web(_) => SiteKind::Proffer,
+        }
+    }
+
+    fn method(&self) -> Method {
+        if let Endpoint::Kevel(action) = self { action.method() } else { Method::POST }
+    }
+
+    /// Serves the call. `parsed` is its body, if the gate has read that already.
+    async fn serve(self, visit: Arc<Visit>, parsed: Option<Value>) -> HandlerResult {
+        let body = match parsed {
+            Some(body) => body,
+            None if self.method() == Method::POST => value::read(&visit.ctx.body)?,
+            None => Value::Null,
+        };
+        match self {
+            Endpoint::Alloy(action) => alloy::serve(&visit, action, &body).await,
+            Endpoint::Kevel(action) => Box::pin(kevel::serve(&visit, action, &body)).await,
+            Endpoint::Web(action) => Box::pin(web::serve(&visit, action, &body)).await,
+        }
+    }
+}
+
+/// Answers a call to a public route.
+pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
+    let over_rate = app.throttle.count(&request).refused;
+    let (parts, mut body) = request.into_parts();
+    let (expects, mut origin) = (waits_to_be_asked(&parts), parts.headers.get(header::ORIGIN).cloned());
+    let answered = match over_rate {
+        _ if parts.method == Method::OPTIONS => Ok(preflight(&parts.headers)),
+        Some(problem) => Err(problem),
+        None => pass(app, parts, &mut body, &mut origin).await,
+    };
+    discard(app, expects, &mut body).await;
+    let mut response = answered.inspect_err(|_| app.site_meters.refused.add(1)).unwrap_or_else(Problem::into_response);
+    if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        response.extensions_mut().insert(Pause(BUSY_PAUSE));
+    }
+    let headers = response.headers_mut();
+    headers.insert(header::VARY, HeaderValue::from_static("Origin"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    if let Some(origin) = origin {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        headers
+            .insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After, Proffer-Degraded"));
+    }
+    response
+}
+
+/// Allows every call. Kevel's preflight does not name its site, so the origin is checked at the call itself.
+fn preflight(asked: &HeaderMap) -> Response {
+    let mut response = no_content();
+    let headers = response.headers_mut();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, DELETE"));
+    headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("7200"));
+    if let Some(names) = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    response
+}
+
+/// Takes a call to its endpoint. Clears `origin` if that may not read the answer.
+async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option<HeaderValue>) -> HandlerResult {
+    let (deadline, path) = (Instant::now() + app.config.request_timeout, parts.uri.path());
+    let query = QueryParams::read(&parts.uri)?;
+    let (endpoint, site_key) = Endpoint::of(path, &query).ok_or_else(|| Problem::not_found(path))?;
+    if parts.method != endpoint.method() {
+        return Err(Problem::MethodNotAllowed);
+    }
+    let reading = timeout_at(deadline, read_body(&parts.headers, body, SITE_BODY_BYTES_MAX));
+    let body = reading.await.map_err(|_late| Problem::Timeout)??;
+    let (found, parsed) = match (site_key, endpoint.kind()) {
+        (Some(site_key), kind) => (find_site(app, site_key, kind, deadline).await?, None),
+        (None, SiteKind::Kevel) => {
+            let parsed = value::read(&body)?;
+            (find_site(app, &kevel::network(&parsed)?, SiteKind::Kevel, deadline).await?, Some(parsed))
+        }
+        (None, SiteKind::Alloy | SiteKind::Proffer) => return Err(Problem::invalid("/query/configId", "is required")),
+    };
+    let (view, site) = found;
+    // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
+    let is_pixel = matches!(&endpoint, Endpoint::Kevel(action) if action.is_pixel());
+    if let Some(foreign) = origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text)))
+        && !is_pixel
+    {
+        return Err(Problem::Forbidden(format!("the origin {foreign:?} is not among the site's allowedOrigins")));
+    }
+    let key = (site.body.kind == SiteKind::Kevel && !is_pixel).then(|| kevel::api_key(&parts.headers)).flatten();
+    let identity = match key {
+        Some(key) => Box::pin(key_holder(app, &view, key, deadline)).await?,
+        None => {
+            let (tenant, name) = (view.tenant.clone(), String::new());
+            Arc::new(Identity { tenant, key: None, name, roles: Vec::new(), until: Timestamp::FOREVER })
+        }
+    };
+    let peer = parts.extensions.get::<Client>();
+    let address = peer.and_then(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers));
+    if address.is_none() {
+        app.site_meters.hidden.add(1);
+    }
+    let (app, headers, customer) = (Arc::clone(app), parts.headers, OnceLock::new());
+    let mut ctx = RequestContext {
+        app,
+        identity,
+        view,
+        deadline,
+        path: Vec::new(),
+        query,
+        headers,
+        body,
+        ticket: None,
+        customer,
+    };
+    let admitted = take_share(&mut ctx).await;
+    run(endpoint, Visit { ctx, site, address, admitted, degraded: OnceLock::new() }, parsed).await
+}
+
+async fn find_site(
+    app: &App,
+    site_key: &str,
+    kind: SiteKind,
+    deadline: Instant,
+) -> Result<(Arc<TenantView>, Arc<SiteRow>), Problem> {
+    let find = || {
+        let view = app.handle.tenant_of_site(site_key)?;
+        let site = Arc::clone(view.catalog.site(site_key).filter(|site| site.body.kind == kind)?);
+        Some((view, site))
+    };
+    if let Some(found) = find() {
+        return Ok(found);
+    }
+    // A node without a lease may not know the site yet.
+    Box::pin(app.handle.leased(deadline)).await?;
+    find().ok_or_else(|| Problem::not_found(format!("a site of kind {} with this siteKey", kind.as_str())))
+}
+
+/// Returns the holder of a server's API key.
+async fn key_holder(
+    app: &App,
+    view: &TenantView,
+    key: HeaderValue,
+    deadline: Instant,
+) -> Result<Arc<Identity>, Problem> {
+    app.handle.leased(deadline).await?;
+    let shown = HeaderMap::from_iter([(HeaderName::from_static("x-api-key"), key)]);
+    match admit(app, &ROUTE, &shown) {
+        Ok(holder) if holder.tenant == view.tenant => Ok(holder),
+        Ok(_) | Err(Problem::Unauthenticated(_)) => {
+            Err(Problem::Unauthenticated("the SDK's apiKey must be a Proffer API key of the site's tenant"))
+        }
+        Err(problem) => Err(problem),
+    }
+}
+
+/// Takes the call's places in its tenant's share of the node, as the gate of the other routes does.
+async fn take_share(ctx: &mut RequestContext) -> Result<(), Problem> {
+    let mut ticket = ctx.app.fairness.admit(ctx.tenant(), &ROUTE, &ctx.headers)?;
+    ctx.app.fairness.schedule(&mut ticket, &ROUTE, ctx).await?;
+    ctx.ticket = Some(Arc::new(ticket));
+    Ok(())
+}
+
+/// Runs the endpoint at the priority, and at the expense, of its tenant.
+async fn run(endpoint: Endpoint, visit: Visit, parsed: Option<Value>) -> HandlerResult {
+    let visit = Arc::new(visit);
+    let (app, ticket) = (&visit.ctx.app, visit.ctx.ticket.as_ref());
+    let work = endpoint.serve(Arc::clone(&visit), parsed);
+    let background = app.config.background.as_ref().filter(|_| ticket.is_none_or(|ticket| ticket.is_background));
+    let mut response = match (background, ticket.and_then(|ticket| ticket.meter(app))) {
+        (Some(runtime), _) => Box::pin(fairness::run_on(runtime, work)).await?,
+        (None, Some(meter)) => {
+            let mut work = pin!(work);
+            poll_fn(|context| meter.charge(|| work.as_mut().poll(context))).await?
+        }
+        (None, None) => work.await?,
+    };
+    if response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64) {
+        response = Box::pin(app.fairness.count_unread(visit.ctx.tenant(), response)).await;
+    }
+    if let Some(reason) = visit.degraded.get() {
+        response.headers_mut().insert(DEGRADED, HeaderValue::from_static(reason.as_str()));
+    }
+    Ok(response)
+}

@@ -1,0 +1,244 @@
+//! Decides for a page. It always has an answer: what is refused or fails gets the fallback offers.
+
+use std::sync::Arc;
+
+use proffer_cluster::Error;
+use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::requests::{Call, CallKey, Decided};
+use proffer_engine::decide::request::{Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey};
+use proffer_engine::model::activity::Activity;
+use proffer_engine::model::creative::Creative;
+use proffer_engine::model::offer::{CapScope, Offer};
+use proffer_engine::model::site::SiteSlot;
+use proffer_engine::model::{Entity, Status};
+use proffer_engine::profile::decision::{Proposition, PropositionKind};
+use proffer_engine::value::Value;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::admission::sites::Degraded;
+use crate::limits::{LAST_WORD, PROPOSITIONS_MAX};
+use crate::sites::visit::{Limited, Person, Trust, Visit};
+use crate::tokens::recommendation::TokenProposition;
+use crate::tokens::site::{EventToken, TokenDecision};
+use crate::wire::answer::{Content, Words};
+use crate::wire::resolve::for_activities;
+
+/// The activity of a slot, as the catalogue holds it.
+pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
+
+/// A page's request, with its names resolved.
+pub(super) struct Question<'a> {
+    pub(super) person: &'a Person,
+    /// Each activity with the most offers that it may give.
+    pub(super) slots: Vec<(ActivityKey, u32)>,
+    pub(super) context: Vec<(Arc<str>, Value)>,
+    /// The id that the SDK keeps when it retries, and the place of this question in its call.
+    pub(super) retry: Option<(&'a str, usize)>,
+    pub(super) explain: Explain,
+}
+
+/// The answer to a [`Question`].
+pub(super) struct Offers {
+    view: Arc<TenantView>,
+    /// `None` if no shard has decided.
+    pub(super) decided: Option<Decided>,
+    /// Stand in for a decision.
+    fallbacks: Vec<Proposition>,
+    decision: Option<TokenDecision>,
+}
+
+/// One offer with its content.
+pub(super) struct Item<'a> {
+    pub(super) offer: &'a Entity<OfferKey, Offer>,
+    pub(super) creative: &'a Entity<CreativeKey, Creative>,
+    pub(super) content: Content<'a>,
+    pub(super) proposition: &'a Proposition,
+    rank: u16,
+}
+
+impl Visit {
+    /// Returns the site's slots, each with its activity.
+    pub(super) fn slots(&self) -> impl Iterator<Item = (&SiteSlot, &ActivityRow)> {
+        let activities = self.ctx.view.catalog.activities();
+        self.site.body.slots.iter().filter_map(|slot| Some((slot, &**activities.by_id(&slot.activity_id.0)?)))
+    }
+
+    /// Returns the slot that a page calls `name`: by its scope, or else by its activity's key or id.
+    pub(super) fn slot_named(&self, name: &str) -> Option<(&SiteSlot, &ActivityRow)> {
+        let is_of_activity = |activity: &ActivityRow| activity.body.key.as_deref() == Some(name) || activity.id == name;
+        let by_scope = self.slots().find(|(slot, _)| slot.scope.as_deref() == Some(name));
+        by_scope.or_else(|| self.slots().find(|(_, activity)| is_of_activity(activity)))
+    }
+
+    /// Decides. Slots beyond the tenant's `maxSlots`, or beyond the size of an answer, stay empty.
+    pub(super) async fn decide(&self, mut question: Question<'_>) -> Offers {
+        let (view, mut room) = (&self.ctx.view, PROPOSITIONS_MAX);
+        question.slots.truncate(view.catalog.settings().max_slots as usize);
+        question.slots.retain_mut(|(_, limit)| {
+            *limit = room.min(*limit);
+            room -= *limit;
+            *limit > 0
+        });
+        if question.slots.is_empty() || self.site.body.status != Status::Active {
+            return Offers { view: Arc::clone(view), decided: None, fallbacks: Vec::new(), decision: None };
+        }
+        let (offers, degraded) = match self.ask_shard(&mut question).await {
+            Ok((decided, degraded)) => (self.offers_of(decided, question.person), degraded),
+            Err(reason) => (Box::pin(self.fall_back(&question.slots)).await, Some(reason)),
+        };
+        let meters = &self.ctx.app.site_meters;
+        degraded.map_or(&meters.decided, |reason| &meters.degraded[reason as usize]).add(1);
+        degraded.inspect(|reason| _ = self.degraded.set(*reason));
+        offers
+    }
+
+    async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Decided, Option<Degraded>), Degraded> {
+        if self.admitted.is_err() || self.take(Limited::Calls, None).is_none() {
+            return Err(Degraded::Rate);
+        }
+        let Person { customer, trust } = question.person;
+        let is_anonymous = trust.is_anonymous();
+        // The place is taken first, so that concurrent calls cannot all pass the limit.
+        let reservation = self.take(Limited::Reservations, (!is_anonymous).then_some(customer));
+        let slot = |&(activity, limit)| SlotRequest { target: SlotTarget::Activity(activity), limit };
+        let request = Request {
+            context: std::mem::take(&mut question.context),
+            explain: question.explain,
+            counters: false,
+            hides_profile: is_anonymous,
+            ..for_activities(&self.ctx.view, customer.clone(), question.slots.iter().map(slot).collect())
+        };
+        let (idempotency, spares_budgets) = (self.call_key(question), reservation.is_none());
+        let call = Call { idempotency, is_anonymous, spares_budgets, ..Call::until(self.ctx.deadline) };
+        let decided = self.ctx.handle().decide(request, call).await;
+        let may_take_units = match &decided {
+            Ok(decided) => !decided.duplicate && has_global_cap(decided),
+            Err(error) => error.outcome() != proffer_cluster::Outcome::NotApplied,
+        };
+        reservation.filter(|_| !may_take_units).inspect(|uses| self.give_back(*uses));
+        match decided {
+            Ok(decided) => Ok((decided, spares_budgets.then_some(Degraded::Reservations))),
+            Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
+            Err(error) => {
+                tracing::debug!(%error, site = self.site.id, "a site's decision failed");
+                Err(Degraded::Failure)
+            }
+        }
+    }
+
+    /// Returns the idempotency key. It holds the trust, so a stranger cannot repeat the answer that a customer got.
+    fn call_key(&self, question: &Question<'_>) -> Option<CallKey> {
+        let (request_id, place) = question.retry?;
+        let mut hash = Xxh3::new();
+        let trust = [u8::from(question.person.trust.is_anonymous()), place as u8];
+        [self.site.id.as_bytes(), &[0], &trust, request_id.as_bytes()].iter().for_each(|part| hash.update(part));
+        let key = hash.digest128();
+        for (activity, limit) in &question.slots {
+            hash.update(&(u64::from(activity.0) << 32 | u64::from(*limit)).to_le_bytes());
+        }
+        Some(CallKey { key, body: hash.digest() })
+    }
+
+    fn offers_of(&self, decided: Decided, person: &Person) -> Offers {
+        let catalog = &decided.view.catalog;
+        // A token that outlived the idempotency keys of its outcomes could count twice.
+        let life_ms = catalog.outcome_window_ms().min(catalog.quotas().outcome_key_ms());
+        let decision = TokenDecision {
+            customer: person.customer.clone(),
+            is_claimed: person.trust == Trust::Claimed,
+            id: decided.id,
+            at: decided.at,
+            expires_at: decided.at.plus_ms(life_ms),
+            revision: decided.decision.revision,
+            is_control: decided.decision.arm.as_ref().is_some_and(|arm| arm.control),
+            feature_bins: decided.decision.feature_bins.clone(),
+        };
+        Offers {
+            view: Arc::clone(&decided.view),
+            decided: Some(decided),
+            fallbacks: Vec::new(),
+            decision: Some(decision),
+        }
+    }
+
+    /// Returns the fallback offers without asking a shard. A node without a lease gives none: it may not know of an exclusion.
+    async fn fall_back(&self, slots: &[(ActivityKey, u32)]) -> Offers {
+        let (handle, tenant) = (self.ctx.handle(), self.ctx.tenant());
+        let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
+        let view = handle.tenant(tenant).unwrap_or_else(|| Arc::clone(&self.ctx.view));
+        let slots = slots.iter().zip(0..).filter(|_| is_leased);
+        let fallbacks = slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot)).collect();
+        Offers { view, decided: None, fallbacks, decision: None }
+    }
+
+    /// Returns the event token of `items`.
+    pub(super) fn seal(&self, offers: &Offers, items: &[Item<'_>], target: Option<String>) -> String {
+        let entry = |item: &Item<'_>| {
+            let Proposition { offer, creative, channel, placement, kind, .. } = *item.proposition;
+            (item.rank, TokenProposition { offer, creative, channel, placement, kind })
+        };
+        let token = EventToken { decision: offers.decision.clone(), offers: items.iter().map(entry).collect(), target };
+        self.cipher().seal(&token, &*self.ctx.app.config.entropy)
+    }
+}
+
+/// Returns true if an offer of the decision has a global cap. A soft cap reserves nothing, but the offer's outcomes use it up.
+fn has_global_cap(decided: &Decided) -> bool {
+    let mut caps = decided.decision.propositions.iter().flat_map(|chosen| decided.view.snapshot.caps(chosen.offer));
+    caps.any(|cap| cap.scope == CapScope::Global)
+}
+
+/// Returns an activity's fallback offer, with a creative for its placement, or else one for the whole channel.
+fn fallback(view: &TenantView, activity: ActivityKey, slot: u16) -> Option<Proposition> {
+    let catalog = &view.catalog;
+    let body = &catalog.activities().get(activity)?.body;
+    let (placement, offer) =
+        (catalog.placements().by_id(&body.placement_id.0)?, catalog.offers().by_id(&body.fallback_offer_id.0)?);
+    let channel = catalog.channels().by_id(&placement.body.channel_id.0)?;
+    let statuses = [body.status, placement.body.status, channel.body.status, offer.body.status];
+    if statuses != [Status::Active; 4] || view.snapshot.is_excluded(offer.key) {
+        return None;
+    }
+    let fits = |creative: &Creative| {
+        let types = &placement.body.content_types;
+        creative.status == Status::Active
+            && creative.channel_id.0 == channel.id
+            && creative.placement_id.as_ref().is_none_or(|own| own.0 == placement.id)
+            && (types.is_empty() || types.contains(&creative.content_type))
+    };
+    let creatives = catalog.creatives_of(offer.key).filter(|creative| fits(&creative.body));
+    let creative =
+        creatives.min_by_key(|creative| (creative.body.placement_id.is_none(), creative.body.split == 0.0))?;
+    Some(Proposition {
+        offer: offer.key,
+        creative: creative.key,
+        channel: channel.key,
+        placement: placement.key,
+        activity: Some(activity),
+        slot: Some(slot),
+        score: 0.0,
+        kind: PropositionKind::Fallback,
+        takes: Vec::new(),
+        computed: Vec::new(),
+    })
+}
+
+impl Offers {
+    /// Returns the offers of the question's slot number `slot`, best first.
+    pub(super) fn items(&self, slot: usize) -> Vec<Item<'_>> {
+        let words = Words { catalog: &self.view.catalog, compact: false };
+        let all = self.decided.as_ref().map_or(&self.fallbacks, |decided| &decided.decision.propositions);
+        let is_shown = |rank: &u16| self.decided.as_ref().is_none_or(|decided| !decided.excluded.contains_key(rank));
+        let own =
+            all.iter().zip(1..).filter(|(chosen, rank)| chosen.slot.map(usize::from) == Some(slot) && is_shown(rank));
+        own.filter_map(|(proposition, rank)| {
+            let offer = words.catalog.offers().get(proposition.offer)?;
+            let creative = words.catalog.creatives().get(proposition.creative)?;
+            let content = words.content(proposition, &offer.body, &creative.body);
+            Some(Item { offer, creative, content, proposition, rank })
+        })
+        .collect()
+    }
+}

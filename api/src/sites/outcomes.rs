@@ -1,0 +1,133 @@
+//! Records the impressions, clicks and events that pages report. Beacons and pixels never retry, so the node does.
+
+use std::sync::Arc;
+
+use proffer_cluster::Error;
+use proffer_cluster::requests::{Call, CallKey, RespondRequest};
+use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
+use proffer_engine::keys::{Micros, OutcomeKey, Revision};
+use proffer_engine::profile::decision::PropositionKind;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::context::app::App;
+use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
+use crate::sites::visit::{Limited, Visit};
+use crate::tokens::site::EventToken;
+
+/// A page's report that something happened to the offers of a token.
+pub(super) struct Notice {
+    pub(super) token: EventToken,
+    pub(super) outcome: OutcomeKey,
+    pub(super) value: Option<Micros>,
+}
+
+/// An outcome on its way to a shard.
+struct Report {
+    request: RespondRequest,
+    key: CallKey,
+    /// The revision that knows its offer.
+    revision: Revision,
+}
+
+impl Visit {
+    /// Returns the content of an event token of this site, and counts any other text as ignored.
+    pub(super) fn open(&self, token: &str) -> Option<EventToken> {
+        let opened = self.cipher().open(token);
+        if opened.is_none() {
+            self.ctx.app.site_meters.ignored.add(1);
+        }
+        opened
+    }
+
+    /// Records what `notices` say, in their order. Returns once that is committed, or at the call's deadline while the retries go on.
+    pub(super) async fn record(&self, notices: Vec<Notice>) {
+        let (ctx, mut reports) = (&self.ctx, Vec::<Report>::new());
+        for report in notices.iter().flat_map(|notice| self.reports(notice)) {
+            if reports.iter().any(|earlier| earlier.key == report.key) {
+                continue;
+            }
+            match reports.len() < PROPOSITIONS_MAX as usize && self.take(Limited::Outcomes, None).is_some() {
+                true => reports.push(report),
+                false => ctx.app.site_meters.lost.add(1),
+            }
+        }
+        if reports.is_empty() {
+            return;
+        }
+        let app = Arc::clone(&ctx.app);
+        let Some(place) = app.fairness.admit_retries(ctx.tenant()) else {
+            return Box::pin(deliver(&app, reports, ctx.deadline)).await;
+        };
+        // The task also outlives a page that closes its connection.
+        let delivery = tokio::spawn(async move {
+            deliver(&app, reports, Instant::now() + OUTCOME_PATIENCE).await;
+            drop(place);
+        });
+        _ = timeout_at(ctx.deadline, delivery).await;
+    }
+
+    /// Returns one report for each offer of a notice that counts.
+    fn reports(&self, Notice { token, outcome, value }: &Notice) -> Vec<Report> {
+        let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return Vec::new() };
+        let is_lost = ctx.handle().lost_time().is_some_and(|lost| lost.contains(decision.at));
+        let is_allowed = !decision.is_claimed || [IMPRESSION, CLICK].contains(outcome);
+        if ctx.now() >= decision.expires_at || is_lost || !is_allowed {
+            ctx.app.site_meters.ignored.add(1);
+            return Vec::new();
+        }
+        let reports = token.offers.iter().map(|(rank, shown)| {
+            let request = RespondRequest {
+                tenant: ctx.tenant().clone(),
+                customer: decision.customer.clone(),
+                proposition: Some((decision.id, *rank)),
+                decided_at: Some(decision.at),
+                offer: shown.offer,
+                creative: shown.creative,
+                channel: shown.channel,
+                placement: shown.placement,
+                outcome: *outcome,
+                value: *value,
+                order: None,
+                client_time: None,
+                evidence: shown.kind == PropositionKind::Regular && !decision.is_control,
+                feature_bins: decision.feature_bins.clone(),
+                opt_out: None,
+                withheld: false,
+            };
+            // The key leaves out the value: an outcome counts once, with the first value that arrives.
+            let key = u128::from(decision.id.0) << 32 | u128::from(*rank) << 16 | u128::from(outcome.0);
+            Report {
+                key: ctx.table_key_of(&request.customer, CallKey { key, body: 0 }),
+                request,
+                revision: decision.revision,
+            }
+        });
+        reports.collect()
+    }
+}
+
+/// Sends each report to its shard, and retries until `until`.
+async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
+    for report in reports {
+        let result = loop {
+            match send(app, &report, until.min(Instant::now() + app.config.request_timeout)).await {
+                Err(error) if error.retryable() && Instant::now() + OUTCOME_RETRY_PAUSE < until => {
+                    sleep(OUTCOME_RETRY_PAUSE).await;
+                }
+                result => break result,
+            }
+        };
+        match result {
+            Ok(()) => app.site_meters.recorded.add(1),
+            Err(error) => {
+                tracing::debug!(%error, "a site's outcome is lost");
+                app.site_meters.lost.add(1);
+            }
+        }
+    }
+}
+
+async fn send(app: &App, Report { request, key, revision }: &Report, deadline: Instant) -> Result<(), Error> {
+    app.handle.wait_for_revision(&request.tenant, *revision, deadline).await?;
+    app.handle.respond(request.clone(), Call { idempotency: Some(*key), ..Call::until(deadline) }).await.map(drop)
+}

@@ -1,0 +1,207 @@
+//! One call to a site: who makes it, how far that is proved, and what it may still use.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use proffer_engine::keys::{CustomerId, SiteRowKey};
+use proffer_engine::limits::SITE_KEY_BYTES_MAX;
+use proffer_engine::model::Entity;
+use proffer_engine::model::site::Site;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::admission::sites::{Degraded, Rate, Use};
+use crate::context::request::RequestContext;
+use crate::limits::{CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, OUTCOMES_PER_DECISION};
+use crate::problem::Problem;
+use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
+
+/// The beginning of every visitor's profile id.
+const VISITOR: &str = "visitor:";
+/// The longest id of a visitor that its profile id holds as it is.
+const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// A site, as the catalogue holds it.
+pub(super) type SiteRow = Entity<SiteRowKey, Site>;
+
+/// A call that has passed the gate of the public routes.
+pub(super) struct Visit {
+    pub(super) ctx: RequestContext,
+    pub(super) site: Arc<SiteRow>,
+    /// The visitor's address; `None` if a proxy hides it.
+    pub(super) address: Option<IpAddr>,
+    /// The error is the reason why the tenant's share of the node has no place for the call.
+    pub(super) admitted: Result<(), Problem>,
+    /// The first reason why the answer has less than it could have had.
+    pub(super) degraded: OnceLock<Degraded>,
+}
+
+/// The person that a call is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Person {
+    /// The id of their profile.
+    pub(super) customer: CustomerId,
+    pub(super) trust: Trust,
+}
+
+/// How far a caller has proved who the person is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trust {
+    /// Not at all. The profile is one of the site's own visitors.
+    Visitor,
+    /// Not at all, but the site has `trustClaimedIds`.
+    Claimed,
+    /// By a customer token.
+    Signed { has_profile_access: bool },
+    /// The caller is a server with an API key.
+    Key,
+}
+
+impl Trust {
+    /// Returns true if anybody could have made the call.
+    pub(super) fn is_anonymous(self) -> bool {
+        matches!(self, Trust::Visitor | Trust::Claimed)
+    }
+}
+
+/// A thing that a site and its callers may use only so often.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) enum Limited {
+    Calls,
+    Reservations,
+    Outcomes,
+    Consents,
+}
+
+/// One use by the caller, and one by its site.
+pub(super) type Uses = [Option<Use>; 2];
+
+impl Visit {
+    pub(super) fn cipher(&self) -> SiteCipher<'_> {
+        self.ctx.site_cipher(&self.site.id)
+    }
+
+    /// Returns true if the caller is a server with an API key.
+    pub(super) fn has_key(&self) -> bool {
+        self.ctx.identity.key.is_some()
+    }
+
+    /// Returns the site's own visitor with this id.
+    pub(super) fn visitor(&self, id: &str) -> Person {
+        let site_key = &self.site.body.site_key;
+        // A token that no longer opens is not stored as it is.
+        let customer = match id.len() > VISITOR_ID_BYTES_MAX || id.starts_with(CustomerToken::PREFIX) {
+            true => format!("{VISITOR}{site_key}:{:032x}", self.digest(id)),
+            false => [VISITOR, site_key, ":", id].concat(),
+        };
+        Person { customer: CustomerId::new(&customer), trust: Trust::Visitor }
+    }
+
+    /// Returns the customer of a valid token.
+    pub(super) fn signed(&self, token: &str) -> Option<Person> {
+        let CustomerToken { customer, expires_at, has_profile_access } = self.cipher().open(token)?;
+        (self.ctx.now() < expires_at).then_some(Person { customer, trust: Trust::Signed { has_profile_access } })
+    }
+
+    /// Returns the person that a call names by `id`, or by a token in its place. `None` for a token that is not valid.
+    pub(super) fn named(&self, id: &str) -> Option<Person> {
+        if id.starts_with(CustomerToken::PREFIX) {
+            let person = self.signed(id)?;
+            return Some(if self.has_key() { Person { trust: Trust::Key, ..person } } else { person });
+        }
+        let trust = match () {
+            () if id.len() > CUSTOMER_ID_BYTES_MAX => return Some(self.visitor(id)),
+            () if self.has_key() => Trust::Key,
+            () if self.site.body.trust_claimed_ids && !id.starts_with(VISITOR) => Trust::Claimed,
+            () => return Some(self.visitor(id)),
+        };
+        Some(Person { customer: CustomerId::new(id), trust })
+    }
+
+    /// Returns the random bits of a new visitor's id. A retry with the same `request_id` gets the same, and so is the same visitor.
+    pub(super) fn draw_visitor(&self, request_id: Option<&str>) -> u128 {
+        let entropy = &self.ctx.app.config.entropy;
+        request_id.map_or_else(|| u128::from(entropy.u64()) << 64 | u128::from(entropy.u64()), |id| self.digest(id))
+    }
+
+    fn digest(&self, text: &str) -> u128 {
+        self.ctx.app.pepper.digest(self.ctx.tenant(), &CustomerId::new(&self.site.id), xxh3_128(text.as_bytes()))
+    }
+
+    /// Merges a visitor into the customer who has signed in, if the site says so. A merge that fails leaves both as they are.
+    pub(super) async fn sign_in(&self, visitor: &str, person: &Person) {
+        if !self.site.body.merge_on_sign_in || person.trust.is_anonymous() || self.admitted.is_err() {
+            return;
+        }
+        let (ctx, from) = (&self.ctx, self.visitor(visitor).customer);
+        // A page shows both ids in every call. This node tries a pair once an hour.
+        let pair = (ctx.view.number, &from.0, &person.customer.0);
+        let Some(attempt) = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false) else { return };
+        let is_over = match self.take(Limited::Calls, None) {
+            Some(_) => {
+                let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, ctx.deadline);
+                !Box::pin(merging).await.is_err_and(|error| error.retryable())
+            }
+            None => false,
+        };
+        if !is_over {
+            ctx.app.site_rates.give_back(attempt);
+        }
+    }
+
+    /// Counts one use; `None` if the caller or the site has used too much. The caller is `customer`, or else the address.
+    ///
+    /// A caller that is refused costs the site nothing. A server with a key has no limits here.
+    pub(super) fn take(&self, limited: Limited, customer: Option<&CustomerId>) -> Option<Uses> {
+        if self.has_key() {
+            return Some([None; 2]);
+        }
+        let site = &self.site.body;
+        let calls = [site.calls_per_second_per_address, site.calls_per_second];
+        let ([of_caller, of_site], period) = match limited {
+            Limited::Calls => (calls, SECOND),
+            Limited::Outcomes => (calls.map(|count| count.saturating_mul(OUTCOMES_PER_DECISION)), SECOND),
+            Limited::Reservations => ([site.reservations_per_hour_per_address, site.reservations_per_hour], HOUR),
+            Limited::Consents => ([CONSENTS_PER_HOUR_PER_ADDRESS, CONSENTS_PER_HOUR], HOUR),
+        };
+        let (rates, of_caller) = (&self.ctx.app.site_rates, Rate::new(of_caller, period));
+        let counted = (self.ctx.view.number, self.site.key.0, limited);
+        let own = match (customer, self.address) {
+            (Some(customer), _) => Some(rates.take((counted, 0_u8, &customer.0), of_caller, false)?),
+            (None, Some(address)) => Some(rates.take((counted, 1_u8, household(address)), of_caller, false)?),
+            (None, None) => None,
+        };
+        let shared = rates.take(counted, Rate::new(of_site, period), true);
+        if shared.is_none() {
+            self.give_back([own, None]);
+        }
+        shared.map(|_| [own, shared])
+    }
+
+    /// Undoes [`Visit::take`].
+    pub(super) fn give_back(&self, uses: Uses) {
+        uses.into_iter().flatten().for_each(|one| self.ctx.app.site_rates.give_back(one));
+    }
+
+    /// Admits a call that has no fallback to answer with.
+    ///
+    /// # Errors
+    /// 429.
+    pub(super) fn admit(&self, limited: Limited, customer: Option<&CustomerId>) -> Result<(), Problem> {
+        self.admitted.clone()?;
+        let message = || "too many calls from this address, or to this site".to_owned();
+        self.take(limited, customer)
+            .map(drop)
+            .ok_or_else(|| Problem::Busy { message: message(), retry_after_ms: 1_000 })
+    }
+}
+
+/// Returns an IPv4 address, or the first 56 bits of an IPv6 address: providers give one household that many (RFC 6177).
+fn household(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits() >> 72 << 72,
+    }
+}

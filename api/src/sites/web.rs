@@ -1,0 +1,186 @@
+//! The routes of Proffer's own browser client: `POST /web/v1/{siteKey}/decide` and `/events`.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use proffer_engine::catalog::outcomes::{CLICK, DISMISS, IMPRESSION};
+use proffer_engine::decide::request::Explain;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
+use proffer_engine::fields::shape::Shape;
+use proffer_engine::profile::decision::PropositionKind;
+use proffer_engine::value::Value;
+use proffer_engine::{choice, record};
+use serde::Serialize;
+
+use crate::context::request::{HandlerResult, typed};
+use crate::limits::PROPOSITIONS_MAX;
+use crate::response::{json, no_content};
+use crate::sites::json::{context, members};
+use crate::sites::offers::Question;
+use crate::sites::outcomes::Notice;
+use crate::sites::visit::Visit;
+use crate::wire::answer::Content;
+use crate::wire::field::{Limit, Name};
+
+/// The last part of the path.
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    Decide,
+    Events,
+}
+
+impl Action {
+    pub(super) fn of(word: &str) -> Option<Self> {
+        match word {
+            "decide" => Some(Action::Decide),
+            "events" => Some(Action::Events),
+            _ => None,
+        }
+    }
+}
+
+record! {
+    /// The body of `decide`.
+    pub struct Decide {
+        /// The slots to fill: names, or objects with a limit.
+        pub slots: Vec<AnySlot> => "slots",
+        /// The id from an earlier answer.
+        pub visitor: Option<Name> => "visitor" = None,
+        /// A customer token, or an id that the page claims.
+        pub customer: Option<String> => "customer" = None,
+        /// `context.*`.
+        pub context: Value => "context" = Value::Null,
+        /// A retry with the same id takes no second unit.
+        pub request_id: Option<Name> => "requestId" = None,
+    }
+}
+
+record! {
+    /// One slot.
+    pub struct Slot {
+        /// Its scope, or its activity's key.
+        pub name: String => "name",
+        /// The most offers in it.
+        pub limit: Limit => "limit" = Limit(1),
+    }
+}
+
+/// A [`Slot`], or only its name.
+#[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
+pub struct AnySlot(Slot);
+
+impl Field for AnySlot {
+    fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
+        match value.as_text() {
+            Some(name) => Some(AnySlot(Slot { name: name.to_owned(), limit: Limit(1) })),
+            None => Slot::read(value, faults).map(AnySlot),
+        }
+    }
+
+    fn write(&self) -> Value {
+        self.0.write()
+    }
+
+    fn shape() -> Shape {
+        Slot::shape()
+    }
+}
+
+record! {
+    /// The body of `events`.
+    pub struct Events {
+        /// The outcomes, in the order in which they happened.
+        pub events: Vec<Event> => "events",
+    }
+}
+
+record! {
+    /// One outcome.
+    pub struct Event {
+        /// The offer's token.
+        pub token: String => "token",
+        /// The thing that happened.
+        pub outcome: Outcome => "outcome",
+    }
+}
+
+choice! {
+    /// An outcome that a page may report.
+    pub enum Outcome {
+        /// The offer was seen.
+        Impression => "impression",
+        /// It was clicked.
+        Click => "click",
+        /// It was closed.
+        Dismiss => "dismiss",
+    }
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    visitor: &'a str,
+    slots: BTreeMap<&'a str, Vec<Entry<'a>>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Entry<'a> {
+    offer_id: &'a str,
+    content_type: &'a str,
+    content: Content<'a>,
+    fallback: bool,
+    token: String,
+}
+
+pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> HandlerResult {
+    match action {
+        Action::Decide => decide(visit, typed(body)?).await,
+        Action::Events => events(visit, typed(body)?).await,
+    }
+}
+
+async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
+    let request_id = body.request_id.as_ref().map(|id| &*id.0);
+    let visitor =
+        body.visitor.as_ref().map_or_else(|| format!("{:032x}", visit.draw_visitor(request_id)), |id| id.0.to_string());
+    let named = body.customer.as_deref().filter(|id| !id.is_empty()).and_then(|id| visit.named(id));
+    let person = named.unwrap_or_else(|| visit.visitor(&visitor));
+    if body.visitor.is_some() {
+        visit.sign_in(&visitor, &person).await;
+    }
+    let (mut names, mut slots) = (Vec::new(), Vec::new());
+    for AnySlot(Slot { name, limit }) in body.slots.iter().take(PROPOSITIONS_MAX as usize) {
+        if let Some((_, activity)) = visit.slot_named(name).filter(|_| !names.contains(&name)) {
+            names.push(name);
+            slots.push((activity.key, limit.0));
+        }
+    }
+    let (context, retry) = (context(members(&body.context)), request_id.map(|id| (id, 0)));
+    let offers = visit.decide(Question { person: &person, slots, context, retry, explain: Explain::Off }).await;
+    let entries = |slot| {
+        let entries = offers.items(slot).into_iter().map(|item| Entry {
+            token: visit.seal(&offers, std::slice::from_ref(&item), None),
+            offer_id: &item.offer.id,
+            content_type: &item.creative.body.content_type,
+            fallback: item.proposition.kind == PropositionKind::Fallback,
+            content: item.content,
+        });
+        entries.collect()
+    };
+    let slots = names.iter().enumerate().map(|(slot, name)| (name.as_str(), entries(slot))).collect();
+    Ok(json(StatusCode::OK, &Answer { visitor: &visitor, slots }))
+}
+
+async fn events(visit: &Visit, body: Events) -> HandlerResult {
+    let notice = |event: &Event| {
+        let outcome = match event.outcome {
+            Outcome::Impression => IMPRESSION,
+            Outcome::Click => CLICK,
+            Outcome::Dismiss => DISMISS,
+        };
+        Some(Notice { token: visit.open(&event.token)?, outcome, value: None })
+    };
+    visit.record(body.events.iter().take(PROPOSITIONS_MAX as usize).filter_map(notice).collect()).await;
+    Ok(no_content())
+}

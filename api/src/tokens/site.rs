@@ -1,0 +1,170 @@
+//! The tokens that a site's pages carry. They are encrypted, because they travel in URLs and name a customer.
+//!
+//! Layout before base64url: key id (4 bytes, big endian), nonce (12), ciphertext, tag (16). The cipher is AES-256-GCM-SIV (RFC 8452).
+//! Tenant, site and kind of token are the associated data, so a token opens nowhere else.
+
+use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bincode::{Decode, Encode};
+use proffer_cluster::ports::entropy::Entropy;
+use proffer_engine::codec;
+use proffer_engine::keys::{CustomerId, Revision, TenantId};
+use proffer_engine::profile::command::DecisionId;
+use proffer_engine::profile::receptions::FeatureBins;
+use proffer_engine::time::Timestamp;
+
+use crate::limits::SITE_TOKEN_BYTES_MAX;
+use crate::tokens::recommendation::{TokenKeys, TokenProposition};
+
+const HEADER_BYTES: usize = size_of::<u32>() + NONCE_LEN;
+/// The content is padded to a multiple of this, so a token does not show the exact length of an id.
+const BLOCK_BYTES: usize = 32;
+
+/// The content of a token.
+pub trait Sealed: Encode + Decode<()> {
+    /// The text that tokens of this kind begin with.
+    const PREFIX: &'static str;
+}
+
+/// Proof from the site's server that the page belongs to a customer.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct CustomerToken {
+    /// The customer.
+    pub customer: CustomerId,
+    /// The first instant at which it proves nothing.
+    pub expires_at: Timestamp,
+    /// True if the page may also read, change and erase the profile.
+    pub has_profile_access: bool,
+}
+
+impl Sealed for CustomerToken {
+    const PREFIX: &'static str = "pfc_";
+}
+
+/// Everything that an impression or a click needs to know of its offers.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct EventToken {
+    /// The decision; `None` for a fallback offer that no shard decided on. Such a token counts nothing.
+    pub decision: Option<TokenDecision>,
+    /// The offers, each with its rank in the decision.
+    pub offers: Vec<(u16, TokenProposition)>,
+    /// The address that a click leads to.
+    pub target: Option<String>,
+}
+
+impl Sealed for EventToken {
+    const PREFIX: &'static str = "pfe_";
+}
+
+/// The decision of an [`EventToken`].
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct TokenDecision {
+    /// The profile that it was made for.
+    pub customer: CustomerId,
+    /// True if the page only claimed to be that customer.
+    pub is_claimed: bool,
+    /// The decision, as the shard knows it.
+    pub id: DecisionId,
+    /// Cluster time of the decision.
+    pub at: Timestamp,
+    /// The first instant at which outcomes no longer count.
+    pub expires_at: Timestamp,
+    /// Catalogue revision.
+    pub revision: Revision,
+    /// True if the customer was held out.
+    pub is_control: bool,
+    /// The customer, as online learners saw them.
+    pub feature_bins: Vec<FeatureBins>,
+}
+
+/// Seals and opens the tokens of one site.
+#[derive(Clone, Copy)]
+pub struct SiteCipher<'a> {
+    /// The cluster's keys.
+    pub keys: &'a TokenKeys,
+    /// The site's tenant.
+    pub tenant: &'a TenantId,
+    /// The site's id. Unlike its `siteKey`, that is never used again.
+    pub site_id: &'a str,
+}
+
+impl SiteCipher<'_> {
+    /// Returns a token. Two tokens of the same content cannot be linked.
+    pub fn seal<T: Sealed>(self, content: &T, entropy: &dyn Entropy) -> String {
+        let key = &self.keys.current;
+        let mut nonce = [0; NONCE_LEN];
+        entropy.fill(&mut nonce);
+        let mut text = codec::encode(content);
+        let padding = BLOCK_BYTES - text.len() % BLOCK_BYTES;
+        text.resize(text.len() + padding, padding as u8);
+        let tag =
+            key.cipher.seal_in_place_separate_tag(Nonce::assume_unique_for_key(nonce), self.aad::<T>(), &mut text);
+        let tag = tag.expect("a token is far shorter than the cipher's limit");
+        let mut token = T::PREFIX.to_owned();
+        URL_SAFE_NO_PAD.encode_string([&key.id.to_be_bytes(), &nonce[..], &text, tag.as_ref()].concat(), &mut token);
+        token
+    }
+
+    /// Returns the content of a token of this site, also of an expired one. `None` for any other text.
+    pub fn open<T: Sealed>(self, token: &str) -> Option<T> {
+        let encoded = token.strip_prefix(T::PREFIX).filter(|_| token.len() <= SITE_TOKEN_BYTES_MAX)?;
+        let mut bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
+        let (header, sealed) = bytes.split_at_mut_checked(HEADER_BYTES)?;
+        let (key_id, nonce) = header.split_first_chunk()?;
+        let mut keys = std::iter::once(&self.keys.current).chain(&self.keys.previous);
+        let key = keys.find(|key| key.id == u32::from_be_bytes(*key_id))?;
+        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+        let padded = key.cipher.open_in_place(nonce, self.aad::<T>(), sealed).ok()?;
+        codec::decode("token", &padded[..padded.len().checked_sub(usize::from(*padded.last()?))?]).ok()
+    }
+
+    fn aad<T: Sealed>(self) -> Aad<String> {
+        Aad::from([T::PREFIX, &self.tenant.0, "\0", self.site_id].concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_cluster::ports::entropy::SeededEntropy;
+
+    use super::*;
+    use crate::tokens::recommendation::TokenKey;
+
+    fn token_of(customer: &str) -> CustomerToken {
+        CustomerToken { customer: CustomerId::new(customer), expires_at: Timestamp(9), has_profile_access: false }
+    }
+
+    #[test]
+    fn a_token_opens_only_unchanged_and_at_its_own_site() {
+        let (old, tenant) = (TokenKeys::new(TokenKey::new(1, &[1; 32]), Vec::new()), TenantId::new("t"));
+        let cipher = SiteCipher { keys: &old, tenant: &tenant, site_id: "s" };
+        let token = cipher.seal(&token_of("ann"), &SeededEntropy::new(1));
+        let rotated = TokenKeys::new(TokenKey::new(2, &[2; 32]), vec![old.current.clone()]);
+        assert_eq!(SiteCipher { keys: &rotated, ..cipher }.open(&token), Some(token_of("ann")));
+        let (foreign, other) = (TokenKeys::new(TokenKey::new(1, &[2; 32]), Vec::new()), TenantId::new("u"));
+        for elsewhere in [
+            SiteCipher { keys: &foreign, ..cipher },
+            SiteCipher { tenant: &other, ..cipher },
+            SiteCipher { site_id: "r", ..cipher },
+        ] {
+            assert_eq!(elsewhere.open::<CustomerToken>(&token), None);
+        }
+        assert_eq!(cipher.open::<EventToken>(&token.replace("pfc_", "pfe_")), None);
+        for place in 0..token.len() {
+            let letter = if &token[place..=place] == "A" { "B" } else { "A" };
+            assert_eq!(cipher.open::<CustomerToken>(&[&token[..place], letter, &token[place + 1..]].concat()), None);
+            assert_eq!(cipher.open::<CustomerToken>(&token[..place]), None);
+        }
+    }
+
+    #[test]
+    fn a_token_shows_neither_the_id_nor_its_exact_length() {
+        let (keys, tenant) = (TokenKeys::new(TokenKey::new(1, &[1; 32]), Vec::new()), TenantId::new("t"));
+        let (cipher, entropy) = (SiteCipher { keys: &keys, tenant: &tenant, site_id: "s" }, SeededEntropy::new(1));
+        let [short, long, again] =
+            ["ann", "annabel@shop.example", "ann"].map(|id| cipher.seal(&token_of(id), &entropy));
+        assert!(short.len() == long.len() && short != again);
+        assert!(!URL_SAFE_NO_PAD.decode(&long[4..]).unwrap().windows(7).any(|part| part == b"annabel"));
+    }
+}

@@ -1,0 +1,67 @@
+//! Sites in the catalogue.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn every_fault_of_a_site_is_named() {
+    let shop = Shop::plain().await;
+    let site = json!({"name": "New", "kind": "alloy", "siteKey": "a b", "allowedOrigins": ["shop.example"], "events": [{"id": 1, "outcome": "opt_out"}],
+        "slots": [{"activityId": "hero", "adType": 5}, {"activityId": "Hero"}, {"activityId": "Gone"}]});
+    let mut pointers = shop.node.call("POST", "/api/v1/sites", &site.to_string()).await.pointers();
+    pointers.sort();
+    let expected =
+        "/allowedOrigins/0 /events /events/0/outcome /orgId /siteKey /slots/0/adType /slots/1 /slots/2/activityId";
+    assert_eq!(pointers.join(" "), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_admin_writes_a_site() {
+    let shop = Shop::plain().await;
+    for (method, path, body) in [
+        ("POST", "/api/v1/sites", r#"{"name": "New", "kind": "proffer", "siteKey": "new"}"#),
+        ("PUT", "/api/v1/sites/Web", r#"{"trustClaimedIds": true}"#),
+        ("DELETE", "/api/v1/sites/Web", ""),
+    ] {
+        assert_eq!(shop.node.call_as(Role::Editor, method, path, body).await.status, StatusCode::FORBIDDEN, "{method}");
+    }
+    let import = r#"{"sites": [{"name": "Web", "trustClaimedIds": true}]}"#;
+    assert!(shop.node.call_as(Role::Editor, "POST", "/api/v1/import", import).await.status.is_client_error());
+    shop.node.ok("POST", "/api/v1/import", import).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_key_belongs_to_one_tenant_and_its_tokens_stay_there() {
+    let Shop { node } = Shop::plain().await;
+    node.call_as(Role::Operator, "POST", "/cluster/tenants", r#"{"tenant": "other"}"#).await;
+    let key = node
+        .call_as(Role::Operator, "POST", "/cluster/tenants/other/api-keys", r#"{"name": "a", "roles": ["admin"]}"#)
+        .await
+        .json();
+    let (shop, key) = (Shop { node }, key["key"].as_str().unwrap());
+    let theirs =
+        r#"{"name": "Theirs", "kind": "proffer", "siteKey": "web", "allowedOrigins": ["https://www.shop.example"]}"#;
+    let refused = shop.node.call_with(key, "POST", "/api/v1/sites", theirs).await;
+    assert_eq!((refused.status, refused.pointers()), (StatusCode::CONFLICT, vec!["/siteKey".to_owned()]));
+    let foreign =
+        browse(&shop.node, "GET", "/udb/23/read?userKey=ann", &[("X-Adzerk-ApiKey", key)], &Value::Null).await;
+    assert_eq!(foreign.status, StatusCode::UNAUTHORIZED);
+
+    let offer = shop.hero(json!({"visitor": "v"})).await;
+    shop.node.ok("DELETE", "/api/v1/sites/Web?wait=all", "").await;
+    assert_eq!(shop.post("/web/v1/web/decide", json!({"slots": []})).await.status, StatusCode::NOT_FOUND);
+    assert_eq!(shop.node.call_with(key, "POST", "/api/v1/sites?wait=all", theirs).await.status, StatusCode::CREATED);
+    assert_eq!(shop.ask(&[], json!({})).await.json()["slots"], json!({}));
+    shop.report(&offer["token"], "impression").await;
+    assert_eq!(shop.history("visitor:web:v").await, (0, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_keeps_its_activities_and_shows_nothing_while_paused() {
+    let shop = Shop::plain().await;
+    assert_eq!(shop.node.call("DELETE", "/api/v1/activities/hero?force=true", "").await.status, StatusCode::CONFLICT);
+    let offer = shop.hero(json!({"visitor": "v"})).await;
+    shop.node.ok("PUT", "/api/v1/sites/Web?wait=all", r#"{"status": "paused"}"#).await;
+    assert_eq!(shop.ask(&[], json!({})).await.json()["slots"], json!({"hero": []}));
+    shop.report(&offer["token"], "impression").await;
+    assert_eq!(shop.history("visitor:web:v").await.0, 1);
+}

@@ -1,0 +1,122 @@
+//! The wire formats, retries, and a cluster that fails.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::requests::LeaderLocation;
+use proffer_engine::keys::{CustomerId, TenantId};
+use tokio::time::sleep;
+
+use super::*;
+
+const INTERACT: &str = "/ee/or2/v1/interact?configId=stream";
+
+/// Returns the propositions for these scopes, of the visitor with this ECID.
+async fn propositions(shop: &Shop, ecid: &str, scopes: Value) -> Value {
+    let event = json!({"query": {"personalization": {"decisionScopes": scopes}}});
+    let body = json!({"events": [event], "xdm": {"identityMap": {"ECID": [{"id": ecid}]}}});
+    shop.post(INTERACT, body).await.json()["handle"][1]["payload"].clone()
+}
+
+fn offer_scope(count: u32) -> String {
+    STANDARD.encode(json!({"xdm:activityId": "hero", "xdm:placementId": "theirs", "xdm:itemCount": count}).to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_scope_gets_the_items_that_its_page_reads() {
+    let shop = Shop::plain().await;
+    for (scope, schemas) in [
+        ("hero", "html-content-item"),
+        ("web://www.shop.example/cart#hero", "html-content-item"),
+        ("__view__", "dom-action dom-action"),
+        (&offer_scope(2), "content-component-html content-component-json"),
+    ] {
+        let answer = propositions(&shop, "1", json!(["unknown", scope, "web://www.shop.example/"])).await;
+        let [proposition] = &answer.as_array().unwrap()[..] else { panic!("{answer}") };
+        let items = proposition["items"].as_array().unwrap().iter();
+        let found: Vec<_> = items.map(|item| item["schema"].as_str().unwrap().rsplit('/').next().unwrap()).collect();
+        assert_eq!((proposition["scope"].as_str().unwrap(), &*found.join(" ")), (scope, schemas));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_notification_counts_its_tokens_or_its_items_or_everything() {
+    let shop = Shop::plain().await;
+    for (ecid, expected) in [("1", 1), ("2", 1), ("3", 2)] {
+        let whole = propositions(&shop, ecid, json!([offer_scope(2)])).await[0].clone();
+        let told = match ecid {
+            "1" => {
+                json!({"propositions": [whole], "propositionAction": {"tokens": whole["items"][1]["characteristics"]["tokens"]}})
+            }
+            "2" => json!({"propositions": [{"id": whole["id"], "items": [{"id": whole["items"][1]["id"]}]}]}),
+            _ => json!({"propositions": [{"id": whole["id"]}]}),
+        };
+        // A beacon is at most this large.
+        let xdm = json!({"eventType": "decisioning.propositionDisplay", "_experience": {"decisioning": told}, "more": "x".repeat(62_000)});
+        let reply = shop.post("/ee/v1/collect?configId=stream", json!({"events": [{"xdm": xdm}]})).await;
+        assert_eq!(
+            (reply.status, shop.history(&format!("visitor:stream:{ecid}")).await.0),
+            (StatusCode::NO_CONTENT, expected)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_visitors_retry_is_the_same_visitor_and_takes_one_unit() {
+    let shop = Shop::open(json!([{"scope": "global", "limit": 1_000}]), json!({})).await;
+    sleep(Duration::from_secs(2)).await;
+    let (body, mut ids) =
+        (json!({"events": [{"query": {"personalization": {"decisionScopes": ["hero"]}}}]}), Vec::new());
+    for request in ["a", "a", "a", "b"] {
+        let answer = shop.post(&format!("{INTERACT}&requestId={request}"), body.clone()).await.json();
+        ids.push(answer["handle"][0]["payload"][0]["id"].as_str().unwrap().to_owned());
+    }
+    assert!(ids[0].len() == 38 && ids[0] == ids[2] && ids[0] != ids[3], "{ids:?}");
+    assert_eq!(shop.node.ok("GET", "/api/v1/offers/Bike/budget", "").await["accounts"][0]["reserved"], 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_identity_cookie_is_read_from_the_header_and_set_only_once() {
+    let shop = Shop::plain().await;
+    let first = shop.post("/ee/v1/identity/acquire?configId=stream", json!({})).await.json()["handle"].clone();
+    let stored = first[1]["payload"][0]["value"].as_str().unwrap().replace('=', "%3D");
+    let cookie = format!("other=Käse; kndctr_ABC_AdobeOrg_identity={stored}");
+    let again = browse(&shop.node, "POST", INTERACT, &[("Cookie", &cookie)], &json!({"events": [{}]})).await.json();
+    assert_eq!(again["handle"], json!([first[0]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kevel_placements_get_their_own_ads_or_null() {
+    let shop = Shop::plain().await;
+    let placements = json!([{"adTypes": [9]}, {"adTypes": ["5"], "divName": null, "networkId": null}, {"adTypes": [5], "divName": "side", "count": 3}]);
+    let answer = shop.post("/kevel/23/api/v2", json!({"placements": placements})).await.json();
+    let ads = &answer["decisions"];
+    assert_eq!((&ads["div0"], &ads["div1"]["contents"][0]["type"]), (&Value::Null, &json!("html")));
+    assert_eq!(
+        (ads["side"].as_array().unwrap().len(), &ads["side"][0]["contents"][0]["data"]["customData"]["title"]),
+        (1, &json!("Book"))
+    );
+    shop.get(ads["div1"]["impressionUrl"].as_str().unwrap()).await;
+    assert_eq!(shop.history(&format!("visitor:23:{}", answer["user"]["key"].as_str().unwrap())).await.0, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_its_shard_a_page_is_answered_and_its_impression_waits() {
+    let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+    let [first, second] = Node::cluster(&network, hosts).await;
+    first.ok("POST", "/api/v1/import?wait=all", &catalogue(&json!([]), &json!({})).to_string()).await;
+    sleep(Duration::from_secs(3)).await;
+    let is_here =
+        first.handle.place(&TenantId::new("default"), &CustomerId::new("visitor:web:v")) == LeaderLocation::Here;
+    let (shop, _leader) = if is_here { (Shop { node: second }, first) } else { (Shop { node: first }, second) };
+    let offer = shop.hero(json!({"visitor": "v"})).await;
+    network.cut(hosts[0], hosts[1]);
+    let ((), failed) = tokio::join!(shop.report(&offer["token"], "impression"), shop.ask(&[], json!({"visitor": "v"})));
+    assert_eq!(failed.header("proffer-degraded"), "failure");
+    sleep(Duration::from_secs(5)).await;
+    network.heal(hosts[0], hosts[1]);
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(shop.history("visitor:web:v").await.0, 1);
+}

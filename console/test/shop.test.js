@@ -1,0 +1,144 @@
+// Clicks through the demo's shop, and runs the page of the guide, against real nodes. The shop's tests run in order.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { createInterface } from "node:readline";
+import { after, afterEach, before, test } from "node:test";
+
+import axe from "axe-core";
+
+import { BINARY, api, eventually, startBrowser } from "./demo.js";
+
+const [COLD_BREW, TEA, PASTRIES] = ["Cold brew, buy one get one", "Afternoon tea, buy one get one", "2 off pastries"];
+const [VOUCHER, FALLBACK] = ["A free coffee", "Meet our roaster"];
+
+let browser, shopUrl, origin;
+const [processes, faults] = [[], []];
+
+/** Runs `proffer` on a free port until it prints an address that matches. */
+async function start(args, address) {
+  const child = spawn(BINARY, [...args, "--listen", "127.0.0.1:0"], { stdio: ["ignore", "pipe", "ignore"] });
+  processes.push(child);
+  for await (const line of createInterface({ input: child.stdout })) if (address.test(line)) return address.exec(line)[0];
+  throw new Error(`proffer ${args} ended before it named its address`);
+}
+
+before(async () => {
+  [shopUrl, browser] = await Promise.all([start(["demo"], /^http.*\/demo\/shop$/), startBrowser()]);
+  origin = new URL(shopUrl).origin;
+});
+
+process.on("exit", () => processes.forEach((child) => child.kill()));
+after(() => Promise.all([browser?.close(), ...processes.map((child) => child.kill() && once(child, "exit"))]));
+
+afterEach(async () => {
+  await Promise.all(browser.contexts().map((context) => context.close()));
+  assert.deepEqual(faults.splice(0), []);
+});
+
+async function newPage(viewport = { width: 1280, height: 800 }) {
+  const page = await (await browser.newContext({ viewport })).newPage();
+  page.setDefaultTimeout(15_000);
+  page.on("pageerror", (error) => faults.push(error.stack));
+  page.on("console", (message) => message.text().includes("Content Security Policy") && faults.push(message.text()));
+  return page;
+}
+
+/** Does something that makes a decision, and waits until the node has the impressions of `count` offers. */
+async function view(page, count, action) {
+  let seen = 0;
+  const impressions = page.waitForResponse((response) => response.url().endsWith("/events") && response.ok() && ++seen === count);
+  await Promise.all([impressions, action()]);
+  return page.locator("[data-proffer] h2").allTextContents();
+}
+
+const press = (page, name) => view(page, 2, () => page.getByRole("button", { name }).click());
+const note = (page) => page.getByRole("status").textContent();
+
+/** Runs axe, checks the width, and writes a picture to the folder `PICTURES`. */
+async function inspect(page, picture) {
+  await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => axe.run({ preload: false }));
+  assert.deepEqual(
+    violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)),
+    [],
+  );
+  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  if (process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${picture}.png`, fullPage: true });
+}
+
+test("a visitor reaches the caps and gets the fallback, and three visitors use up the global cap", async () => {
+  const page = await newPage();
+  const views = [await view(page, 2, () => page.goto(shopUrl))];
+  await inspect(page, "shop");
+  views.push(await view(page, 2, () => page.reload()));
+  while (views.length < 5) views.push(await press(page, "Next page"));
+  // Fatigue makes the two drinks take turns.
+  assert.deepEqual(
+    views.map(([hero]) => hero),
+    [COLD_BREW, TEA, COLD_BREW, TEA, FALLBACK],
+  );
+  assert.deepEqual(views.map(([, side]) => side).sort(), [PASTRIES, PASTRIES, VOUCHER, FALLBACK, FALLBACK]);
+  assert.match(await note(page), /the fallback offer steps in/);
+  assert.deepEqual(await page.locator("#caps .seen").allTextContents(), ["2 of 2", "2 of 2", "2 of 2", "1 of 3"]);
+  await inspect(page, "shop-fallback");
+
+  // A unit may have to move to the visitor's shard first.
+  const getsVoucher = async (name) => (await press(page, name))[1] === VOUCHER;
+  for (let given = 1; given < 3; given++) {
+    if (!(await getsVoucher("New visitor"))) await eventually("a free coffee", () => getsVoucher("Next page"));
+  }
+  assert.deepEqual(await press(page, "New visitor"), [COLD_BREW, PASTRIES]);
+  assert.match(await note(page), /free coffees are gone/);
+  const { spent, reserved } = await api(origin, `/api/v1/offers/${VOUCHER}/budget`);
+  assert.deepEqual({ spent, reserved }, { spent: 3, reserved: 0 });
+
+  await page.getByRole("link", { name: "Ask the console why" }).click();
+  await page.getByRole("button", { name: "Use the key of a demo" }).click();
+  await page.locator("main").getByText(COLD_BREW).first().waitFor();
+});
+
+test("the shop fits a phone, works as localhost, and reports a click", async () => {
+  const page = await newPage({ width: 390, height: 800 });
+  await view(page, 2, () => page.goto(shopUrl.replace("127.0.0.1", "localhost")));
+  await inspect(page, "shop-phone");
+  await view(page, 1, () => page.getByRole("button", { name: "Get two" }).click());
+  const visitor = await page.evaluate(() => localStorage.getItem("proffer:demo-shop"));
+  assert.match(JSON.stringify(await api(origin, `/api/v1/profiles/visitor:demo-shop:${visitor}/export`)), /"click"/);
+});
+
+test("the shop shows its own content if the node does not answer", async () => {
+  const page = await newPage();
+  await page.route("**/decide", (route) => route.abort());
+  await page.goto(shopUrl);
+  await page.getByText("Proffer did not answer").waitFor();
+  assert.deepEqual(await page.locator("[data-proffer] h2").allTextContents(), ["Good coffee, close by", "Baked this morning"]);
+});
+
+test("the page of the guide shows what the guide says", async (t) => {
+  const node = await start(["serve", "--dev", "--ephemeral", "--shards", "2"], /http.*/);
+  assert.equal((await fetch(`${node}/demo/shop`)).ok, false);
+  const server = createServer((_, response) => response.setHeader("Content-Type", "text/html").end(blocks("html"))).listen(0, "127.0.0.1");
+  t.after(() => (server.close(), server.closeAllConnections()));
+  await once(server, "listening");
+  const site = `http://localhost:${server.address().port}`;
+  const guide = readFileSync(new URL("../../docs/guide/call-it-from-your-web-page.md", import.meta.url), "utf8");
+  const local = guide.replaceAll("http://127.0.0.1:7070", node).replaceAll("http://localhost:8000", site);
+  const blocks = (language) => Array.from(local.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\``, "gms")), ([, code]) => code).join("");
+  const [token] = /pfc_[^"]+/.exec(execFileSync("bash", ["-euo", "pipefail", "-c", blocks("sh")], { encoding: "utf8" }));
+
+  const page = await newPage();
+  for (const text of ["Free delivery today", "Free delivery today", "See what is new"]) {
+    await view(page, 1, () => page.goto(site));
+    assert.equal(await page.locator("[data-proffer]").textContent(), text);
+  }
+
+  const signIn = async ([node, customer]) =>
+    void (await import(`${node}/web/v1/proffer.js`)).connect({ site: "shop", customer, storage: false }).decide(["hero"]);
+  await view(page, 1, () => page.evaluate(signIn, [node, token]));
+  await view(page, 1, () => page.getByRole("link", { name: "Free delivery today" }).click());
+  assert.match(JSON.stringify(await api(node, "/api/v1/profiles/ann/export")), /"click"/);
+});

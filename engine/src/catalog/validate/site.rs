@@ -1,0 +1,191 @@
+//! Sites.
+
+use crate::catalog::Catalog;
+use crate::catalog::command::{EntityKind, Op};
+use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
+use crate::catalog::index::EntityRef;
+use crate::catalog::outcomes::OPT_OUT;
+use crate::catalog::refusal::{Refusal, Touched};
+use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::text;
+use crate::fields::fault::Faults;
+use crate::keys::{SiteRowKey, TenantId};
+use crate::limits::{SITE_ITEMS_MAX, SITE_KEY_BYTES_MAX, SITE_TEXT_CHARS_MAX};
+use crate::model::activity::Activity;
+use crate::model::site::{Site, SiteKind, SiteSlot, normal_origin};
+use crate::value::Value;
+
+/// The reason why an editor is refused.
+pub(crate) const ADMINS_ONLY: &str = "only an admin may write a site: it lets callers in without a key";
+
+impl Authored for Site {
+    stored_in!(sites: SiteRowKey, EntityKind::Site, at most 100);
+    const UNIQUE_NAME: bool = true;
+    const DEPENDENT: &'static [(&'static str, &'static str)] =
+        &[("kind", "orgId"), ("kind", "publicUrl"), ("kind", "slots"), ("kind", "events")];
+
+    fn stand_in() -> Value {
+        Value::map([("name", Value::text("-")), ("kind", Value::text("proffer")), ("siteKey", Value::text("-"))])
+    }
+
+    fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
+        if !context.actor.admin {
+            findings.forbidden = Some(ADMINS_ONLY.to_owned());
+        }
+        let (tenant, faults) = (context.tenant, &mut findings.faults);
+        text::check_name("name", &self.name, faults);
+        text::check_description(&self.description, faults);
+        if !is_plain_word(&self.site_key) {
+            faults.add_at("siteKey", format!("must be 1 to {SITE_KEY_BYTES_MAX} letters, digits, dots, - or _"));
+        }
+        if tenant.site(&self.site_key).is_some_and(|other| Some(other.key) != context.key()) {
+            findings.conflicts.add_at("siteKey", taken(&self.site_key));
+        }
+        check_origins(self, faults);
+        match (self.kind, &self.org_id) {
+            (SiteKind::Alloy, None) => {
+                faults.add_at("orgId", "is required: give the orgId of the page's configuration")
+            }
+            (SiteKind::Alloy, Some(org)) if !is_plain_word(&org.replacen('@', "_", 1)) => {
+                faults.add_at("orgId", "must look like 0123ABCD@AdobeOrg");
+            }
+            _ => {}
+        }
+        let members = [
+            ("orgId", self.org_id.is_some(), SiteKind::Alloy),
+            ("publicUrl", self.public_url.is_some(), SiteKind::Kevel),
+            ("events", !self.events.is_empty(), SiteKind::Kevel),
+        ];
+        check_kind(self.kind, members, faults);
+        check_events(self, tenant, faults);
+        text::check_count("slots", &self.slots, SITE_ITEMS_MAX, faults);
+        let mut names = Vec::new();
+        for (index, slot) in self.slots.iter_mut().enumerate().take(SITE_ITEMS_MAX) {
+            faults.within("slots", |faults| {
+                faults.within(&index.to_string(), |faults| {
+                    let Some(name) = check_slot(self.kind, slot, tenant, faults) else { return };
+                    if names.contains(&name) {
+                        faults.add("is asked for in the same way as an earlier slot");
+                    }
+                    names.push(name);
+                });
+            });
+        }
+    }
+
+    fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
+        let mut activities: Vec<_> =
+            self.slots.iter().filter_map(|slot| thing_of::<Activity>(tenant, &slot.activity_id)).collect();
+        activities.sort_unstable();
+        activities.dedup();
+        activities
+    }
+
+    fn touched(_: &TenantCatalog, _: SiteRowKey, _: Option<&Self>, _: Option<&Self>, effect: &mut Vec<Touched>) {
+        effect.push(Touched::Shared);
+    }
+}
+
+/// Returns true for text that needs no escaping in a path or a cookie's name.
+fn is_plain_word(text: &str) -> bool {
+    (1..=SITE_KEY_BYTES_MAX).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
+}
+
+fn taken(site_key: &str) -> String {
+    format!("another site of this cluster has the siteKey {:?}", shown(site_key))
+}
+
+fn check_origins(site: &mut Site, faults: &mut Faults) {
+    text::check_count("allowedOrigins", &site.allowed_origins, SITE_ITEMS_MAX, faults);
+    let normal = |text: &String| normal_origin(text).filter(|origin| origin.len() <= SITE_TEXT_CHARS_MAX);
+    for (index, origin) in site.allowed_origins.iter_mut().enumerate() {
+        match normal(origin) {
+            Some(normal) => *origin = normal,
+            None => faults.within("allowedOrigins", |faults| {
+                let example = "https://www.shop.example or https://*.shop.example";
+                faults.add_at(&index.to_string(), format!("must be an origin without a path, such as {example}"));
+            }),
+        }
+    }
+    if let Some(url) = &mut site.public_url {
+        match normal(url).filter(|origin| !origin.contains('*')) {
+            Some(normal) => *url = normal,
+            None => faults.add_at("publicUrl", "must be an origin without a path, such as https://offers.shop.example"),
+        }
+    }
+}
+
+/// Refuses each `(member, is given, kind that reads it)` that a site of `kind` would ignore.
+fn check_kind<const N: usize>(kind: SiteKind, members: [(&str, bool, SiteKind); N], faults: &mut Faults) {
+    for (member, _, reader) in members.into_iter().filter(|(_, is_given, reader)| *is_given && *reader != kind) {
+        faults.add_at(member, format!("is only for sites of kind {}", reader.as_str()));
+    }
+}
+
+fn check_events(site: &Site, tenant: &TenantCatalog, faults: &mut Faults) {
+    text::check_count("events", &site.events, SITE_ITEMS_MAX, faults);
+    text::check_distinct("events", &site.events.iter().map(|event| event.id).collect::<Vec<_>>(), faults);
+    for (index, event) in site.events.iter().enumerate() {
+        let check = |faults: &mut Faults| {
+            text::check_range("maxValue", event.max_value, 0.0, 1e9, faults);
+            match tenant.outcomes().get(&event.outcome).map(|outcome| outcome.key) {
+                None => faults.add_at("outcome", tenant.outcomes().unknown(&event.outcome)),
+                Some(OPT_OUT) => faults.add_at("outcome", "must not be opt_out: use Kevel's optOut call"),
+                Some(_) => {}
+            }
+        };
+        faults.within("events", |faults| faults.within(&index.to_string(), check));
+    }
+}
+
+/// Checks a slot. Returns the name and the numbers by which a page asks for it.
+fn check_slot(
+    kind: SiteKind,
+    slot: &mut SiteSlot,
+    tenant: &TenantCatalog,
+    faults: &mut Faults,
+) -> Option<(Option<String>, [Option<u32>; 3])> {
+    // Requests name an activity by its key, so that works here too.
+    if let Some(activity) = tenant.activity(&slot.activity_id.0) {
+        slot.activity_id.0.clone_from(&activity.id);
+    }
+    let activity = faults.within("activityId", |faults| resolve::<Activity>(tenant, &mut slot.activity_id, faults));
+    for (member, given) in [("scope", &slot.scope), ("selector", &slot.selector)] {
+        if given.as_ref().is_some_and(|text| !(1..=SITE_TEXT_CHARS_MAX).contains(&text.chars().count())) {
+            faults.add_at(member, format!("must have 1 to {SITE_TEXT_CHARS_MAX} characters"));
+        }
+    }
+    let members = [
+        ("selector", slot.selector.is_some(), SiteKind::Alloy),
+        ("adType", slot.ad_type.is_some(), SiteKind::Kevel),
+        ("siteId", slot.site_id.is_some(), SiteKind::Kevel),
+        ("zoneId", slot.zone_id.is_some(), SiteKind::Kevel),
+    ];
+    check_kind(kind, members, faults);
+    if kind != SiteKind::Kevel {
+        let key = tenant.activities.get(activity?)?.body.key.clone();
+        return Some((slot.scope.clone().or(key), [None; 3]));
+    }
+    if slot.scope.is_some() {
+        faults.add_at("scope", "is not for sites of kind kevel: give adType");
+    }
+    if slot.ad_type.is_none() {
+        faults.add_at("adType", "is required: give one of the numbers in the placement's adTypes");
+    }
+    Some((None, [Some(slot.ad_type?), slot.site_id, slot.zone_id]))
+}
+
+/// Refuses a write that gives a site the `siteKey` of another tenant's site. O(sites of the cluster).
+pub(crate) fn check_key_is_free(catalog: &Catalog, own: &TenantId, op: &Op) -> Result<(), Refusal> {
+    let (Op::Create { kind: EntityKind::Site, body, .. } | Op::Update { kind: EntityKind::Site, patch: body, .. }) = op
+    else {
+        return Ok(());
+    };
+    let Some(site_key) = body.as_map().and_then(|body| body.get("siteKey")?.as_text()) else { return Ok(()) };
+    let mut conflicts = Faults::new();
+    if catalog.tenants().any(|(id, tenant)| id != own && tenant.site(site_key).is_some()) {
+        conflicts.add_at("siteKey", taken(site_key));
+    }
+    Refusal::from_findings(Faults::new(), conflicts)
+}

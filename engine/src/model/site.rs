@@ -1,0 +1,172 @@
+//! Sites: what a browser may call without an API key (docs/adr/0051).
+
+use crate::fields::record::{choice, record};
+use crate::model::{Ref, Status};
+
+record! {
+    /// A website that asks for offers from its pages. Only admins write sites.
+    pub struct Site {
+        /// Unique in the tenant.
+        pub name: String => "name",
+        /// Free text.
+        pub description: String => "description" = String::new(),
+        /// A site that is not active answers with empty slots. It still takes outcomes and opt-outs.
+        pub status: Status => "status" = Status::Active,
+        /// The SDK that the pages use.
+        pub kind: SiteKind => "kind",
+        /// The public id that pages send: alloy's datastream id, or Kevel's network number as text. Unique in the cluster.
+        pub site_key: String => "siteKey",
+        /// The origins of the pages, such as `https://www.shop.example` or `https://*.shop.example`.
+        pub allowed_origins: Vec<String> => "allowedOrigins" = Vec::new(),
+        /// Alloy's `orgId`, such as `0123ABCD@AdobeOrg`. The names of its cookies hold it.
+        pub org_id: Option<String> => "orgId" = None,
+        /// The origin of Kevel's impression and click addresses. Default: the one that the call went to.
+        pub public_url: Option<String> => "publicUrl" = None,
+        /// The activities that pages may ask for.
+        pub slots: Vec<SiteSlot> => "slots" = Vec::new(),
+        /// The outcomes that Kevel's event ids stand for.
+        pub events: Vec<SiteEvent> => "events" = Vec::new(),
+        /// Takes a customer's id from a page without proof, for decisions, impressions and clicks.
+        pub trust_claimed_ids: bool => "trustClaimedIds" = false,
+        /// Merges a visitor into the customer whose token the page shows.
+        pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
+        /// Decisions a second on each node; further ones get the fallback offers. 0 is no limit.
+        pub calls_per_second: u32 => "callsPerSecond" = 2_000,
+        /// The same from one address.
+        pub calls_per_second_per_address: u32 => "callsPerSecondPerAddress" = 50,
+        /// Decisions an hour on each node that may get offers with global caps. 0 is no limit.
+        pub reservations_per_hour: u32 => "reservationsPerHour" = 0,
+        /// The same from one anonymous address, or of one customer who shows a token.
+        pub reservations_per_hour_per_address: u32 => "reservationsPerHourPerAddress" = 120,
+    }
+}
+
+choice! {
+    /// The SDK that a site's pages use.
+    pub enum SiteKind {
+        /// Adobe's Web SDK.
+        Alloy => "alloy",
+        /// Kevel's decision SDK.
+        Kevel => "kevel",
+        /// Proffer's browser client.
+        Proffer => "proffer",
+    }
+}
+
+record! {
+    /// An activity, and the names and numbers by which pages ask for it.
+    pub struct SiteSlot {
+        /// The activity.
+        pub activity_id: Ref => "activityId",
+        /// The page's name for it: a scope, a surface, or Adobe's id of the activity. Default: the activity's key.
+        pub scope: Option<String> => "scope" = None,
+        /// Alloy: the CSS selector of the element that alloy fills when a page is viewed.
+        pub selector: Option<String> => "selector" = None,
+        /// Kevel: one of the placement's `adTypes`.
+        pub ad_type: Option<u32> => "adType" = None,
+        /// Kevel: the placement's `siteId`. Default: any.
+        pub site_id: Option<u32> => "siteId" = None,
+        /// Kevel: one of the placement's `zoneIds`. Default: any.
+        pub zone_id: Option<u32> => "zoneId" = None,
+    }
+}
+
+record! {
+    /// One of Kevel's event ids.
+    pub struct SiteEvent {
+        /// The number in a placement's `eventIds`.
+        pub id: u32 => "id",
+        /// The outcome that it records.
+        pub outcome: String => "outcome",
+        /// The largest value that a browser may report. With a larger or a negative one, the outcome counts without a value.
+        pub max_value: f64 => "maxValue" = 10_000.0,
+    }
+}
+
+impl Site {
+    /// Returns true if `origin`, as a browser writes it, is one of the site's. O(origins).
+    pub fn allows_origin(&self, origin: &str) -> bool {
+        self.allowed_origins.iter().any(|allowed| match allowed.split_once('*') {
+            None => allowed == origin,
+            Some((scheme, parent)) => {
+                let labels = origin.strip_prefix(scheme).and_then(|rest| rest.strip_suffix(parent));
+                labels.is_some_and(is_host_name)
+            }
+        })
+    }
+}
+
+/// Returns true for labels in lower case, with dots between them.
+fn is_host_name(text: &str) -> bool {
+    let is_of_label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
+    text.split('.').all(|label| !label.is_empty() && label.bytes().all(is_of_label))
+}
+
+/// Returns an origin as browsers write it: in lower case, without a default port or a final slash. `None` if `text` is no origin.
+/// The host may begin with `*.` before at least two labels.
+pub fn normal_origin(text: &str) -> Option<String> {
+    let text = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
+    let (scheme, authority) = text.split_once("://")?;
+    let default_port = match scheme {
+        "http" => 80,
+        "https" => 443,
+        _ => return None,
+    };
+    let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+        Some((host, port)) => (host, port.parse::<u16>().ok()?),
+        None => (authority, default_port),
+    };
+    let is_host = match (host.strip_prefix("*."), host.strip_prefix('[').and_then(|host| host.strip_suffix(']'))) {
+        (Some(parent), _) => is_host_name(parent) && parent.contains('.'),
+        (None, Some(address)) => address.parse::<core::net::Ipv6Addr>().is_ok(),
+        (None, None) => is_host_name(host),
+    };
+    let port = if port == default_port { String::new() } else { format!(":{port}") };
+    is_host.then(|| format!("{scheme}://{host}{port}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fields::fault::Faults;
+    use crate::fields::record::Field;
+    use crate::value::Value;
+
+    #[test]
+    fn an_origin_is_written_as_browsers_write_it() {
+        for (given, normal) in [
+            ("HTTPS://Shop.Example:443/", Some("https://shop.example")),
+            ("http://localhost:3000", Some("http://localhost:3000")),
+            ("http://[::1]:80", Some("http://[::1]")),
+            ("https://*.shop.example", Some("https://*.shop.example")),
+            ("shop.example", None),
+            ("https://shop.example/cart", None),
+            ("https://ann@shop.example", None),
+            ("https://*.example", None),
+            ("https://www.*.example", None),
+            ("*", None),
+        ] {
+            assert_eq!(normal_origin(given).as_deref(), normal, "{given}");
+        }
+    }
+
+    #[test]
+    fn a_star_stands_for_subdomains_and_nothing_else() {
+        let members = [("name", "s"), ("kind", "proffer"), ("siteKey", "s")];
+        let mut site =
+            Site::read(&Value::map(members.map(|(name, text)| (name, Value::text(text)))), &mut Faults::new()).unwrap();
+        site.allowed_origins = vec!["https://*.shop.example".to_owned()];
+        assert!(site.allows_origin("https://www.shop.example") && site.allows_origin("https://a.b.shop.example"));
+        for other in [
+            "https://shop.example",
+            "https://myshop.example",
+            "http://www.shop.example",
+            "https://www.shop.example:8443",
+            "https://www.shop.example.other.example",
+            "https://other.example/.shop.example",
+            "null",
+        ] {
+            assert!(!site.allows_origin(other), "{other}");
+        }
+    }
+}

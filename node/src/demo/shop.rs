@@ -1,0 +1,31 @@
+//! The catalogue behind the demo's shop. The page is in `clients/typescript/example`.
+//!
+//! The shop has a channel of its own, so its creatives change no other decision of the demo.
+//! Its flow ranks by priority, so what the demo learns does not change it.
+//! It applies no contact policy: "Three contacts a day" would hide the offers' own caps.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context;
+use serde_json::{Value, json};
+
+use super::{create, retrying};
+use crate::client::Client;
+
+/// Adds the shop to the catalogue of [`super::coffee::load`]. The page may call from the node's own origin, under each of its local names.
+///
+/// # Errors
+/// When the node refuses anything.
+pub async fn load(client: &Client) -> anyhow::Result<()> {
+    let catalogue: Value = serde_json::from_str(include_str!("shop.json"))?;
+    retrying(async || client.post("/import", &catalogue).await).await?;
+    retrying(async || client.post("/decision-flows/publish", &json!({"id": "shop"})).await).await?;
+    let url = &client.target().url;
+    let (_, port) = url.rsplit_once(':').context("the node's address has a port")?;
+    let local = ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}"));
+    let origins: BTreeSet<&String> = local.iter().chain([url]).collect();
+    // One person plays all visitors, from one address.
+    let site = json!({"name": "Demo shop", "kind": "proffer", "siteKey": "demo-shop", "allowedOrigins": origins,
+        "slots": [{"activityId": "Shop, hero"}, {"activityId": "Shop, side"}], "reservationsPerHourPerAddress": 0});
+    create(client, "sites", site).await.map(drop)
+}
