@@ -56,6 +56,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// The same where `left` has no paced offer.
+    // Its helpers are always inlined. Pacing calls them too, and the compiler would then keep them apart: 7 % more instructions where P is learned.
     pub(super) fn best_unpaced(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
         let case = self.context.case;
         let mut best = SmallVec::new();
@@ -117,6 +118,8 @@ impl Scorer<'_, '_, '_> {
         position.map_or(u32::MAX, |position| part.segment.ties[position as usize])
     }
 
+    /// Puts an offer among the `want` best, if it belongs there.
+    #[inline(always)]
     pub(super) fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
         let full = best.len() == want;
         if full && self.compare(&ranked, &best[want - 1]).is_gt() {
@@ -142,6 +145,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// By how much boosts, P and τ can raise a log-score above what the columns say.
+    #[inline(always)]
     pub(super) fn lift(&self, segment: &Segment, columns: &PlanColumns) -> f64 {
         let boosts = match self.context.evaluation.flow.rules {
             Some(rules) if !self.plan.priority_only => segment.rule_columns[rules].boost_bound,
@@ -176,6 +180,8 @@ impl Scorer<'_, '_, '_> {
         columns.adaptive && (columns.modelled || !self.context.case.learned.is_neutral())
     }
 
+    /// Returns an offer's log-score before pacing.
+    #[inline(always)]
     pub(super) fn log_score(&self, segment: &Segment, columns: &PlanColumns, global: u32, position: u32) -> f64 {
         if self.plan.priority_only {
             return columns.scores[position as usize];
@@ -230,6 +236,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// P for this customer, by the model that scores the offer.
+    #[inline(always)]
     pub(crate) fn propensity(&self, segment: &Segment, position: u32) -> Propensity {
         let (case, evaluation) = (self.context.case, self.context.evaluation);
         let set = self.plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
