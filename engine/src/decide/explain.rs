@@ -64,21 +64,26 @@ impl Reasons {
         for (global, reason) in std::mem::take(&mut self.notes) {
             self.keep(global, reason);
         }
-        let mut removed: Vec<Removed> = self
+        let mut removed: Vec<(OfferKey, RemovalReason)> = self
             .by_position
             .iter()
             .enumerate()
             .filter_map(|(global, reason)| {
                 // Positions are padded to whole words: only those with a reason hold an offer.
                 let reason = (*reason)?;
-                let pacing = matches!(reason, RemovalReason::Paced(_)).then(|| self.paced[&(global as u32)]);
-                Some(Removed { offer: case.offer(global as u32), reason, pacing })
+                Some((case.offer(global as u32), reason))
             })
-            .filter(|removed| !answered(removed.offer))
+            .filter(|(offer, _)| !answered(*offer))
             .collect();
         // Where there is no room for all, those that came furthest are asked for.
-        furthest(&mut removed, limit);
-        removed
+        furthest(&mut removed, limit, |(offer, reason)| (*offer, reason));
+        // The numbers of pacing come last. They would make each of thousands of entries several times as large.
+        let numbers = |offer| self.paced.get(&case.snapshot.global(offer)?).copied();
+        let described = removed.into_iter().map(|(offer, reason)| {
+            let pacing = if matches!(reason, RemovalReason::Paced(_)) { numbers(offer) } else { None };
+            Removed { offer, reason, pacing }
+        });
+        described.collect()
     }
 }
 

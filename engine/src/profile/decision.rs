@@ -316,17 +316,20 @@ impl Explanation {
             reason: RemovalReason::Contended,
             pacing: None,
         }));
-        furthest(&mut self.removed, limit);
+        furthest(&mut self.removed, limit, |removed| (removed.offer, &removed.reason));
     }
 }
 
 /// Leaves the `limit` offers that came furthest, by key.
-pub(crate) fn furthest(removed: &mut Vec<Removed>, limit: usize) {
+pub(crate) fn furthest<T>(removed: &mut Vec<T>, limit: usize, read: impl Fn(&T) -> (OfferKey, &RemovalReason)) {
     if limit < removed.len() {
-        removed.select_nth_unstable_by_key(limit, |removed| (std::cmp::Reverse(depth(&removed.reason)), removed.offer));
+        removed.select_nth_unstable_by_key(limit, |removed| {
+            let (offer, reason) = read(removed);
+            (std::cmp::Reverse(depth(reason)), offer)
+        });
         removed.truncate(limit);
     }
-    removed.sort_unstable_by_key(|removed| removed.offer);
+    removed.sort_unstable_by_key(|removed| read(removed).0);
 }
 
 /// Returns how far an offer got before its removal; later pipeline steps give higher values.
