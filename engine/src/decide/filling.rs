@@ -188,7 +188,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             self.reasons = Some(reasons);
         }
         if !bitset::is_empty(&left) {
-            self.pick(lane, &context, &mut left, filled);
+            self.pick(lane, &context, &mut left, filled, scratch);
         }
         if self.reasons.is_some() {
             self.explain_paced(lane, &left, filled);
@@ -215,6 +215,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         context: &SlotContext<'a, 'b>,
         left: &mut [u64],
         filled: &mut Filled,
+        scratch: &mut Scratch,
     ) {
         let case = self.case;
         let explained = self.reasons.is_some();
@@ -234,7 +235,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             {
                 return;
             }
-            let ranked = self.scorer(context).best(left, want);
+            let ranked = self.scorer(context).best(left, want, scratch);
             for candidate in &ranked[examined..] {
                 if room(self, filled) == 0 {
                     if !explained {

@@ -1,107 +1,135 @@
 //! Paced offers: the worth of a unit is subtracted from their score (docs/reference/pacing.md).
 //!
 //! They leave the block order for a short list. Their bounds in the blocks ignore the worth, and would delay the early stop.
+//! They are scored in the order of their bounds after pacing, whether the cache has sorted them or not.
+//! So the cache never changes which rules a decision evaluates, and a replay spends the same work.
 
-use std::cmp::Reverse;
+use std::cell::RefCell;
+use std::collections::BinaryHeap;
 
 use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
-use crate::decide::case::SlotScope;
+use crate::decide::case::{Scratch, SlotScope};
 use crate::decide::explain::Reasons;
 use crate::decide::filling::Filled;
 use crate::decide::rank::{Ranked, Scorer};
-use crate::keys::CapKey;
 use crate::primitives::score;
 use crate::profile::decision::{PacedScore, Proposition, PropositionKind};
 use crate::profile::view::{EscrowView, Free};
 use crate::snapshot::columns::BOUND_SLACK;
+use crate::snapshot::stock::{Bounded, Stock, Stocked};
 use crate::snapshot::{Part, Snapshot, bitset};
 use crate::time::Timestamp;
 
-/// The short list of one part of the snapshot in one slot scope.
-#[derive(Clone, Debug)]
-pub(crate) struct Paced {
-    pub(crate) slot_scope: SlotScope,
-    pub(crate) part: usize,
-    pub(crate) offers: Vec<PacedOffer>,
+/// The surviving offers whose units are worth more than 0.
+pub(crate) struct ShortLists<'b> {
+    /// The caches of the base and the delta.
+    pub(crate) stock: &'b RefCell<[Option<Stock>; 2]>,
+    pub(crate) lists: Vec<ShortList>,
 }
 
-/// A surviving offer whose units are worth more than 0.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PacedOffer {
-    pub(crate) position: u32,
-    /// Its dearest cap.
-    pub(crate) cap: CapKey,
-    /// The sum over its paced caps.
-    pub(crate) worth: Worth,
+/// The short list of one part of the snapshot in one slot scope.
+pub(crate) struct ShortList {
+    pub(crate) slot_scope: SlotScope,
+    pub(crate) part: usize,
+    /// True if the survivors among the cache's paced offers belong to it.
+    pub(crate) has_cached: bool,
+    /// Its other offers, by position.
+    pub(crate) uncached: Vec<(u32, Stocked)>,
+}
+
+impl ShortList {
+    /// Returns the part's cache and its paced offers, if they belong to the list.
+    fn cached<'s>(&self, stocks: &'s [Option<Stock>; 2]) -> Option<(&'s Stock, &'s [u64])> {
+        let stock = stocks[self.part].as_ref().filter(|_| self.has_cached)?;
+        Some((stock, stock.paced()?))
+    }
+
+    /// Returns the dearest cap and the worth of a survivor, if it is paced.
+    fn find(&self, stocks: &[Option<Stock>; 2], part: &Part, position: u32) -> Option<Stocked> {
+        if let Some((stock, _)) = self.cached(stocks).filter(|(_, paced)| bitset::has(paced, position)) {
+            return Some(stock.get(&part.segment, position));
+        }
+        let index = self.uncached.binary_search_by_key(&position, |(position, _)| *position).ok()?;
+        Some(self.uncached[index].1)
+    }
 }
 
 impl Scorer<'_, '_, '_> {
     /// Returns the short lists of this slot scope, each with its part.
-    fn short_lists(&self) -> impl Iterator<Item = (&Part, &[PacedOffer])> {
-        let here = self.paced.iter().filter(|paced| paced.slot_scope == self.context.slot_scope);
-        here.map(|paced| (&self.context.case.snapshot.parts[paced.part], &paced.offers[..]))
+    fn short_lists(&self) -> impl Iterator<Item = (&Part, &ShortList)> {
+        let here = self.paced.lists.iter().filter(|list| list.slot_scope == self.context.slot_scope);
+        here.map(|list| (&self.context.case.snapshot.parts[list.part], list))
     }
 
-    /// Returns the paced offers of this slot scope, each with its position in the whole snapshot.
-    fn paced_offers(&self) -> impl Iterator<Item = (u32, &PacedOffer)> {
-        self.short_lists().flat_map(|(part, offers)| offers.iter().map(|offer| (part.first() + offer.position, offer)))
+    /// Calls `visit` for each paced offer of `left`, by position in the whole snapshot.
+    fn each_paced(&self, left: &[u64], mut visit: impl FnMut(u32, Stocked)) {
+        let stocks = self.paced.stock.borrow();
+        for (part, list) in self.short_lists() {
+            for position in bitset::ones(&left[part.range()]) {
+                if let Some(stocked) = list.find(&stocks, part, position) {
+                    visit(part.first() + position, stocked);
+                }
+            }
+        }
     }
 
     /// Returns the best `want` of `left` after pacing. Offers of whose score nothing is left are not among them.
     #[inline(never)]
-    pub(super) fn best_with_paced(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
-        let mut unpaced = left.to_vec();
-        self.paced_offers().for_each(|(global, _)| bitset::clear(&mut unpaced, global));
-        let mut best = self.best_unpaced(&unpaced, want);
-        if want == usize::MAX {
-            let competing = self.paced_offers().filter(|(global, _)| bitset::has(left, *global));
-            best.extend(competing.filter_map(|(global, offer)| self.after_pacing(global, offer.worth)));
-            best.sort_by(|left, right| self.compare(left, right));
-            return best;
-        }
-        // A score below this cannot enter.
-        let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
-        let mut least = floor(&best);
-        for (part, offers) in self.short_lists() {
-            let mut bounds = self.bounds(part, offers, left, least);
-            // Those with the highest bounds go first. They raise the floor so far that few others need their score.
-            let first = want.min(bounds.len());
-            if first < bounds.len() {
-                bounds.select_nth_unstable_by_key(first, |(most, _)| Reverse(most.to_bits()));
+    pub(super) fn best_with_paced(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
+        let mut unpaced = scratch.blank();
+        unpaced.extend_from_slice(left);
+        for (part, list) in self.short_lists() {
+            let words = &mut unpaced[part.range()];
+            if let Some((_, paced)) = list.cached(&self.paced.stock.borrow()) {
+                bitset::and_not(words, paced);
             }
-            for (number, (most, index)) in bounds.into_iter().enumerate() {
-                let offer = offers[index];
-                if most >= least
-                    && let Some(ranked) = self.after_pacing(part.first() + offer.position, offer.worth)
-                {
-                    self.insert(&mut best, want, ranked);
-                    if number + 1 >= first {
-                        least = floor(&best);
-                    }
-                }
+            list.uncached.iter().for_each(|(position, _)| bitset::clear(words, *position));
+        }
+        let mut best = self.best_unpaced(&unpaced, want);
+        scratch.give(unpaced);
+        if want == usize::MAX {
+            self.each_paced(left, |global, (_, worth)| best.extend(self.after_pacing(global, worth)));
+            best.sort_by(|left, right| self.compare(left, right));
+        } else {
+            for (part, list) in self.short_lists() {
+                self.add_best(part, list, &left[part.range()], &mut best, want);
             }
         }
         best
     }
 
-    /// Returns the offers of `left` that may score `least` or more after pacing: a bound of that score, and the index in `offers`.
-    fn bounds(&self, part: &Part, offers: &[PacedOffer], left: &[u64], least: f64) -> Vec<(f64, usize)> {
-        let (columns, left) = (&part.segment.plans[self.plan_number], &left[part.range()]);
-        let lift = libm::exp(self.lift(&part.segment, columns) + BOUND_SLACK);
-        // Half of the offers may stay, so a branch would be mispredicted all the time.
-        let (mut bounds, mut count) = (vec![(0.0, 0); offers.len()], 0);
-        for (index, offer) in offers.iter().enumerate() {
-            // `min` turns 0 × ∞, which bounds nothing, into ∞.
-            let most = (columns.linear[offer.position as usize] * lift).min(f64::INFINITY) - offer.worth.score();
-            bounds[count] = (most, index);
-            count += usize::from((most >= least) & bitset::has(left, offer.position));
+    /// Puts the offers of a short list among the `want` best, as far as they belong there. `left` has the words of its part.
+    fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<[Ranked; 8]>, want: usize) {
+        // A score below this cannot enter.
+        let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
+        let (segment, mut least) = (&*part.segment, floor(best));
+        let columns = &segment.plans[self.plan_number];
+        let lift = libm::exp(self.lift(segment, columns) + BOUND_SLACK);
+        let bounded = |(position, (_, worth)): (u32, Stocked)| {
+            Bounded::new(&columns.linear, lift, position, worth).filter(|offer| offer.most() >= least)
+        };
+        let uncached = list.uncached.iter().copied().filter(|(position, _)| bitset::has(left, *position));
+        let mut unsorted: Vec<_> = uncached.filter_map(bounded).collect();
+        let mut stocks = self.paced.stock.borrow_mut();
+        let mut sorted = &[][..];
+        if let Some(stock) = stocks[list.part].as_mut().filter(|_| list.has_cached) {
+            match stock.sort(segment, &columns.linear, lift) {
+                Some(number) => sorted = stock.order(number),
+                None => unsorted.extend(stock.paced_among(segment, left).filter_map(bounded)),
+            }
         }
-        bounds.truncate(count);
-        bounds
+        let mut unsorted = BinaryHeap::from(unsorted);
+        while let Some(offer) = take_highest(&mut sorted, left, &mut unsorted, least) {
+            if let Some(ranked) = self.after_pacing(part.first() + offer.position, offer.worth) {
+                self.insert(best, want, ranked);
+                least = floor(best);
+            }
+        }
     }
 
+    #[inline(never)]
     fn before_pacing(&self, global: u32) -> f64 {
         let (part, position) = self.context.case.locate(global);
         self.log_score(&part.segment, &part.segment.plans[self.plan_number], global, position)
@@ -111,27 +139,38 @@ impl Scorer<'_, '_, '_> {
         Some(Ranked { log_score: score::after_pacing(self.before_pacing(global), worth.score())?, global })
     }
 
-    fn describe(&self, global: u32, offer: &PacedOffer) -> PacedScore {
-        PacedScore { cap: offer.cap, before: score::score(self.before_pacing(global)), unit_worth: offer.worth }
+    fn describe(&self, global: u32, (cap, unit_worth): Stocked) -> PacedScore {
+        PacedScore { cap, before: score::score(self.before_pacing(global)), unit_worth }
     }
 
-    /// Returns the effect of pacing on an offer's score here, if it has any.
+    /// Returns the effect of pacing on a survivor's score here, if it has any.
     pub(super) fn paced_score(&self, global: u32) -> Option<PacedScore> {
-        self.paced_offers().find(|(paced, _)| *paced == global).map(|(_, offer)| self.describe(global, offer))
+        let stocks = self.paced.stock.borrow();
+        let stocked = self.short_lists().find_map(|(part, list)| list.find(&stocks, part, part.position(global)?))?;
+        Some(self.describe(global, stocked))
     }
 
     /// Notes the competitors of a filled slot that pacing kept out: nothing was left of their score, or they would have beaten its last pick.
     pub(super) fn explain_paced(&self, competitors: &[u64], filled: &Filled, reasons: &mut Reasons) {
         let regular = filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular);
         let last = regular.map(|pick| pick.score).reduce(f64::min);
-        for (global, offer) in self.paced_offers().filter(|(global, _)| bitset::has(competitors, *global)) {
-            let described = self.describe(global, offer);
-            let after = self.after_pacing(global, offer.worth).map(|ranked| score::score(ranked.log_score));
+        self.each_paced(competitors, |global, stocked| {
+            let described = self.describe(global, stocked);
+            let after = self.after_pacing(global, described.unit_worth).map(|ranked| score::score(ranked.log_score));
             if after.is_none_or(|after| last.is_some_and(|last| after <= last && last < described.before)) {
                 reasons.note_paced(global, described);
             }
-        }
+        });
     }
+}
+
+/// Takes the offer with the highest bound from an ascending list or a heap, unless that bound is below `least`.
+/// Offers of the list count only if they are in `left`.
+fn take_highest(sorted: &mut &[Bounded], left: &[u64], heap: &mut BinaryHeap<Bounded>, least: f64) -> Option<Bounded> {
+    let end = sorted.iter().rposition(|offer| offer.most() < least || bitset::has(left, offer.position));
+    *sorted = &sorted[..end.map_or(0, |last| last + 1)];
+    let highest = if sorted.last() > heap.peek() { sorted.split_off_last().copied() } else { heap.pop() };
+    highest.filter(|offer| offer.most() >= least)
 }
 
 /// Returns the sum of one worth over the paced caps that a proposition takes a unit of.

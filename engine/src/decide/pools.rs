@@ -1,15 +1,13 @@
 //! The offers that survive the stages. They are computed once per slot scope, because slots of one scope differ only in their collection, which is applied
 //! last.
 
-use std::cell::RefCell;
-
 use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
 use crate::decide::candidates::{CandidateSet, Show, SlotContext};
 use crate::decide::case::{Case, Scratch, SlotScope};
 use crate::decide::funnel::Counters;
-use crate::decide::pacing::{Paced, PacedOffer};
+use crate::decide::pacing::{ShortList, ShortLists};
 use crate::decide::qualify::FlowEvaluation;
 use crate::decide::slots::OpenSlot;
 use crate::decide::suppress::{self, Suppression};
@@ -18,9 +16,6 @@ use crate::primitives::score::uplift_base;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::stock::Stock;
 use crate::snapshot::{Binding, bitset};
-
-/// Room for this many paced survivors is made at once.
-const PACED_USUAL: usize = 128;
 
 /// Survivors of one slot scope, for all slots there.
 struct Pool {
@@ -40,8 +35,7 @@ pub(crate) struct Pools<'a, 'b> {
     /// True if a global cap has run out.
     pub(crate) budget_limited: bool,
     /// The survivors whose units cost score. A control group that is ranked by priority has none.
-    pub(crate) paced: Vec<Paced>,
-    stock: &'b RefCell<[Option<Stock>; 2]>,
+    pub(crate) paced: ShortLists<'b>,
     suppression: Suppression,
     /// Offers evaluated by late rules, and those that failed; empty until one is.
     evaluated: Vec<u64>,
@@ -68,8 +62,7 @@ impl<'a, 'b> Pools<'a, 'b> {
             available,
             counters: Counters::new(case.request.counters, slots, case.snapshot.words(), scratch),
             budget_limited: false,
-            paced: Vec::new(),
-            stock: &binding.stock,
+            paced: ShortLists { stock: &binding.stock, lists: Vec::new() },
             suppression: suppress::find_suppressed(case, scratch),
             evaluated: scratch.blank(),
             failed: scratch.blank(),
@@ -176,36 +169,35 @@ impl<'a, 'b> Pools<'a, 'b> {
     #[inline(never)]
     fn check_units(&mut self, number: usize, slot_scope: SlotScope, left: &mut [u64]) -> bool {
         let part = &self.case.snapshot.parts[number];
-        let (case, segment, mut all_stay, mut stocks) = (self.case, &*part.segment, true, self.stock.borrow_mut());
+        let (case, segment, mut all_stay, mut stocks) =
+            (self.case, &*part.segment, true, self.paced.stock.borrow_mut());
         let Some(capped) = &segment.global_caps else { return true };
         let slot = &mut stocks[number];
         let mut stock =
             case.escrow.stamp().and_then(|stamp| Stock::follow(slot, segment, stamp, case.tenant_frame.valid));
         let pays = segment.has_paced_caps && !self.evaluation.by_priority;
-        let (left, mut offers) = (&mut left[part.range()], Vec::with_capacity(if pays { PACED_USUAL } else { 0 }));
-        for (index, (word, mask)) in
-            left.iter_mut().zip(&capped.0).enumerate().filter(|(_, (word, mask))| **word & **mask != 0)
-        {
-            let (first, known) = (index as u32 * 64, stock.as_ref().map_or(0, |stock| stock.known(index)));
-            let mut note = |position, (cap, worth)| {
-                if pays && worth != Worth::ZERO {
-                    offers.push(PacedOffer { position, cap, worth });
+        let (left, mut uncached) = (&mut left[part.range()], Vec::new());
+        if stock.as_ref().is_none_or(|stock| bitset::any_both_except(left, &capped.0, stock.known())) {
+            for (index, (word, mask)) in
+                left.iter_mut().zip(&capped.0).enumerate().filter(|(_, (word, mask))| **word & **mask != 0)
+            {
+                let known = stock.as_ref().map_or(0, |stock| stock.known()[index]);
+                for position in bitset::ones_of(*word & mask & !known, index as u32 * 64) {
+                    let units = suppress::units(case, segment.caps.of(position), slot_scope);
+                    match (units, &mut stock) {
+                        (None, _) => (*word, all_stay) = (*word & !(1 << (position % 64)), false),
+                        (Some((stocked, true)), Some(stock)) => stock.put(segment, position, stocked),
+                        (Some((stocked, _)), _) if pays && stocked.1 != Worth::ZERO => {
+                            uncached.push((position, stocked))
+                        }
+                        (Some(_), _) => {}
+                    }
                 }
-            };
-            if let Some(stock) = stock.as_deref().filter(|_| pays) {
-                bitset::ones_of(*word & known, first).for_each(|position| note(position, stock.get(segment, position)));
-            }
-            for position in bitset::ones_of(*word & mask & !known, first) {
-                let Some((stocked, lasts)) = suppress::units(case, segment.caps.of(position), slot_scope) else {
-                    (*word, all_stay) = (*word & !(1 << (position % 64)), false);
-                    continue;
-                };
-                stock.iter_mut().filter(|_| lasts).for_each(|stock| stock.put(segment, position, stocked));
-                note(position, stocked);
             }
         }
-        if !offers.is_empty() {
-            self.paced.push(Paced { slot_scope, part: number, offers });
+        let has_cached = pays && stock.is_some_and(|stock| stock.paced().is_some());
+        if has_cached || !uncached.is_empty() {
+            self.paced.lists.push(ShortList { slot_scope, part: number, has_cached, uncached });
         }
         self.budget_limited |= !all_stay;
         all_stay

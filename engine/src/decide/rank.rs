@@ -8,7 +8,8 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::pacing::Paced;
+use crate::decide::case::Scratch;
+use crate::decide::pacing::ShortLists;
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
@@ -39,7 +40,7 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
     /// Positions of offers in the history.
     pub(crate) seen: &'c [u64],
     /// The paced survivors of all slot scopes.
-    pub(crate) paced: &'c [Paced],
+    pub(crate) paced: &'c ShortLists<'b>,
 }
 
 const WORDS: usize = BLOCK / 64;
@@ -47,11 +48,11 @@ const WORDS: usize = BLOCK / 64;
 impl Scorer<'_, '_, '_> {
     /// The best `want` of `left` (`usize::MAX`: all), best first.
     #[inline]
-    pub(crate) fn best(&self, left: &[u64], want: usize) -> SmallVec<[Ranked; 8]> {
-        if self.paced.is_empty() || want == 0 {
+    pub(crate) fn best(&self, left: &[u64], want: usize, scratch: &mut Scratch) -> SmallVec<[Ranked; 8]> {
+        if self.paced.lists.is_empty() || want == 0 {
             self.best_unpaced(left, want)
         } else {
-            self.best_with_paced(left, want)
+            self.best_with_paced(left, want, scratch)
         }
     }
 

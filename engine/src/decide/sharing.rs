@@ -37,7 +37,10 @@ impl Filling<'_, '_> {
 
         let (mut ranked, mut places) = (Vec::with_capacity(lanes.len()), Vec::with_capacity(lanes.len()));
         for ((lane, left), (filled, slot)) in lanes.iter().zip(&lefts).zip(outcomes.iter().zip(0u16..)) {
-            let best = left.as_ref().map(|left| self.scorer(&self.context(lane)).best(left, most)).unwrap_or_default();
+            let best = left
+                .as_ref()
+                .map(|left| self.scorer(&self.context(lane)).best(left, most, scratch))
+                .unwrap_or_default();
             let copy = if case.request.duplicates == Duplicates::Never { 0 } else { slot };
             let candidates = best.iter().map(|ranked| Candidate {
                 thing: (case.offer(ranked.global), copy),
@@ -60,7 +63,7 @@ impl Filling<'_, '_> {
         }
         for ((lane, left), filled) in lanes.iter().zip(&mut lefts).zip(outcomes.iter_mut()) {
             if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
-                self.pick(lane, &self.context(lane), left, filled);
+                self.pick(lane, &self.context(lane), left, filled, scratch);
             }
         }
         for ((lane, competitors), filled) in lanes.iter().zip(&competitors).zip(&*outcomes) {

@@ -136,6 +136,13 @@ pub fn is_empty(words: &[u64]) -> bool {
     words.iter().all(|word| *word == 0)
 }
 
+/// Returns true if `first & second & !except` has a bit.
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+pub fn any_both_except(first: &[u64], second: &[u64], except: &[u64]) -> bool {
+    let words = first.iter().zip(second).zip(except);
+    words.fold(0, |any, ((first, second), except)| any | first & second & !except) != 0
+}
+
 /// The set bits, ascending.
 #[inline]
 pub fn ones(words: &[u64]) -> impl Iterator<Item = u32> + '_ {

@@ -1,5 +1,7 @@
 //! Scores as columns: per scoring plan the log-sum that no customer changes, and per block of offers an upper bound.
 
+use std::sync::Arc;
+
 use super::bitset::Bits;
 use super::facts::OfferFacts;
 use super::flows::{Plan, WeightSet};
@@ -219,7 +221,7 @@ pub struct PlanColumns {
     /// (but for P and τ: [`Plan::lift`]); infinite where a formula scores.
     pub scores: Box<[f64]>,
     /// The exp of `scores`, for the bounds of paced offers. Empty if the segment has none.
-    pub linear: Box<[f64]>,
+    pub linear: Arc<[f64]>,
     /// Offers with a factor 0 that removes them, if there are any.
     pub zero: Option<Bits>,
     /// Offers whose score depends on the creative's weight.

@@ -45,7 +45,7 @@ use super::dice::Dice;
 
 /// The units that a shard may spend, by cap.
 #[derive(Default)]
-pub struct Escrow(BTreeMap<CapKey, Free>);
+pub struct Escrow(pub BTreeMap<CapKey, Free>);
 
 impl EscrowView for Escrow {
     fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {

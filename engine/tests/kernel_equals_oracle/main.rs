@@ -9,6 +9,7 @@ mod inputs;
 mod learners;
 mod metrics;
 mod models;
+mod pacing;
 mod policies;
 mod references;
 mod regressions;
