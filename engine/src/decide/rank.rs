@@ -71,7 +71,7 @@ impl Scorer<'_, '_, '_> {
             let segment = &part.segment;
             let columns = &segment.plans[self.plan_number];
             let lift = self.lift(segment, columns);
-            let words = &left[part.range()];
+            let (words, scores, ties) = (&left[part.range()], &columns.scores[..], &segment.ties[..]);
             let mut last = self.last_tie(part, &best, want);
             for ((block, bound), first_tie) in columns.order.iter().zip(&columns.bounds).zip(&columns.first_ties) {
                 if bound + lift < least {
@@ -83,11 +83,12 @@ impl Scorer<'_, '_, '_> {
                 let first = *block as usize * WORDS;
                 let block_words = &words[first..(first + WORDS).min(words.len())];
                 for (index, word) in block_words.iter().enumerate() {
-                    for position in ones_of(*word, ((first + index) * 64) as u32) {
-                        let most = columns.scores[position as usize] + lift;
-                        if most < least || most.total_cmp(&least).is_eq() && segment.ties[position as usize] > last {
-                            continue;
-                        }
+                    let mut positions = ones_of(*word, ((first + index) * 64) as u32);
+                    // Most offers are passed by. A loop of their own keeps its values in registers.
+                    while let Some(position) = positions.find(|position| {
+                        let most = scores[*position as usize] + lift;
+                        !(most < least || most.total_cmp(&least).is_eq() && ties[*position as usize] > last)
+                    }) {
                         let global = part.first() + position;
                         let log_score = self.log_score(segment, columns, global, position);
                         if all {
