@@ -192,7 +192,7 @@ impl Gated {
         // A stream has no exact size, and bounds itself.
         let is_large = response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64);
         if let Some(caller) = caller.filter(|_| is_large && route.is_of_tenant()) {
-            response = Box::pin(app.fairness.count_unread(&caller.tenant, response)).await;
+            response = Box::pin(app.fairness.count_unread(&caller, response)).await;
         }
         app.meters.requests.note(self.index, response.status(), begun.elapsed());
         response
@@ -414,6 +414,7 @@ pub(crate) fn knows_no_keys(handle: &Handle) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use proffer_cluster::catalogue::keyring::Identity;
     use proffer_cluster::ports::clock::ManualClock;
     use proffer_cluster::ports::entropy::SeededEntropy;
     use proffer_cluster::ports::fatal::RecordedFatal;
@@ -514,8 +515,13 @@ pub(crate) mod tests {
         let unwritten = axum::body::to_bytes(second.into_body(), usize::MAX).await.unwrap();
         assert_eq!(ask(large).await.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(ask(SMALL_ANSWER_BYTES).await.status(), StatusCode::OK);
-        let other = app.fairness.count_unread(&TenantId::new("other"), vec![0_u8; large].into_response()).await;
-        assert_eq!(other.status(), StatusCode::OK);
+        for (tenant, roles) in [("other", vec![Role::Viewer]), ("default", Vec::new())] {
+            let other = Identity { roles, ..Identity::anonymous(TenantId::new(tenant)) };
+            assert_eq!(
+                app.fairness.count_unread(&other, vec![0_u8; large].into_response()).await.status(),
+                StatusCode::OK
+            );
+        }
         drop(unwritten);
         assert_eq!(ask(large).await.status(), StatusCode::OK);
     }

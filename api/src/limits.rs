@@ -190,6 +190,8 @@ pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
 pub const SITE_EVENTS_MAX: usize = 10;
 /// Length of a customer token or an event token.
 pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
+/// Length of a `Host` that addresses in an answer repeat: a domain name and a port.
+pub const HOST_BYTES_MAX: usize = 253 + 6;
 /// Length of a click's target.
 pub const CLICK_TARGET_BYTES_MAX: usize = 2 * 1024;
 /// Life of a customer token, unless its request says otherwise.

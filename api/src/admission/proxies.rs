@@ -5,15 +5,22 @@ use std::net::{IpAddr, SocketAddr};
 use axum::http::HeaderMap;
 pub use ipnet::IpNet;
 
-const FORWARDED_FOR: &str = "x-forwarded-for";
+/// The header to which each proxy appends the address of its caller.
+pub const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// Parses a network such as `10.0.0.0/8`, or a single address.
 ///
 /// # Errors
-/// A sentence, if it is neither.
+/// A sentence, if it is neither, or is the whole internet.
 pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
     let network = text.trim().parse().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
-    network.map_err(|_| "must be an address, or a network such as 10.0.0.0/8")
+    match network {
+        Ok(network) if network.prefix_len() == 0 => {
+            Err("must not hold every address: each visitor would count as a proxy")
+        }
+        Ok(network) => Ok(network),
+        Err(_) => Err("must be an address, or a network such as 10.0.0.0/8"),
+    }
 }
 
 /// Returns the address of the visitor whose call came from `peer`. `None` if a proxy hides it.
@@ -55,6 +62,11 @@ mod tests {
         let mut headers = HeaderMap::new();
         lines.iter().for_each(|line| _ = headers.append(FORWARDED_FOR, line.parse().unwrap()));
         visitor_address(&trusted, peer.parse().unwrap(), &headers).map(|address| address.to_string())
+    }
+
+    #[test]
+    fn the_whole_internet_is_no_proxy() {
+        assert!(parse_network("0.0.0.0/0").is_err() && parse_network("::/0").is_err());
     }
 
     #[test]

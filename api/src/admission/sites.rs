@@ -126,6 +126,34 @@ impl Degraded {
     }
 }
 
+/// A sign that a page, a site or a proxy is set up wrongly. A stranger can cause each of them too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A call was answered with an error.
+    Error,
+    /// A page asked for something that no slot matches.
+    UnknownSlot,
+    /// A customer token was not valid.
+    CustomerToken,
+    /// A proxy named no visitor, or is not trusted.
+    Proxy,
+}
+
+impl Fault {
+    /// All faults, in the order of their numbers.
+    pub const ALL: [Fault; 4] = [Fault::Error, Fault::UnknownSlot, Fault::CustomerToken, Fault::Proxy];
+
+    /// Returns the word for metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Fault::Error => "error",
+            Fault::UnknownSlot => "unknown_slot",
+            Fault::CustomerToken => "customer_token",
+            Fault::Proxy => "proxy",
+        }
+    }
+}
+
 /// Counts of what became of the calls to sites.
 #[derive(Debug, Default)]
 pub struct SiteMeters {
@@ -139,10 +167,8 @@ pub struct SiteMeters {
     pub ignored: Counter,
     /// Valid outcomes that exceeded a rate, or that no shard took in time.
     pub lost: Counter,
-    /// Calls that were answered with an error.
-    pub refused: Counter,
-    /// Calls from a proxy that hides the visitor's address.
-    pub hidden: Counter,
+    /// Signs of a wrong set-up, by [`Fault`].
+    pub faults: [Counter; Fault::ALL.len()],
 }
 
 #[cfg(test)]

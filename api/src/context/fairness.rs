@@ -12,6 +12,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::Outcome;
+use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::limits::TURN_WAIT;
 use proffer_cluster::types::metrics::Counter;
@@ -85,6 +86,8 @@ struct Share {
     /// Paces catalogue writes. Admins have their own, so that they can revoke the key of a flooding editor.
     edits: [Pool; 2],
     unread: Unread,
+    /// The same for callers without a key. They must not fill that of the others.
+    unread_by_pages: Unread,
     throttle: OnceLock<Arc<Throttle>>,
     /// The calls so far fit into `callsPerSecond` at this time (the generic cell rate algorithm).
     rate_fits_at: Mutex<Instant>,
@@ -92,12 +95,17 @@ struct Share {
 
 impl Share {
     /// Counts a call against the quota `callsPerSecond`. A second's worth may come at once. Returns the wait for the next if it is refused.
-    fn count_against(&self, rate: u32) -> Result<(), Duration> {
+    ///
+    /// An anonymous call passes only while half of that second is unused. Callers with a key so come first.
+    fn count_against(&self, rate: u32, is_anonymous: bool) -> Result<(), Duration> {
         let (second, now) = (Duration::from_secs(1), Instant::now());
         let mut fits_at = self.rate_fits_at.lock().unwrap_or_else(PoisonError::into_inner);
         let next = now.max(*fits_at) + second / rate;
         if next > now + second {
             return Err(next - now - second);
+        }
+        if is_anonymous && *fits_at > now + second / 2 {
+            return Err(second / 2);
         }
         *fits_at = next;
         Ok(())
@@ -202,6 +210,7 @@ impl Fairness {
             rate_fits_at: Mutex::new(Instant::now()),
             edits: [1, 1].map(Pool::new),
             unread: Unread::default(),
+            unread_by_pages: Unread::default(),
         };
         Arc::clone(
             self.shares.write().unwrap_or_else(PoisonError::into_inner).entry(tenant.clone()).or_insert(share.into()),
@@ -220,10 +229,12 @@ impl Fairness {
     /// Counts an answer that is wholly in memory until its client has read it. If the tenant has too much unread, a problem replaces the answer.
     ///
     /// A check before the call would bound nothing: many calls pass it before the first has an answer.
-    pub async fn count_unread(&self, tenant: &TenantId, answer: Response) -> Response {
+    pub async fn count_unread(&self, caller: &Identity, answer: Response) -> Response {
         let (parts, body) = answer.into_parts();
         let Ok(bytes) = to_bytes(body, usize::MAX).await else { return Problem::Internal.into_response() };
-        let Some(held) = self.share(tenant).unread.hold(bytes) else {
+        let share = self.share(&caller.tenant);
+        let unread = if caller.is_anonymous() { &share.unread_by_pages } else { &share.unread };
+        let Some(held) = unread.hold(bytes) else {
             self.tenant_shed.add(1);
             let message =
                 "the answer was dropped: this tenant's clients leave too many large answers unread (unreadBytes)"
@@ -295,7 +306,7 @@ impl Fairness {
         ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalogue;
         if is_of_customer && quotas.calls_per_second > 0 {
             share
-                .count_against(quotas.calls_per_second)
+                .count_against(quotas.calls_per_second, ctx.identity.is_anonymous())
                 .map_err(|wait| self.over_rate(quotas.calls_per_second, wait))?;
         }
         if is_of_customer {

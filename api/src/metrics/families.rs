@@ -13,7 +13,7 @@ use proffer_engine::budget::holdings::Holdings;
 use proffer_engine::model::quotas::TableUse;
 
 use super::MetricsEncoder;
-use crate::admission::sites::{Degraded, SiteMeters};
+use crate::admission::sites::{Degraded, Fault, SiteMeters};
 use crate::context::app::App;
 use crate::context::request_meters::Meters;
 use crate::handlers::admin::cluster::{META, spare_nodes};
@@ -174,9 +174,8 @@ fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Er
     let rows = [("recorded", &meters.recorded), ("ignored", &meters.ignored), ("lost", &meters.lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_site_outcomes", "Outcomes that the pages of sites reported.", rows)?;
-    encoder.counter("proffer_site_errors", "Calls to sites that were answered with an error.", meters.refused.get())?;
-    let help = "Calls to sites from a proxy that hides the visitor's address.";
-    encoder.counter("proffer_site_hidden_addresses", help, meters.hidden.get())
+    let rows = Fault::ALL.into_iter().map(|fault| ([("kind", fault.as_str())], meters.faults[fault as usize].get()));
+    encoder.counters("proffer_site_faults", "Signs that a page, a site or a proxy is set up wrongly.", rows)
 }
 
 fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {

@@ -17,6 +17,7 @@ use crate::ids::request_id;
 use crate::limits::STARTING_RETRY_AFTER_MS;
 use crate::problem::Problem;
 use crate::response::add_common_headers;
+use crate::sites;
 
 /// Answers for a node until its [`crate::interface()`] can.
 pub struct Starting {
@@ -50,6 +51,12 @@ impl Starting {
         let response = match request.uri().path() {
             "/livez" if is_read => probes::alive(),
             "/readyz" if is_read => self.not_ready(request).unwrap_or_else(Problem::into_response),
+            // Without CORS headers, a browser's SDK would not retry.
+            path if sites::is_public(path) => {
+                let mut response = recovering().into_response();
+                sites::add_cors(&mut response, request.headers().get(axum::http::header::ORIGIN).cloned());
+                response
+            }
             _ => recovering().into_response(),
         };
         self.finish(request, response)
@@ -104,6 +111,15 @@ mod tests {
         let (parts, body) = Starting::new(Arc::new(SeededEntropy::new(1))).answer(&request).into_parts();
         let text = String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap();
         (parts.status, text, Response::from_parts(parts, ()))
+    }
+
+    #[test]
+    fn a_page_can_read_that_the_node_is_recovering() {
+        for (path, is_readable) in [("/ee/v1/interact", true), ("/api/v1/decisions", false)] {
+            let request = Request::post(path).header("Origin", "https://shop.example").body(Body::empty()).unwrap();
+            let response = Starting::new(Arc::new(SeededEntropy::new(1))).answer(&request);
+            assert_eq!(response.headers().contains_key("access-control-allow-origin"), is_readable);
+        }
     }
 
     #[tokio::test]

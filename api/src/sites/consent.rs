@@ -4,7 +4,7 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 
 use crate::problem::Problem;
-use crate::sites::visit::{Limited, Person, Trust, Visit};
+use crate::sites::visit::{Limited, Person, Trust, Visit, too_many_calls};
 use crate::wire::resolve::channel_of_activity;
 
 impl Visit {
@@ -29,10 +29,10 @@ impl Visit {
         if *trust == Trust::Claimed {
             return Err(unproved());
         }
-        self.admit(
-            if is_given { Limited::Calls } else { Limited::Consents },
-            (!trust.is_anonymous()).then_some(customer),
-        )?;
+        self.admitted.clone()?;
+        if !is_given {
+            self.take(Limited::Consents, (!trust.is_anonymous()).then_some(customer)).ok_or_else(too_many_calls)?;
+        }
         let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);

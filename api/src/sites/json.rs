@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use proffer_engine::snapshot::Snapshot;
 use proffer_engine::value::Value;
 
+use crate::limits::NAME_BYTES_MAX;
 use crate::wire::field::is_short;
 
 static NULL: Value = Value::Null;
@@ -48,17 +50,36 @@ impl Lenient for Value {
     }
 }
 
-/// Returns `context.*` of a decision. Lists and texts that are too long for rules are left out.
-pub(super) fn context<'a>(members: impl IntoIterator<Item = (&'a str, &'a Value)>) -> Vec<(Arc<str>, Value)> {
-    members.into_iter().filter_map(|(name, value)| Some((Arc::from(name), shortened(value)?))).collect()
+/// Returns `context.*` of a decision. Nested members get names with dots, such as `xdm.web.webPageDetails.URL`.
+///
+/// It keeps only what the catalogue reads, within the limits of rules. A page says much about a visitor that no shard or trace needs. O(values).
+pub(super) fn context<'a>(
+    snapshot: &Snapshot,
+    named: impl IntoIterator<Item = (&'a str, &'a Value)>,
+) -> Vec<(Arc<str>, Value)> {
+    let mut facts = Vec::new();
+    add_facts(snapshot, &mut String::with_capacity(NAME_BYTES_MAX), &mut named.into_iter(), &mut facts);
+    facts
 }
 
-fn shortened(value: &Value) -> Option<Value> {
-    if is_short(value) {
-        return (!value.is_null()).then(|| value.clone());
+fn add_facts<'a>(
+    snapshot: &Snapshot,
+    path: &mut String,
+    named: &mut dyn Iterator<Item = (&'a str, &'a Value)>,
+    facts: &mut Vec<(Arc<str>, Value)>,
+) {
+    let parent = path.len();
+    for (name, value) in named.filter(|(name, value)| parent + name.len() <= NAME_BYTES_MAX && !value.is_null()) {
+        path.push_str(name);
+        if snapshot.reads_context(path) && is_short(value) {
+            facts.push((Arc::from(path.as_str()), value.clone()));
+        }
+        if value.as_map().is_some() {
+            path.push('.');
+            add_facts(snapshot, path, &mut members(value), facts);
+        }
+        path.truncate(parent);
     }
-    let kept = Value::map(value.as_map()?.iter().filter_map(|(name, member)| Some((name, shortened(member)?))));
-    is_short(&kept).then_some(kept)
 }
 
 /// Returns the members of an object, or none.

@@ -24,19 +24,19 @@ use axum::response::{IntoResponse, Response};
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::view::TenantView;
 use proffer_engine::model::site::SiteKind;
-use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
 
-use self::visit::{SiteRow, Visit};
-use crate::admission::proxies::visitor_address;
+use self::visit::{Limited, SiteRow, Visit, too_many_calls};
+use crate::admission::proxies::{FORWARDED_FOR, visitor_address};
 use crate::admission::rates::Client;
+use crate::admission::sites::Fault;
 use crate::auth::access::{CHANNEL, Route, customer};
 use crate::context::app::App;
 use crate::context::fairness;
 use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body};
 use crate::gate::{admit, waits_to_be_asked};
-use crate::limits::{BUSY_PAUSE, SITE_BODY_BYTES_MAX, SMALL_ANSWER_BYTES};
+use crate::limits::{BUSY_PAUSE, NAME_BYTES_MAX, SITE_BODY_BYTES_MAX, SMALL_ANSWER_BYTES};
 use crate::problem::Problem;
 use crate::response::{Pause, no_content};
 use crate::wire::value;
@@ -109,10 +109,18 @@ pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
         None => pass(app, parts, &mut body, &mut origin).await,
     };
     discard(app, expects, &mut body).await;
-    let mut response = answered.inspect_err(|_| app.site_meters.refused.add(1)).unwrap_or_else(Problem::into_response);
+    let mut response = answered
+        .inspect_err(|_| app.site_meters.faults[Fault::Error as usize].add(1))
+        .unwrap_or_else(Problem::into_response);
     if response.status() == StatusCode::TOO_MANY_REQUESTS {
         response.extensions_mut().insert(Pause(BUSY_PAUSE));
     }
+    add_cors(&mut response, origin);
+    response
+}
+
+/// Lets the pages of `origin` read the response.
+pub(crate) fn add_cors(response: &mut Response, origin: Option<HeaderValue>) {
     let headers = response.headers_mut();
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -122,7 +130,6 @@ pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
         headers
             .insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After, Proffer-Degraded"));
     }
-    response
 }
 
 /// Allows every call. Kevel's preflight does not name its site, so the origin is checked at the call itself.
@@ -158,26 +165,20 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let (view, site) = found;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
     let is_pixel = matches!(&endpoint, Endpoint::Kevel(action) if action.is_pixel());
-    if let Some(foreign) = origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text)))
-        && !is_pixel
-    {
-        return Err(Problem::Forbidden(format!("the origin {foreign:?} is not among the site's allowedOrigins")));
-    }
+    let foreign =
+        origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text))).filter(|_| !is_pixel);
     let key = (site.body.kind == SiteKind::Kevel && !is_pixel).then(|| kevel::api_key(&parts.headers)).flatten();
     let identity = match key {
         Some(key) => Box::pin(key_holder(app, &view, key, deadline)).await?,
-        None => {
-            let (tenant, name) = (view.tenant.clone(), String::new());
-            Arc::new(Identity { tenant, key: None, name, roles: Vec::new(), until: Timestamp::FOREVER })
-        }
+        None => Arc::new(Identity::anonymous(view.tenant.clone())),
     };
     let peer = parts.extensions.get::<Client>();
     let address = peer.and_then(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers));
-    if address.is_none() {
-        app.site_meters.hidden.add(1);
-    }
+    // The header of a trusted proxy gives another address than the peer's.
+    let is_untrusted = address == peer.map(|peer| peer.0.to_canonical()) && parts.headers.contains_key(FORWARDED_FOR);
+    let proxy = peer.map(|peer| peer.0).filter(|_| address.is_none() || is_untrusted);
     let (app, headers, customer) = (Arc::clone(app), parts.headers, OnceLock::new());
-    let mut ctx = RequestContext {
+    let ctx = RequestContext {
         app,
         identity,
         view,
@@ -189,8 +190,27 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         ticket: None,
         customer,
     };
-    let admitted = take_share(&mut ctx).await;
-    run(endpoint, Visit { ctx, site, address, admitted, degraded: OnceLock::new() }, parsed).await
+    let mut visit =
+        Visit { ctx, site, address, admitted: Ok(()), degraded: OnceLock::new(), has_decided: false.into() };
+    if let Some(foreign) = foreign {
+        visit.warn(
+            "origin",
+            format_args!("refused the origin {:?}", foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX)),
+        );
+        return Err(Problem::Forbidden(format!("the origin {foreign:?} is not among the site's allowedOrigins")));
+    }
+    if let Some(proxy) = proxy {
+        visit.note(
+            Fault::Proxy,
+            format_args!("{proxy} acts as a proxy, but names no visitor or is not in --trusted-proxies"),
+        );
+    }
+    // The site's limits come first, so that a robot's refused calls cost its tenant nothing.
+    visit.admitted = match visit.take(Limited::Calls, None) {
+        Some(_) => take_share(&mut visit.ctx).await,
+        None => Err(too_many_calls()),
+    };
+    run(endpoint, visit, parsed).await
 }
 
 async fn find_site(
@@ -253,7 +273,7 @@ async fn run(endpoint: Endpoint, visit: Visit, parsed: Option<Value>) -> Handler
         (None, None) => work.await?,
     };
     if response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64) {
-        response = Box::pin(app.fairness.count_unread(visit.ctx.tenant(), response)).await;
+        response = Box::pin(app.fairness.count_unread(&visit.ctx.identity, response)).await;
     }
     if let Some(reason) = visit.degraded.get() {
         response.headers_mut().insert(DEGRADED, HeaderValue::from_static(reason.as_str()));

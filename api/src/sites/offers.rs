@@ -1,6 +1,7 @@
 //! Decides for a page. It always has an answer: what is refused or fails gets the fallback offers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use proffer_cluster::Error;
 use proffer_cluster::catalogue::view::TenantView;
@@ -11,6 +12,7 @@ use proffer_engine::model::activity::Activity;
 use proffer_engine::model::creative::Creative;
 use proffer_engine::model::offer::{CapScope, Offer};
 use proffer_engine::model::site::SiteSlot;
+use proffer_engine::model::template::Escape;
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::profile::decision::{Proposition, PropositionKind};
 use proffer_engine::value::Value;
@@ -37,6 +39,18 @@ pub(super) struct Question<'a> {
     /// The id that the SDK keeps when it retries, and the place of this question in its call.
     pub(super) retry: Option<(&'a str, usize)>,
     pub(super) explain: Explain,
+    /// Creatives that the page does not want.
+    pub(super) blocked: Vec<CreativeKey>,
+    /// False if the person has refused personal offers for this call. They get the fallback offers, and nothing is stored.
+    pub(super) has_consent: bool,
+}
+
+impl<'a> Question<'a> {
+    /// Asks for `slots`, with nothing else set.
+    pub(super) fn new(person: &'a Person, slots: Vec<(ActivityKey, u32)>) -> Self {
+        let (context, blocked) = Default::default();
+        Question { person, slots, context, retry: None, explain: Explain::Off, blocked, has_consent: true }
+    }
 }
 
 /// The answer to a [`Question`].
@@ -84,18 +98,26 @@ impl Visit {
         if question.slots.is_empty() || self.site.body.status != Status::Active {
             return Offers { view: Arc::clone(view), decided: None, fallbacks: Vec::new(), decision: None };
         }
+        if !question.has_consent {
+            return Box::pin(self.fall_back(&question.slots)).await;
+        }
         let (offers, degraded) = match self.ask_shard(&mut question).await {
             Ok((decided, degraded)) => (self.offers_of(decided, question.person), degraded),
             Err(reason) => (Box::pin(self.fall_back(&question.slots)).await, Some(reason)),
         };
         let meters = &self.ctx.app.site_meters;
         degraded.map_or(&meters.decided, |reason| &meters.degraded[reason as usize]).add(1);
-        degraded.inspect(|reason| _ = self.degraded.set(*reason));
+        if let Some(reason) = degraded {
+            _ = self.degraded.set(reason);
+            self.warn(reason.as_str(), format_args!("a decision is degraded: {}", reason.as_str()));
+        }
         offers
     }
 
     async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Decided, Option<Degraded>), Degraded> {
-        if self.admitted.is_err() || self.take(Limited::Calls, None).is_none() {
+        // The gate has counted a call's first decision.
+        let is_further = self.has_decided.swap(true, Ordering::Relaxed);
+        if self.admitted.is_err() || is_further && self.take(Limited::Calls, None).is_none() {
             return Err(Degraded::Rate);
         }
         let Person { customer, trust } = question.person;
@@ -106,6 +128,7 @@ impl Visit {
         let request = Request {
             context: std::mem::take(&mut question.context),
             explain: question.explain,
+            exclude_creatives: std::mem::take(&mut question.blocked),
             counters: false,
             hides_profile: is_anonymous,
             ..for_activities(&self.ctx.view, customer.clone(), question.slots.iter().map(slot).collect())
@@ -122,7 +145,7 @@ impl Visit {
             Ok(decided) => Ok((decided, spares_budgets.then_some(Degraded::Reservations))),
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
-                tracing::debug!(%error, site = self.site.id, "a site's decision failed");
+                self.warn("error", format_args!("a decision failed: {error}"));
                 Err(Degraded::Failure)
             }
         }
@@ -223,6 +246,26 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16) -> Option<Propo
         takes: Vec::new(),
         computed: Vec::new(),
     })
+}
+
+impl Item<'_> {
+    /// Returns the address of the picture, if the creative is one.
+    pub(super) fn image_url(&self) -> Option<&str> {
+        self.content.value().as_text().filter(|_| self.creative.body.content_type.starts_with("image"))
+    }
+
+    /// Returns the content as markup; `None` if it is JSON. Plain text is escaped: its placeholders may hold what a visitor wrote.
+    pub(super) fn html(&self) -> Option<String> {
+        if let Some(url) = self.image_url() {
+            return Some(format!(r#"<img src="{}" alt="">"#, Escape::Html.apply(url)));
+        }
+        let text = self.content.value().as_text()?;
+        match Escape::of(&self.creative.body.content_type) {
+            Escape::Html => Some(text.to_owned()),
+            Escape::None => Some(Escape::Html.apply(text)),
+            Escape::Json => None,
+        }
+    }
 }
 
 impl Offers {

@@ -1,6 +1,7 @@
 //! Records the impressions, clicks and events that pages report. Beacons and pixels never retry, so the node does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey, RespondRequest};
@@ -9,6 +10,7 @@ use proffer_engine::keys::{Micros, OutcomeKey, Revision};
 use proffer_engine::profile::decision::PropositionKind;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::admission::sites::Rate;
 use crate::context::app::App;
 use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
 use crate::sites::visit::{Limited, Visit};
@@ -120,8 +122,11 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
         match result {
             Ok(()) => app.site_meters.recorded.add(1),
             Err(error) => {
-                tracing::debug!(%error, "a site's outcome is lost");
                 app.site_meters.lost.add(1);
+                let tenant = &report.request.tenant;
+                if app.site_rates.take(("lost", &tenant.0), Rate::new(1, Duration::from_secs(60)), true).is_some() {
+                    tracing::warn!(%tenant, %error, "outcomes of a site are lost");
+                }
             }
         }
     }

@@ -1,6 +1,8 @@
 //! One call to a site: who makes it, how far that is proved, and what it may still use.
 
+use std::fmt::Arguments;
 use std::net::IpAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,9 +12,11 @@ use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::admission::sites::{Degraded, Rate, Use};
+use crate::admission::sites::{Degraded, Fault, Rate, Use};
 use crate::context::request::RequestContext;
-use crate::limits::{CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, OUTCOMES_PER_DECISION};
+use crate::limits::{
+    CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, OUTCOMES_PER_DECISION,
+};
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
 
@@ -21,6 +25,7 @@ const VISITOR: &str = "visitor:";
 /// The longest id of a visitor that its profile id holds as it is.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
 const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A site, as the catalogue holds it.
@@ -32,10 +37,12 @@ pub(super) struct Visit {
     pub(super) site: Arc<SiteRow>,
     /// The visitor's address; `None` if a proxy hides it.
     pub(super) address: Option<IpAddr>,
-    /// The error is the reason why the tenant's share of the node has no place for the call.
+    /// An error if the call exceeds a rate of its site, or the tenant's share of the node.
     pub(super) admitted: Result<(), Problem>,
     /// The first reason why the answer has less than it could have had.
     pub(super) degraded: OnceLock<Degraded>,
+    /// True once the call has asked for a decision.
+    pub(super) has_decided: AtomicBool,
 }
 
 /// The person that a call is about.
@@ -101,14 +108,22 @@ impl Visit {
 
     /// Returns the customer of a valid token.
     pub(super) fn signed(&self, token: &str) -> Option<Person> {
-        let CustomerToken { customer, expires_at, has_profile_access } = self.cipher().open(token)?;
-        (self.ctx.now() < expires_at).then_some(Person { customer, trust: Trust::Signed { has_profile_access } })
+        let CustomerToken { customer, expires_at, has_profile_access, issuer, version } = self.cipher().open(token)?;
+        let is_revoked = issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none());
+        let is_valid = self.ctx.now() < expires_at && version == self.site.body.token_version && !is_revoked;
+        is_valid.then_some(Person { customer, trust: Trust::Signed { has_profile_access } })
     }
 
     /// Returns the person that a call names by `id`, or by a token in its place. `None` for a token that is not valid.
     pub(super) fn named(&self, id: &str) -> Option<Person> {
         if id.starts_with(CustomerToken::PREFIX) {
-            let person = self.signed(id)?;
+            let Some(person) = self.signed(id) else {
+                self.note(
+                    Fault::CustomerToken,
+                    format_args!("a customer token is forged, revoked, expired or of another site"),
+                );
+                return None;
+            };
             return Some(if self.has_key() { Person { trust: Trust::Key, ..person } } else { person });
         }
         let trust = match () {
@@ -139,14 +154,8 @@ impl Visit {
         // A page shows both ids in every call. This node tries a pair once an hour.
         let pair = (ctx.view.number, &from.0, &person.customer.0);
         let Some(attempt) = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false) else { return };
-        let is_over = match self.take(Limited::Calls, None) {
-            Some(_) => {
-                let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, ctx.deadline);
-                !Box::pin(merging).await.is_err_and(|error| error.retryable())
-            }
-            None => false,
-        };
-        if !is_over {
+        let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, ctx.deadline);
+        if Box::pin(merging).await.is_err_and(|error| error.retryable()) {
             ctx.app.site_rates.give_back(attempt);
         }
     }
@@ -185,17 +194,31 @@ impl Visit {
         uses.into_iter().flatten().for_each(|one| self.ctx.app.site_rates.give_back(one));
     }
 
-    /// Admits a call that has no fallback to answer with.
-    ///
-    /// # Errors
-    /// 429.
-    pub(super) fn admit(&self, limited: Limited, customer: Option<&CustomerId>) -> Result<(), Problem> {
-        self.admitted.clone()?;
-        let message = || "too many calls from this address, or to this site".to_owned();
-        self.take(limited, customer)
-            .map(drop)
-            .ok_or_else(|| Problem::Busy { message: message(), retry_after_ms: 1_000 })
+    /// Logs a warning about this site, at most once a minute for each `subject`.
+    pub(super) fn warn(&self, subject: &str, message: Arguments<'_>) {
+        let (ctx, site) = (&self.ctx, &self.site);
+        if ctx.app.site_rates.take((ctx.view.number, site.key.0, subject), Rate::new(1, MINUTE), true).is_some() {
+            let address = self.address.map(tracing::field::display);
+            tracing::warn!(tenant = %ctx.tenant(), site = site.body.site_key, address, "{message}");
+        }
     }
+
+    /// Counts and logs a sign of a wrong set-up.
+    pub(super) fn note(&self, fault: Fault, message: Arguments<'_>) {
+        self.ctx.app.site_meters.faults[fault as usize].add(1);
+        self.warn(fault.as_str(), message);
+    }
+
+    /// Notes that a page asks for something that no slot matches.
+    pub(super) fn note_unknown_slot(&self, name: &str) {
+        let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+        self.note(Fault::UnknownSlot, format_args!("the site has no slot for {shown:?}"));
+    }
+}
+
+/// Returns the 429 of a call that has no fallback to answer with.
+pub(super) fn too_many_calls() -> Problem {
+    Problem::Busy { message: "too many calls from this address, or to this site".to_owned(), retry_after_ms: 1_000 }
 }
 
 /// Returns an IPv4 address, or the first 56 bits of an IPv6 address: providers give one household that many (RFC 6177).

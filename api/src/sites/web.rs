@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use proffer_engine::catalog::outcomes::{CLICK, DISMISS, IMPRESSION};
-use proffer_engine::decide::request::Explain;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
@@ -151,13 +150,17 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     }
     let (mut names, mut slots) = (Vec::new(), Vec::new());
     for AnySlot(Slot { name, limit }) in body.slots.iter().take(PROPOSITIONS_MAX as usize) {
-        if let Some((_, activity)) = visit.slot_named(name).filter(|_| !names.contains(&name)) {
-            names.push(name);
-            slots.push((activity.key, limit.0));
+        match visit.slot_named(name) {
+            Some(_) if names.contains(&name) => {}
+            Some((_, activity)) => {
+                names.push(name);
+                slots.push((activity.key, limit.0));
+            }
+            None => visit.note_unknown_slot(name),
         }
     }
-    let (context, retry) = (context(members(&body.context)), request_id.map(|id| (id, 0)));
-    let offers = visit.decide(Question { person: &person, slots, context, retry, explain: Explain::Off }).await;
+    let (context, retry) = (context(&visit.ctx.view.snapshot, members(&body.context)), request_id.map(|id| (id, 0)));
+    let offers = visit.decide(Question { context, retry, ..Question::new(&person, slots) }).await;
     let entries = |slot| {
         let entries = offers.items(slot).into_iter().map(|item| Entry {
             token: visit.seal(&offers, std::slice::from_ref(&item), None),

@@ -36,6 +36,10 @@ pub struct CustomerToken {
     pub expires_at: Timestamp,
     /// True if the page may also read, change and erase the profile.
     pub has_profile_access: bool,
+    /// The id of the API key that asked for it. Revoking that key ends the token.
+    pub issuer: Option<String>,
+    /// The site's `tokenVersion` at that time.
+    pub version: u32,
 }
 
 impl Sealed for CustomerToken {
@@ -93,8 +97,9 @@ impl SiteCipher<'_> {
     /// Returns a token. Two tokens of the same content cannot be linked.
     pub fn seal<T: Sealed>(self, content: &T, entropy: &dyn Entropy) -> String {
         let key = &self.keys.current;
-        let mut nonce = [0; NONCE_LEN];
-        entropy.fill(&mut nonce);
+        // `fill` would cost a system call.
+        let random = (u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())).to_le_bytes();
+        let nonce: [u8; NONCE_LEN] = std::array::from_fn(|index| random[index]);
         let mut text = codec::encode(content);
         let padding = BLOCK_BYTES - text.len() % BLOCK_BYTES;
         text.resize(text.len() + padding, padding as u8);
@@ -132,7 +137,13 @@ mod tests {
     use crate::tokens::recommendation::TokenKey;
 
     fn token_of(customer: &str) -> CustomerToken {
-        CustomerToken { customer: CustomerId::new(customer), expires_at: Timestamp(9), has_profile_access: false }
+        CustomerToken {
+            customer: CustomerId::new(customer),
+            expires_at: Timestamp(9),
+            has_profile_access: false,
+            issuer: None,
+            version: 0,
+        }
     }
 
     #[test]

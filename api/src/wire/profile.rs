@@ -101,7 +101,7 @@ record! {
     pub struct NewCustomerToken {
         /// The customer who has signed in.
         pub customer_id: Customer => "customerId",
-        /// The token's life: at most 30 days. It cannot be revoked.
+        /// The token's life: at most 30 days. Revoking the caller's key ends it earlier.
         pub expires_in_seconds: u32 => "expiresInSeconds" = crate::limits::CUSTOMER_TOKEN_SECONDS,
         /// Lets the page read, change and erase the whole profile, through Kevel's UserDB calls.
         pub profile_access: bool => "profileAccess" = false,

@@ -1562,6 +1562,7 @@ class SiteUpdate(TypedDict):
     siteKey: NotRequired[str | None]
     slots: NotRequired[list[SiteSlotInput] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    tokenVersion: NotRequired[int | None]
     trustClaimedIds: NotRequired[bool | None]
 
 
@@ -2561,6 +2562,7 @@ class Site(TypedDict):
     siteKey: str
     slots: list[SiteSlot]
     status: Literal["draft", "active", "paused", "archived"]
+    tokenVersion: int
     trustClaimedIds: bool
     updatedAt: str
     warnings: NotRequired[list[str]]
@@ -2582,6 +2584,7 @@ class SiteInput(TypedDict):
     siteKey: str
     slots: NotRequired[list[SiteSlotInput] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    tokenVersion: NotRequired[int | None]
     trustClaimedIds: NotRequired[bool | None]
 
 

@@ -29,7 +29,7 @@ export function showDecision({ slots, error }, visitor) {
   for (const { offerId, content } of offers) tally.offerIds[content.title] = offerId;
   tally.visitor = visitor;
 
-  const question = new URLSearchParams({ customer: `visitor:demo-shop:${visitor}`, channel: "webshop", flow: "shop" });
+  const question = new URLSearchParams({ customer: `visitor:demo-shop:${visitor}`, activity: "hero" });
   find("#why").setAttribute("href", `/console#/why?${question}`);
   find("#note").textContent = error ? "Proffer did not answer. The page shows its own content." : explain(slots.hero[0], slots.side[0]);
   logCall("decide", error ? "no answer" : offers.map(({ content }) => content.title).join(" · "));
@@ -52,7 +52,7 @@ function explain(hero, side) {
   if (timesSeen(VOUCHER, true) >= 3 && timesSeen(VOUCHER, false) === 0)
     return "The three free coffees are gone, for everybody. This visitor gets the next best offer.";
   if (timesSeen(VOUCHER, false) === 0)
-    return "No free coffee is at hand: others have or hold them, or one is still on its way to this visitor's shard. Try the next page.";
+    return "No free coffee this time. Proffer never gives out one too many, so near the end it may miss one. If one is left, the next page has it.";
   if (side.fallback) return "The small slot has no offer left for this visitor, so it shows the fallback offer. Go on to the next page.";
   return "Each slot shows its best offer that is within its caps. Go to the next page until the caps are reached.";
 }

@@ -57,6 +57,8 @@ async function post(url, message, timeout, keepalive) {
     try {
       const response = await fetch(url, { method: "POST", body, signal, keepalive, credentials: "omit" });
       const text = await response.text();
+      const degraded = response.headers.get("Proffer-Degraded");
+      if (degraded) console.warn(`proffer: the answer is degraded: ${degraded}`);
       if (response.ok) return text;
       status = response.status;
       throw new Error(`${status} from ${url}: ${text}`);
@@ -71,12 +73,14 @@ async function post(url, message, timeout, keepalive) {
 }
 
 /**
- * Renders HTML as HTML, and other strings as text. Of an object it shows `imageUrl`, `title` and `text`, as a link to `url`.
+ * Renders HTML as HTML, images as images, and other strings as text.
+ * Of an object it shows `imageUrl`, `title` and `text`, as a link to `url`.
  * @param {Offer} offer
  */
 function renderContent({ contentType, content }) {
   if (typeof content === "string" && /json/i.test(contentType)) content = JSON.parse(content);
   if (!content) return null;
+  if (typeof content === "string" && /^image/i.test(contentType)) content = { imageUrl: content };
   if (typeof content === "string") {
     if (!/html/i.test(contentType)) return new Text(content);
     return Object.assign(document.createElement("template"), { innerHTML: content }).content;
@@ -90,6 +94,7 @@ function renderContent({ contentType, content }) {
   if (text) add("p", { textContent: text });
   if (url) card.href = url;
   if (!/^https?:$/.test(card.protocol)) card.removeAttribute("href");
+  if (!card.firstChild) console.warn("proffer: the content has no title, text or imageUrl", content);
   return card.firstChild && card;
 }
 
@@ -227,7 +232,10 @@ export function connect(options) {
     try {
       const message = { slots, visitor, customer, context, requestId };
       const decided = JSON.parse(await post(`${base}/decide`, message, options.timeout ?? 3000)).slots;
-      for (const name of names) answer.slots[name] = [...(decided[name] ?? [])];
+      for (const name of names) {
+        if (!decided[name]) console.warn(`proffer: the site has no slot "${name}"`);
+        answer.slots[name] = [...(decided[name] ?? [])];
+      }
     } catch (error) {
       console.warn("proffer:", error);
       answer.error = /** @type {Error} */ (error);

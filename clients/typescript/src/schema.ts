@@ -4173,6 +4173,7 @@ export interface components {
             slots: components["schemas"]["SiteSlot"][];
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
+            tokenVersion: number;
             trustClaimedIds: boolean;
             updatedAt: string;
             warnings?: string[];
@@ -4217,6 +4218,8 @@ export interface components {
             slots?: components["schemas"]["SiteSlotInput"][] | null;
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
+            /** @default 0 */
+            tokenVersion?: number | null;
             /** @default false */
             trustClaimedIds?: boolean | null;
         };
@@ -4258,6 +4261,7 @@ export interface components {
             siteKey?: string | null;
             slots?: components["schemas"]["SiteSlotInput"][] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
+            tokenVersion?: number | null;
             trustClaimedIds?: boolean | null;
         };
         SlotEntry: {

@@ -63,6 +63,18 @@ pub struct Identity {
     pub until: Timestamp,
 }
 
+impl Identity {
+    /// Returns a caller who has shown nothing, such as the page of a site.
+    pub fn anonymous(tenant: TenantId) -> Self {
+        Identity { tenant, key: None, name: String::new(), roles: Vec::new(), until: Timestamp::FOREVER }
+    }
+
+    /// Returns true if the caller has no role.
+    pub fn is_anonymous(&self) -> bool {
+        self.roles.is_empty()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proffer_engine::keys::TenantId;

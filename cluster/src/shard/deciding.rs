@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
+use proffer_engine::limits::KEYED_BYTES_PER_PROFILE;
 use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
@@ -95,7 +96,13 @@ impl ShardLeader {
 
     /// Refuses an anonymous decision that could eat into the room kept for callers with a key. Its outcomes need no check: they follow a decision.
     fn check_anonymous_room(&self, view: &TenantView, id: &ProfileId) -> Result<(), Error> {
-        let (usage, is_new) = (self.state.usage(&id.tenant), self.overlay.view(&self.state).profile(id).is_none());
+        let reader = self.overlay.view(&self.state);
+        let (usage, profile) = (self.state.usage(&id.tenant), reader.profile(id));
+        // The customer's own calls need room for their retries too.
+        if profile.is_some_and(|profile| profile.keyed_bytes() >= KEYED_BYTES_PER_PROFILE / 4) {
+            return Err(Error::QuotaExceeded(ShardTable::DecisionKeyBytes));
+        }
+        let is_new = profile.is_none();
         let is_tight = |table: &ShardTable| {
             let used = usage[*table].saturating_mul(table.parts(self.context.shards));
             used > 0 && is_beyond_anonymous_share(used, view.catalog.quotas().of(*table))

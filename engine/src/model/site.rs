@@ -30,7 +30,9 @@ record! {
         pub trust_claimed_ids: bool => "trustClaimedIds" = false,
         /// Merges a visitor into the customer whose token the page shows.
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
-        /// Decisions a second on each node; further ones get the fallback offers. 0 is no limit.
+        /// Raise it to end all customer tokens that were issued so far.
+        pub token_version: u32 => "tokenVersion" = 0,
+        /// Calls a second on each node; further ones get the fallback offers. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 2_000,
         /// The same from one address.
         pub calls_per_second_per_address: u32 => "callsPerSecondPerAddress" = 50,

@@ -62,7 +62,7 @@ impl Profile {
     }
 
     /// Bytes that answered keys count for. O(1).
-    pub(crate) fn keyed_bytes(&self) -> u64 {
+    pub fn keyed_bytes(&self) -> u64 {
         self.interactions.as_ref().map_or(0, |interactions| interactions.keyed.bytes())
     }
 }

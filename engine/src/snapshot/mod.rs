@@ -196,6 +196,11 @@ impl Snapshot {
         self.place(key).map_or(&[], |place| self.parts[place.part].segment.caps.of(place.position))
     }
 
+    /// Returns true if a rule, formula or template reads `context.{path}`.
+    pub fn reads_context(&self, path: &str) -> bool {
+        self.names.find_fact(slots::CONTEXT, path).is_some()
+    }
+
     /// Returns true if an offer has a paced cap, or had one since the last full compilation. O(1).
     pub fn has_paced_caps(&self) -> bool {
         self.parts.iter().any(|part| part.segment.has_paced_caps)

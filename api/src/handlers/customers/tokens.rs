@@ -31,8 +31,13 @@ pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
         return Err(Problem::invalid("/expiresInSeconds", format!("must be from 1 to {CUSTOMER_TOKEN_SECONDS_MAX}")));
     }
     let expires_at = ctx.now().plus_ms(i64::from(body.expires_in_seconds) * 1_000);
-    let content =
-        CustomerToken { customer: CustomerId(body.customer_id.0), expires_at, has_profile_access: body.profile_access };
+    let content = CustomerToken {
+        customer: CustomerId(body.customer_id.0),
+        expires_at,
+        has_profile_access: body.profile_access,
+        issuer: ctx.identity.key.clone(),
+        version: site.body.token_version,
+    };
     ctx.note_customer(&content.customer);
     let token = ctx.site_cipher(&site.id).seal(&content, &*ctx.app.config.entropy);
     Ok(json(StatusCode::OK, &IssuedCustomerToken { token, expires_at: iso(expires_at) }))

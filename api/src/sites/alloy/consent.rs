@@ -16,11 +16,12 @@ const OUT: &str = "general=out";
 
 /// Stores the choice, and returns its cookie. Without that cookie, alloy would hold back every later event.
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
-    let choices = body.at("consent").items();
-    let is_given = !choices.is_empty() && choices.iter().all(consents);
+    let was_out = browser.cookie("consent").as_deref() == Some(OUT);
+    let said = body.at("consent").items().iter().filter_map(consents).reduce(|one, other| one && other);
+    let is_given = said.unwrap_or(!was_out);
     let (visitor, person) = (visit.visitor(&browser.ecid), browser.person(body.at("identityMap")));
     // Most visitors agree at their first visit. They have nothing to lift, so no shard is asked.
-    let may_change = !is_given || browser.cookie("consent").as_deref() == Some(OUT) || !person.trust.is_anonymous();
+    let may_change = said.is_some() && (!is_given || was_out || !person.trust.is_anonymous());
     let named = (person != visitor && person.trust != Trust::Claimed).then_some(&person);
     for person in named.into_iter().chain([&visitor]).filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
@@ -34,15 +35,18 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     Ok(Cookie { key: cookie_name(visit, "consent"), value, max_age: CONSENT_SECONDS })
 }
 
-/// Returns true if one choice allows offers. A choice that cannot be read does not.
-fn consents(choice: &Value) -> bool {
+/// Returns true if one choice allows offers; `None` if it is about something else, such as email. An unknown value allows nothing.
+fn consents(choice: &Value) -> Option<bool> {
     let value = choice.at("value");
     if choice.at("standard").as_text() == Some("IAB TCF") {
-        return *choice.at("gdprApplies") == Value::Bool(false) || value.as_text().is_some_and(has_tcf_purposes);
+        return Some(*choice.at("gdprApplies") == Value::Bool(false) || value.as_text().is_some_and(has_tcf_purposes));
     }
-    let refuses_personalisation = value.at("personalize").at("content").at("val").as_text() == Some("n");
-    value.at("general").as_text() == Some("in")
-        || value.at("collect").at("val").as_text() == Some("y") && !refuses_personalisation
+    // Beside yes and default yes, XDM names five legal bases that need no consent.
+    let allows =
+        |choice: &Value| Some(["y", "dy", "LI", "CT", "CP", "VI", "PI"].contains(&choice.at("val").as_text()?));
+    let general = value.at("general").as_text().map(|general| general == "in");
+    let personal = allows(value.at("personalize").at("content"));
+    [general, allows(value.at("collect")), personal].into_iter().flatten().reduce(|one, other| one && other)
 }
 
 /// Returns true if a TC string consents to purposes 1 (storage on the device) and 4 (personalised advertising).
@@ -78,9 +82,12 @@ mod tests {
             (&tcf(0b1111_0000), true),
             (&tcf(0b1110_1111), false),
             (&tcf(0b0111_1111), false),
-            ("7", false),
+            (r#"{"value": {"collect": {"val": "LI"}}}"#, true),
+            (r#"{"value": {"collect": {"val": "p"}}}"#, false),
         ] {
-            assert_eq!(consents(&value::read(choice.as_bytes()).unwrap()), is_given, "{choice}");
+            assert_eq!(consents(&value::read(choice.as_bytes()).unwrap()), Some(is_given), "{choice}");
         }
+        let email = br#"{"value": {"marketing": {"email": {"val": "n"}}}}"#;
+        assert_eq!(consents(&value::read(email).unwrap()), None);
     }
 }

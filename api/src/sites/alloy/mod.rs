@@ -6,7 +6,6 @@ mod notifications;
 mod propositions;
 
 use axum::http::StatusCode;
-use proffer_engine::decide::request::Explain;
 use proffer_engine::value::Value;
 use serde::Serialize;
 
@@ -144,12 +143,11 @@ async fn handle_events<'a>(
             [event, body].map(|of| of.at("query").at("personalization")).into_iter().find(|asked| !asked.is_null());
         let Some(asked) = asked.filter(|_| action == Action::Interact) else { continue };
         let scopes = Scopes::read(visit, asked);
+        scopes.unknown.iter().for_each(|scope| visit.note_unknown_slot(scope));
         let question = Question {
-            person: &person,
-            slots: scopes.slots(),
-            context: context(["xdm", "data"].map(|name| (name, event.at(name)))),
+            context: context(&visit.ctx.view.snapshot, ["xdm", "data"].map(|name| (name, event.at(name)))),
             retry: request_id.map(|id| (id, index)),
-            explain: Explain::Off,
+            ..Question::new(&person, scopes.slots())
         };
         let offers = visit.decide(question).await;
         decisions.push((index, scopes, offers));

@@ -1,7 +1,5 @@
 //! Matches scopes and surfaces with a site's slots, and writes offers in the shapes that pages read.
 
-use std::borrow::Cow;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proffer_engine::keys::ActivityKey;
@@ -48,7 +46,7 @@ enum Shape<'a> {
 }
 
 impl<'a> Scopes<'a> {
-    /// Reads `query.personalization`. An activity is asked for once, by the first scope that names it.
+    /// Reads `query.personalization`. An activity is asked for once in each placement, by the first scope that names it.
     pub(super) fn read(visit: &'a Visit, personalization: &'a Value) -> Self {
         let names = ["decisionScopes", "surfaces"].into_iter().flat_map(|list| personalization.at(list).items());
         let (mut scopes, mut is_view) = (Scopes::default(), false);
@@ -75,7 +73,11 @@ impl<'a> Scopes<'a> {
     }
 
     fn add(&mut self, asked: Asked<'a>) {
-        if self.asked.iter().all(|earlier| earlier.activity.key != asked.activity.key) {
+        let is_same = |earlier: &Asked<'_>| {
+            let placements = [earlier, &asked].map(|one| member(&one.ids, "placementId").as_text());
+            earlier.activity.key == asked.activity.key && (placements.contains(&None) || placements[0] == placements[1])
+        };
+        if !self.asked.iter().any(is_same) {
             self.asked.push(asked);
         }
     }
@@ -235,36 +237,41 @@ macro_rules! schema {
 /// Returns an item's schema and data.
 fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
     let (content, content_type) = (item.content.value(), item.creative.body.content_type.as_str());
-    let as_given = || Body::Content { content: content.clone() };
-    let (schema, format, body) = match (content.as_text(), Escape::of(content_type), shape) {
-        (Some(_), _, Shape::Offer) if content_type.starts_with("image") => {
-            (schema!(offer "imagelink"), content_type, Body::Image { url: content.clone() })
+    let (schema, format, body) = match shape {
+        Shape::Offer => {
+            let as_given = Body::Content { content: content.clone() };
+            match (content.as_text(), Escape::of(content_type)) {
+                _ if item.image_url().is_some() => {
+                    (schema!(offer "imagelink"), content_type, Body::Image { url: content.clone() })
+                }
+                (Some(_), Escape::Html) => (schema!(offer "html"), "text/html", as_given),
+                (Some(_), Escape::Json) => (schema!(offer "json"), "application/json", as_given),
+                (Some(_), Escape::None) => (schema!(offer "text"), "text/plain", as_given),
+                // Pages of Offer Decisioning parse the JSON themselves.
+                (None, _) => {
+                    let text = serde_json::to_string(&Json(content)).expect("values can be written");
+                    (schema!(offer "json"), "application/json", Body::Content { content: Value::text(text) })
+                }
+            }
         }
-        (Some(_), Escape::Html, Shape::Offer) => (schema!(offer "html"), "text/html", as_given()),
-        (Some(_), Escape::Json, Shape::Offer) => (schema!(offer "json"), "application/json", as_given()),
-        (Some(_), Escape::None, Shape::Offer) => (schema!(offer "text"), "text/plain", as_given()),
-        // Pages of Offer Decisioning parse the JSON themselves.
-        (None, _, Shape::Offer) => {
-            let text = serde_json::to_string(&Json(content)).expect("values can be written");
-            (schema!(offer "json"), "application/json", Body::Content { content: Value::text(text) })
-        }
-        (None, ..) => (schema!("json-content-item"), "application/json", as_given()),
-        (Some(text), Escape::Json, _) => {
-            let content = value::read(text.as_bytes()).unwrap_or_else(|_| content.clone());
-            (schema!("json-content-item"), "application/json", Body::Content { content })
-        }
-        (Some(text), escape, Shape::Content) => {
-            (schema!("html-content-item"), "text/html", Body::Content { content: Value::text(as_html(text, escape)) })
-        }
-        (Some(text), escape, Shape::DomAction(selector)) => {
-            let content = Some(as_html(text, escape).into_owned());
-            (schema!("dom-action"), "text/html", Body::DomAction { r#type: "setHtml", selector, content })
-        }
+        Shape::Content | Shape::DomAction(_) => match (item.html(), shape) {
+            (Some(html), Shape::DomAction(selector)) => (
+                schema!("dom-action"),
+                "text/html",
+                Body::DomAction { r#type: "setHtml", selector, content: Some(html) },
+            ),
+            (Some(html), _) => {
+                (schema!("html-content-item"), "text/html", Body::Content { content: Value::text(html) })
+            }
+            (None, _) => {
+                let parsed = content.as_text().and_then(|text| value::read(text.as_bytes()).ok());
+                (
+                    schema!("json-content-item"),
+                    "application/json",
+                    Body::Content { content: parsed.unwrap_or_else(|| content.clone()) },
+                )
+            }
+        },
     };
     (schema, Data { id: &item.offer.id, format, body })
-}
-
-/// Escapes plain text. Its placeholders were filled without escaping, and may hold what a visitor wrote.
-fn as_html(text: &str, escape: Escape) -> Cow<'_, str> {
-    if escape == Escape::Html { Cow::Borrowed(text) } else { Cow::Owned(Escape::Html.apply(text)) }
 }

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use proffer_engine::decide::request::Explain;
-use proffer_engine::keys::ActivityKey;
+use proffer_engine::keys::{ActivityKey, CreativeKey};
 use proffer_engine::model::site::{SiteSlot, normal_origin};
-use proffer_engine::model::template::Escape;
 use proffer_engine::value::Value;
 use serde_json::json;
 
 use crate::context::request::HandlerResult;
-use crate::limits::{CLICK_TARGET_BYTES_MAX, PROPOSITIONS_MAX};
+use crate::limits::{CLICK_TARGET_BYTES_MAX, EXCLUDES_MAX, HOST_BYTES_MAX, PROPOSITIONS_MAX};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::sites::json::{Lenient, context, members};
@@ -51,9 +50,15 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
         .collect();
     let explains = visit.has_key() && visit.ctx.headers.contains_key(EXPLAIN);
     let explain = if explains { Explain::Full { limit: EXPLAINED_MAX } } else { Explain::Off };
-    let offers = visit
-        .decide(Question { person: &person, slots: slots.collect(), context: context(facts), retry: None, explain })
-        .await;
+    let blocked = body.at("blockedCreatives").items().iter().take(EXCLUDES_MAX);
+    let question = Question {
+        context: context(&visit.ctx.view.snapshot, facts),
+        explain,
+        blocked: blocked.filter_map(|id| id.as_whole()?.checked_sub(1)).map(CreativeKey).collect(),
+        has_consent: *body.at("consent").at("gdpr") != Value::Bool(false),
+        ..Question::new(&person, slots.collect())
+    };
+    let offers = visit.decide(question).await;
 
     let (base, mut next_slot) = (pixel_base(visit), 0..);
     let (mut decisions, mut explanations) = (serde_json::Map::new(), serde_json::Map::new());
@@ -85,7 +90,12 @@ fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
             && slot.zone_id.is_none_or(|zone| has("zoneIds", zone))
     };
     let matching = visit.slots().filter(|(slot, _)| matches(slot));
-    matching.min_by_key(|(slot, _)| (slot.zone_id.is_none(), slot.site_id.is_none())).map(|(_, activity)| activity.key)
+    let best = matching.min_by_key(|(slot, _)| (slot.zone_id.is_none(), slot.site_id.is_none()));
+    if best.is_none() {
+        let first = |list| placement.at(list).items().first().and_then(Lenient::as_whole).unwrap_or_default();
+        visit.note_unknown_slot(&format!("adType {}, zoneId {}", first("adTypes"), first("zoneIds")));
+    }
+    best.map(|(_, activity)| activity.key)
 }
 
 /// Returns the address below which the site's pixels are. A caller that forges its headers misleads only itself.
@@ -94,7 +104,10 @@ fn pixel_base(visit: &Visit) -> String {
     let origin = site.public_url.clone().unwrap_or_else(|| {
         let is_secure =
             visit.ctx.app.config.has_tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
-        let host = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let host = headers
+            .get(header::HOST)
+            .filter(|host| host.len() <= HOST_BYTES_MAX)
+            .and_then(|host| Authority::try_from(host.as_bytes()).ok());
         format!(
             "{}://{}",
             if is_secure { "https" } else { "http" },
@@ -112,15 +125,14 @@ fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: 
     let events: Vec<_> =
         events.map(|event| json!({"id": event.id, "url": format!("{base}/e.gif?id={}&e={token}", event.id)})).collect();
     let content = item.content.value();
-    let contents = match (content.as_text(), Escape::of(&item.creative.body.content_type)) {
-        (Some(html), Escape::Html) => json!({"type": "html", "body": html, "data": {}}),
-        (Some(text), Escape::Json) => json!({"type": "raw", "body": text, "data": {}}),
-        // Pages put `body` into the document, whatever its type.
-        (Some(text), Escape::None) => json!({"type": "html", "body": Escape::Html.apply(text), "data": {"text": text}}),
-        (None, _) => {
-            let data = Value::map(
-                members(content).map(|(name, value)| (name, value.clone())).chain([("customData", content.clone())]),
-            );
+    let contents = match (item.html(), content.as_text()) {
+        (Some(html), _) => {
+            json!({"type": "html", "body": html, "data": item.image_url().map_or(json!({}), |url| json!({"imageUrl": url}))})
+        }
+        (None, Some(text)) => json!({"type": "raw", "body": text, "data": {}}),
+        (None, None) => {
+            let own = members(content).map(|(name, value)| (name, value.clone()));
+            let data = Value::map(own.chain([("customData", content.clone())]));
             json!({"type": "raw", "body": json!(Json(content)).to_string(), "data": Json(&data)})
         }
     };

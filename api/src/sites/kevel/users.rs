@@ -15,7 +15,8 @@ use crate::response::{json, no_content};
 use crate::sites::json::Lenient;
 use crate::sites::kevel::decisions::NEW_USER;
 use crate::sites::kevel::pixels::image;
-use crate::sites::visit::{Limited, Person, Trust, Visit};
+use crate::sites::visit::{Person, Trust, Visit};
+use crate::tokens::site::{CustomerToken, Sealed};
 use crate::wire::value::Json;
 
 /// The path after `/udb/{network}`.
@@ -72,18 +73,31 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     let key = key.ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
     let person = person(visit, key);
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
+    // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
+    let twin = Some(visit.visitor(key))
+        .filter(|twin| visit.has_key() && twin.customer != person.customer && !key.starts_with(CustomerToken::PREFIX));
+    let people: Vec<_> =
+        twin.map(|twin| Person { trust: Trust::Key, ..twin }).into_iter().chain([person.clone()]).collect();
+    let set_consent = async |is_given| {
+        for person in &people {
+            visit.set_consent(person, is_given).await?;
+        }
+        Ok(())
+    };
     match call {
-        UserCall::OptOut => visit.set_consent(&person, false).await.map(|()| image()),
+        UserCall::OptOut => set_consent(false).await.map(|()| image()),
         UserCall::Consent => {
             let Value::Bool(is_given) = body.at("consent").at("gdpr") else {
                 return Err(Problem::invalid("/consent/gdpr", "must be true or false"));
             };
-            visit.set_consent(&person, *is_given).await.map(|()| no_content())
+            set_consent(*is_given).await.map(|()| no_content())
         }
         UserCall::Read => read(visit, &person, key).await,
         UserCall::Forget => {
             admit(visit, &person)?;
-            ctx.handle().delete_profile(ctx.tenant(), &person.customer, ctx.deadline).await?;
+            for person in &people {
+                ctx.handle().delete_profile(ctx.tenant(), &person.customer, ctx.deadline).await?;
+            }
             Ok(no_content())
         }
         UserCall::Custom if body.as_map().is_none() => Err(Problem::invalid("", "must be an object")),
@@ -104,7 +118,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
 /// Admits a call that reads, changes or erases a profile.
 fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
     match person.trust {
-        Trust::Key | Trust::Signed { has_profile_access: true } => visit.admit(Limited::Calls, None),
+        Trust::Key | Trust::Signed { has_profile_access: true } => visit.admitted.clone(),
         Trust::Signed { has_profile_access: false } => {
             Err(Problem::Forbidden("the customer token was issued without profileAccess".to_owned()))
         }

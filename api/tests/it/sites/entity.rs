@@ -65,3 +65,15 @@ async fn a_site_keeps_its_activities_and_shows_nothing_while_paused() {
     shop.report(&offer["token"], "impression").await;
     assert_eq!(shop.history("visitor:web:v").await.0, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_editor_cannot_move_a_sites_slot_to_another_channel() {
+    let shop = Shop::plain().await;
+    shop.node.create("placements", r#"{"name": "Other", "channelId": "web"}"#).await;
+    let edit =
+        async |path: &str, body| shop.node.call_as(Role::Editor, "PUT", &format!("/api/v1/{path}"), body).await.status;
+    assert_eq!(edit("activities/hero", r#"{"placementId": "Other"}"#).await, StatusCode::FORBIDDEN);
+    assert_eq!(edit("placements/Hero", r#"{"channelId": "email"}"#).await, StatusCode::FORBIDDEN);
+    assert_eq!(edit("activities/hero", r#"{"description": "New"}"#).await, StatusCode::OK);
+    assert_eq!(edit("activities/private", r#"{"placementId": "Other"}"#).await, StatusCode::OK);
+}

@@ -173,3 +173,28 @@ async fn consent_changes_only_the_opt_out_of_the_sites_channel() {
         assert_eq!(shop.opt_outs("visitor:stream:42").await, of_visitor);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_customer_token_ends_with_its_key_or_the_sites_token_version() {
+    let shop = Shop::plain().await;
+    let first = shop.token("web", json!({})).await;
+    shop.node.ok("PUT", "/api/v1/sites/Web?wait=all", r#"{"tokenVersion": 1}"#).await;
+    let second = shop.token("web", json!({})).await;
+    assert_eq!(content(&shop, json!({"customer": first})).await, ANONYMOUS);
+    assert_ne!(content(&shop, json!({"customer": second})).await, ANONYMOUS);
+    shop.node.revoke(Role::Channel).await;
+    assert_eq!(content(&shop, json!({"customer": second})).await, ANONYMOUS);
+    assert_eq!(shop.metric(r#"faults_total{kind="customer_token"}"#).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_opts_out_or_forgets_a_user_reaches_the_visitor_too() {
+    let (shop, key) = (Shop::plain().await, key_of(Role::Channel));
+    let call = async |method, path| browse(&shop.node, method, path, &[("X-Adzerk-ApiKey", &key)], &Value::Null).await;
+    call("GET", "/udb/23/optout/i.gif?userKey=ann").await;
+    assert_eq!((shop.ads("ann", json!({})).await, shop.opt_outs("ann").await.len()), (json!([]), 1));
+    call("DELETE", "/udb/23?userKey=ann").await;
+    for customer in ["ann", "visitor:23:ann"] {
+        assert_eq!(shop.export(customer).await["status"], 404);
+    }
+}

@@ -56,7 +56,7 @@ async fn a_robot_cannot_choose_its_address() {
         got[1] += bikes(&shop, &[("peer", "10.0.0.1"), ("X-Forwarded-For", &appended)], 1).await;
         got[2] += bikes(&shop, &[("peer", &format!("2001:db8:0:{number:x}::1"))], 1).await;
     }
-    assert_eq!(got, [5; 3]);
+    assert_eq!((got, shop.metric(r#"faults_total{kind="proxy"}"#).await), ([5; 3], 20));
     assert_eq!(bikes(&shop, &[("peer", "10.0.0.1"), ("X-Forwarded-For", "203.0.113.10")], 1).await, 1);
 }
 
@@ -117,4 +117,36 @@ async fn visitors_leave_a_quarter_of_the_profiles_to_callers_with_a_key() {
     for customer in ["bob", "eve", "tim"] {
         shop.node.ok("PUT", &format!("/api/v1/profiles/{customer}"), r#"{"segments": ["new"]}"#).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_from_pages_leaves_the_tenants_rate_to_callers_with_a_key() {
+    for site in [json!({"callsPerSecondPerAddress": 2}), json!({"callsPerSecondPerAddress": 0})] {
+        let shop = Shop::open(json!([]), site).await;
+        set_quotas(&shop, r#"{"callsPerSecond": 20}"#).await;
+        for _ in 0..50 {
+            shop.post("/web/v1/web/events", json!({"events": []})).await;
+        }
+        for _ in 0..9 {
+            shop.node.ok("POST", "/api/v1/recommend", r#"{"customerId": "ann"}"#).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn claims_leave_a_customer_room_for_the_retries_of_their_own_calls() {
+    let site = json!({"trustClaimedIds": true, "callsPerSecondPerAddress": 0});
+    let shop = Shop::open(json!([{"scope": "profile", "limit": 100_000}]), site).await;
+    let ask = async |customer: &str, number: usize| {
+        let body =
+            json!({"customer": customer, "requestId": number.to_string(), "context": {"city": "x".repeat(1_000)}});
+        shop.ask(&[], body).await.headers.get("proffer-degraded").cloned()
+    };
+    for number in 0..4_096 {
+        if let Some(reason) = ask("ann", number).await {
+            assert_eq!(reason, "room");
+            return assert_eq!(ask(&shop.token("web", json!({})).await, 0).await, None);
+        }
+    }
+    panic!("the claims were never stopped");
 }

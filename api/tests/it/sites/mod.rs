@@ -136,6 +136,12 @@ impl Shop {
         (export["exposures"].as_array().map_or(0, Vec::len), names.collect())
     }
 
+    /// Returns the value of a series of `proffer_site_…`.
+    async fn metric(&self, series: &str) -> u64 {
+        let page = String::from_utf8(self.node.call_as(Role::Monitor, "GET", "/metrics", "").await.bytes).unwrap();
+        page.lines().find_map(|line| line.strip_prefix(&format!("proffer_site_{series} "))).unwrap().parse().unwrap()
+    }
+
     async fn opt_outs(&self, customer: &str) -> Vec<String> {
         let stored = self.node.ok("GET", &format!("/api/v1/profiles/{customer}/preferences"), "").await;
         stored["optOuts"].as_array().unwrap().iter().map(|one| one["scope"].as_str().unwrap().to_owned()).collect()

@@ -120,3 +120,55 @@ async fn without_its_shard_a_page_is_answered_and_its_impression_waits() {
     sleep(Duration::from_secs(10)).await;
     assert_eq!(shop.history("visitor:web:v").await.0, 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn rules_and_templates_read_the_nested_members_of_an_event() {
+    let shop = Shop::plain().await;
+    let rule = json!({"name": "Cart", "expression": r#"contains(context.xdm.web.webPageDetails.URL, "/cart")"#});
+    shop.node.create("guardrails", &rule.to_string()).await;
+    shop.node.ok("PUT", "/api/v1/creatives/Bike?wait=all", r#"{"content": "{{context.data.cart.size}} bikes"}"#).await;
+    for (path, expected) in [("/cart", "2 bikes"), ("/", "Hello &lt;all&gt;")] {
+        let event = json!({"xdm": {"web": {"webPageDetails": {"URL": format!("{ORIGIN}{path}")}}}, "data": {"cart": {"size": 2}},
+            "query": {"personalization": {"decisionScopes": ["hero"]}}});
+        let answer = shop.post(INTERACT, json!({"events": [event]})).await.json();
+        assert_eq!(answer["handle"][1]["payload"][0]["items"][0]["data"]["content"], expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_activity_fills_two_placements_with_different_offers() {
+    let scope = |placement| STANDARD.encode(json!({"activityId": "hero", "placementId": placement}).to_string());
+    let answer = propositions(&Shop::plain().await, "1", json!([scope("a"), scope("b"), scope("a"), "hero"])).await;
+    assert_eq!(answer.as_array().unwrap().len(), 2);
+    assert_ne!(answer[0]["items"][0]["id"], answer[1]["items"][0]["id"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_image_arrives_as_an_image() {
+    let shop = Shop::plain().await;
+    shop.node
+        .ok("PUT", "/api/v1/creatives/Bike?wait=all", r#"{"contentType": "image/png", "content": "/a.png?b&c"}"#)
+        .await;
+    let (html, ad) = (r#"<img src="/a.png?b&amp;c" alt="">"#, shop.ads("v", json!({})).await[0]["contents"][0].clone());
+    assert_eq!([&ad["body"], &ad["data"]["imageUrl"]], [html, "/a.png?b&c"]);
+    assert_eq!(propositions(&shop, "1", json!(["hero"])).await[0]["items"][0]["data"]["content"], html);
+    assert_eq!(
+        propositions(&shop, "1", json!([offer_scope(1)])).await[0]["items"][0]["data"]["deliveryURL"],
+        "/a.png?b&c"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn kevel_honours_blocked_creatives_and_a_refused_consent() {
+    let shop = Shop::open(json!([{"scope": "profile", "limit": 9}]), json!({})).await;
+    let ask = async |more: Value| {
+        let body = with(json!({"placements": [{"networkId": 23, "adTypes": [5]}]}), &more);
+        shop.post("/api/v2", body).await.json()["decisions"]["div0"].clone()
+    };
+    let other = ask(json!({"blockedCreatives": [ask(json!({})).await["creativeId"]]})).await;
+    assert_eq!(other["contents"][0]["data"]["title"], "Book");
+    let before = shop.node.counted().await;
+    let impersonal = ask(json!({"consent": {"gdpr": false}})).await;
+    shop.get(impersonal["impressionUrl"].as_str().unwrap()).await;
+    assert_eq!((&impersonal["contents"][0]["body"], shop.node.counted().await), (&json!("Hello &lt;all&gt;"), before));
+}

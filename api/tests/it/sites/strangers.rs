@@ -52,6 +52,7 @@ async fn a_page_reaches_only_the_activities_of_its_site() {
     let shop = Shop::plain().await;
     let id = shop.node.ok("GET", "/api/v1/activities/private", "").await["id"].clone();
     assert_eq!(shop.ask(&[], json!({"slots": ["private", "Private", id]})).await.json()["slots"], json!({}));
+    assert_eq!(shop.metric(r#"faults_total{kind="unknown_slot"}"#).await, 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,4 +179,12 @@ async fn no_member_of_any_type_breaks_a_public_route() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_host_header_is_not_repeated_in_the_answer() {
+    let (shop, body) = (Shop::plain().await, json!({"placements": [{"networkId": 23, "adTypes": [5]}]}));
+    let request = Request::post("/api/v2").header("Host", "a".repeat(2_000)).body(body.to_string().into()).unwrap();
+    let reply = shop.node.send(request).await;
+    assert!(reply.status.is_success() && reply.bytes.len() < 2_000, "{}", reply.json());
 }

@@ -6,7 +6,7 @@ use crate::catalog::index::EntityRef;
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{fallback, text};
+use crate::catalog::validate::{fallback, site, text};
 use crate::keys::ActivityKey;
 use crate::model::Status;
 use crate::model::activity::Activity;
@@ -38,6 +38,9 @@ impl Authored for Activity {
         faults.within("collectionId", |faults| resolve::<Collection>(tenant, &mut self.collection_id, faults));
         let placement =
             faults.within("placementId", |faults| resolve::<Placement>(tenant, &mut self.placement_id, faults));
+        if let Some(before) = context.before.filter(|before| before.body.placement_id != self.placement_id) {
+            findings.forbidden = site::refuse_move(context, [EntityRef::new(EntityKind::Activity, before.key)]);
+        }
         faults.within("fallbackOfferId", |faults| {
             let Some(offer) = resolve::<Offer>(tenant, &mut self.fallback_offer_id, faults) else { return };
             let row = tenant.offers.get(offer).expect("a resolved key has a row");

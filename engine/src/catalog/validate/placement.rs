@@ -9,7 +9,7 @@ use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::fallback::Supply;
-use crate::catalog::validate::text;
+use crate::catalog::validate::{site, text};
 use crate::fields::fault::MAX_FAULTS;
 use crate::keys::PlacementKey;
 use crate::limits;
@@ -41,6 +41,11 @@ impl Authored for Placement {
             findings.conflicts.add_at("key", format!("another placement of the channel has the key {:?}", shown(&key)));
         }
         if let Some(before) = context.before {
+            if before.body.channel_id != self.channel_id {
+                let this = EntityRef::new(EntityKind::Placement, before.key);
+                findings.forbidden =
+                    site::refuse_move(context, context.tenant.index.users_of_kind(this, EntityKind::Activity));
+            }
             self.check_users(before.key, &before.body, context, findings);
         }
     }
