@@ -186,7 +186,7 @@ pub const NODE_NAMES_KEPT: u64 = 1_024;
 
 /// Body of a call to a site. A browser's beacon has at most 64 KiB.
 pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
-/// Events of one alloy call that are read. Alloy itself sends one.
+/// Events of one alloy call. Alloy itself sends one.
 pub const SITE_EVENTS_MAX: usize = 10;
 /// Length of a customer token or an event token.
 pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -200,7 +200,9 @@ pub const CUSTOMER_TOKEN_SECONDS: u32 = 86_400;
 pub const CUSTOMER_TOKEN_SECONDS_MAX: u32 = 30 * 86_400;
 /// Outcomes that an address may report for each decision that it may ask for.
 pub const OUTCOMES_PER_DECISION: u32 = 10;
-/// Changes of consent an hour that an anonymous address may store.
+/// Merges an hour that the pages of one customer may try.
+pub const SIGN_INS_PER_HOUR: u32 = 20;
+/// Opt-outs of new visitors an hour that one address may store.
 pub const CONSENTS_PER_HOUR_PER_ADDRESS: u32 = 600;
 /// The same for a whole site.
 pub const CONSENTS_PER_HOUR: u32 = 36_000;

@@ -57,7 +57,7 @@ pub struct Call {
     pub at: Option<Timestamp>,
     /// The only offer that a dry run explains.
     pub focus: Option<OfferKey>,
-    /// Anybody could have made this decision call. It is refused well before the tenant's tables or the node's memory are full.
+    /// Anybody could have made this call. It is refused well before the tenant's tables or the node's memory are full.
     pub is_anonymous: bool,
     /// Decides as if every global cap were used up.
     pub spares_budgets: bool,

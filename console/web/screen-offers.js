@@ -62,7 +62,7 @@ const budgetCard = (budget, reserved, pacing) =>
       TONES[budget.pace],
       p(forecastSentence(budget)),
       pacing && p(`It is paced. The plan allows ${number(pacing.planned)} by now, and a unit is worth ${factor(pacing.unitWorth)} of score.`),
-      reserved > 0 && p(`Another ${number(reserved)} are reserved for propositions without an outcome. Nobody else gets those until they expire.`),
+      reserved > 0 && p(`Reserved for propositions without an outcome: ${number(reserved)} more. Nobody else gets those until they expire.`),
     ),
     pacing ? againstPlan(pacing, budget) : burnUp(budget),
     hint(

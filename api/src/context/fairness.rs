@@ -304,12 +304,8 @@ impl Fairness {
             return Ok(());
         }
         ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalogue;
-        if is_of_customer && quotas.calls_per_second > 0 {
-            share
-                .count_against(quotas.calls_per_second, ctx.identity.is_anonymous())
-                .map_err(|wait| self.over_rate(quotas.calls_per_second, wait))?;
-        }
         if is_of_customer {
+            self.count_call(share, ctx)?;
             throttle.count_call();
         }
         let is_contended =
@@ -341,10 +337,21 @@ impl Fairness {
         Ok(())
     }
 
-    fn over_rate(&self, rate: u32, wait: Duration) -> Problem {
-        self.tenant_shed.add(1);
-        let message = format!("the tenant's quota callsPerSecond allows {rate} a second at this node");
-        Problem::Busy { message, retry_after_ms: u64::from(wait.subsec_millis()) + 1_000 * wait.as_secs() + 1 }
+    /// Counts one more decision of an admitted call against its tenant's `callsPerSecond`.
+    pub fn count_further_call(&self, ctx: &RequestContext) -> Result<(), Problem> {
+        self.count_call(&self.share(ctx.tenant()), ctx)
+    }
+
+    fn count_call(&self, share: &Share, ctx: &RequestContext) -> Result<(), Problem> {
+        let rate = ctx.view.catalog.quotas().calls_per_second;
+        if rate == 0 {
+            return Ok(());
+        }
+        share.count_against(rate, ctx.identity.is_anonymous()).map_err(|wait| {
+            self.tenant_shed.add(1);
+            let message = format!("the tenant's quota callsPerSecond allows {rate} a second at this node");
+            Problem::Busy { message, retry_after_ms: u64::from(wait.subsec_millis()) + 1_000 * wait.as_secs() + 1 }
+        })
     }
 
     /// Waits for the time of one MiB of an unwanted body. Refused uploads thus cost little, however many there are.

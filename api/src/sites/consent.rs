@@ -30,9 +30,6 @@ impl Visit {
             return Err(unproved());
         }
         self.admitted.clone()?;
-        if !is_given {
-            self.take(Limited::Consents, (!trust.is_anonymous()).then_some(customer)).ok_or_else(too_many_calls)?;
-        }
         let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
@@ -44,6 +41,10 @@ impl Visit {
         }
         if changes.is_empty() {
             return Ok(());
+        }
+        // Each new visitor who opts out costs a profile.
+        if *trust == Trust::Visitor && found.profile.is_none() {
+            self.take(Limited::Consents, None).ok_or_else(too_many_calls)?;
         }
         let opt_outs = match is_given {
             true => SetPatch { remove: changes, ..SetPatch::default() },

@@ -117,7 +117,9 @@ impl Visit {
     async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Decided, Option<Degraded>), Degraded> {
         // The gate has counted a call's first decision.
         let is_further = self.has_decided.swap(true, Ordering::Relaxed);
-        if self.admitted.is_err() || is_further && self.take(Limited::Calls, None).is_none() {
+        let is_within_rates =
+            || self.take(Limited::Calls, None).is_some() && self.ctx.app.fairness.count_further_call(&self.ctx).is_ok();
+        if self.admitted.is_err() || is_further && !is_within_rates() {
             return Err(Degraded::Rate);
         }
         let Person { customer, trust } = question.person;
@@ -170,6 +172,7 @@ impl Visit {
         let life_ms = catalog.outcome_window_ms().min(catalog.quotas().outcome_key_ms());
         let decision = TokenDecision {
             customer: person.customer.clone(),
+            is_anonymous: person.trust.is_anonymous(),
             is_claimed: person.trust == Trust::Claimed,
             id: decided.id,
             at: decided.at,

@@ -29,6 +29,7 @@ struct Report {
     key: CallKey,
     /// The revision that knows its offer.
     revision: Revision,
+    is_anonymous: bool,
 }
 
 impl Visit {
@@ -102,6 +103,7 @@ impl Visit {
                 key: ctx.table_key_of(&request.customer, CallKey { key, body: 0 }),
                 request,
                 revision: decision.revision,
+                is_anonymous: decision.is_anonymous,
             }
         });
         reports.collect()
@@ -132,7 +134,17 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
     }
 }
 
-async fn send(app: &App, Report { request, key, revision }: &Report, deadline: Instant) -> Result<(), Error> {
+async fn send(
+    app: &App,
+    Report { request, key, revision, is_anonymous }: &Report,
+    deadline: Instant,
+) -> Result<(), Error> {
     app.handle.wait_for_revision(&request.tenant, *revision, deadline).await?;
-    app.handle.respond(request.clone(), Call { idempotency: Some(*key), ..Call::until(deadline) }).await.map(drop)
+    app.handle
+        .respond(
+            request.clone(),
+            Call { idempotency: Some(*key), is_anonymous: *is_anonymous, ..Call::until(deadline) },
+        )
+        .await
+        .map(drop)
 }

@@ -16,6 +16,7 @@ use crate::admission::sites::{Degraded, Fault, Rate, Use};
 use crate::context::request::RequestContext;
 use crate::limits::{
     CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, OUTCOMES_PER_DECISION,
+    SIGN_INS_PER_HOUR,
 };
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
@@ -154,6 +155,14 @@ impl Visit {
         // A page shows both ids in every call. This node tries a pair once an hour.
         let pair = (ctx.view.number, &from.0, &person.customer.0);
         let Some(attempt) = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false) else { return };
+        if ctx
+            .app
+            .site_rates
+            .take((ctx.view.number, "sign-ins", &person.customer.0), Rate::new(SIGN_INS_PER_HOUR, HOUR), false)
+            .is_none()
+        {
+            return ctx.app.site_rates.give_back(attempt);
+        }
         let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, ctx.deadline);
         if Box::pin(merging).await.is_err_and(|error| error.retryable()) {
             ctx.app.site_rates.give_back(attempt);

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::context::request::{HandlerResult, typed};
 use crate::limits::PROPOSITIONS_MAX;
+use crate::problem::Problem;
 use crate::response::{json, no_content};
 use crate::sites::json::{context, members};
 use crate::sites::offers::Question;
@@ -176,6 +177,9 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
 }
 
 async fn events(visit: &Visit, body: Events) -> HandlerResult {
+    if body.events.len() > PROPOSITIONS_MAX as usize {
+        return Err(Problem::invalid("/events", format!("must have at most {PROPOSITIONS_MAX} items")));
+    }
     let notice = |event: &Event| {
         let outcome = match event.outcome {
             Outcome::Impression => IMPRESSION,
@@ -184,6 +188,6 @@ async fn events(visit: &Visit, body: Events) -> HandlerResult {
         };
         Some(Notice { token: visit.open(&event.token)?, outcome, value: None })
     };
-    visit.record(body.events.iter().take(PROPOSITIONS_MAX as usize).filter_map(notice).collect()).await;
+    visit.record(body.events.iter().filter_map(notice).collect()).await;
     Ok(no_content())
 }

@@ -66,7 +66,9 @@ impl Sealed for EventToken {
 pub struct TokenDecision {
     /// The profile that it was made for.
     pub customer: CustomerId,
-    /// True if the page only claimed to be that customer.
+    /// True if the page has not proved who it is.
+    pub is_anonymous: bool,
+    /// True if it only claimed to be a known customer.
     pub is_claimed: bool,
     /// The decision, as the shard knows it.
     pub id: DecisionId,

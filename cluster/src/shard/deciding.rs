@@ -94,8 +94,8 @@ impl ShardLeader {
         }
     }
 
-    /// Refuses an anonymous decision that could eat into the room kept for callers with a key. Its outcomes need no check: they follow a decision.
-    fn check_anonymous_room(&self, view: &TenantView, id: &ProfileId) -> Result<(), Error> {
+    /// Refuses an anonymous call that could eat into the room kept for callers with a key.
+    pub(super) fn check_anonymous_room(&self, view: &TenantView, id: &ProfileId) -> Result<(), Error> {
         let reader = self.overlay.view(&self.state);
         let (usage, profile) = (self.state.usage(&id.tenant), reader.profile(id));
         // The customer's own calls need room for their retries too.

@@ -460,5 +460,5 @@ pub const COMPARED_OFFERS_MAX: usize = 100;
 /// Attribute names in one message between nodes.
 pub const ATTRIBUTES_PAGE: usize = 500;
 
-/// Anonymous decisions are refused once a tenant's table, or the node's memory, is this full.
+/// Anonymous calls are refused once a tenant's table, or the node's memory, is this full.
 pub const ANONYMOUS_ROOM_PERCENT: u64 = 75;

@@ -20,13 +20,13 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     let said = body.at("consent").items().iter().filter_map(consents).reduce(|one, other| one && other);
     let is_given = said.unwrap_or(!was_out);
     let (visitor, person) = (visit.visitor(&browser.ecid), browser.person(body.at("identityMap")));
-    // Most visitors agree at their first visit. They have nothing to lift, so no shard is asked.
-    let may_change = said.is_some() && (!is_given || was_out || !person.trust.is_anonymous());
+    // A new visitor who agrees has nothing to lift, so no shard is asked.
+    let may_change = said.is_some() && (!is_given || browser.is_known || !person.trust.is_anonymous());
     let named = (person != visitor && person.trust != Trust::Claimed).then_some(&person);
     for person in named.into_iter().chain([&visitor]).filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
             Err(problem) if problem.retryable() && !person.trust.is_anonymous() => return Err(problem),
-            Err(problem) if problem.retryable() && is_given => return Err(problem),
+            Err(problem) if problem.retryable() && is_given && was_out => return Err(problem),
             // The cookie alone stops this browser's events.
             Ok(()) | Err(_) => {}
         }

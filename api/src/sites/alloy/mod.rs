@@ -129,8 +129,11 @@ async fn handle_events<'a>(
         (None, event @ Value::Map(_)) => std::slice::from_ref(event),
         (None, _) => return Err(Problem::invalid("/events", "must be a list")),
     };
+    if events.len() > SITE_EVENTS_MAX {
+        return Err(Problem::invalid("/events", format!("must have at most {SITE_EVENTS_MAX} items")));
+    }
     let mut decisions = Vec::new();
-    for (index, event) in events.iter().enumerate().take(SITE_EVENTS_MAX) {
+    for (index, event) in events.iter().enumerate() {
         let notices = notifications::read(visit, event.at("xdm"));
         if !notices.is_empty() {
             Box::pin(visit.record(notices)).await;

@@ -71,11 +71,14 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
     let key = query.get("userKey").filter(|key| !key.is_empty()).or(in_body.as_deref());
     let key = key.ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
+    let is_token = key.starts_with(CustomerToken::PREFIX);
+    if is_token && visit.named(key).is_none() {
+        return Err(Problem::Unauthenticated("userKey is a customer token that is not valid, or not any more"));
+    }
     let person = person(visit, key);
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
-    let twin = Some(visit.visitor(key))
-        .filter(|twin| visit.has_key() && twin.customer != person.customer && !key.starts_with(CustomerToken::PREFIX));
+    let twin = Some(visit.visitor(key)).filter(|twin| visit.has_key() && twin.customer != person.customer && !is_token);
     let people: Vec<_> =
         twin.map(|twin| Person { trust: Trust::Key, ..twin }).into_iter().chain([person.clone()]).collect();
     let set_consent = async |is_given| {

@@ -198,3 +198,31 @@ async fn a_server_that_opts_out_or_forgets_a_user_reaches_the_visitor_too() {
         assert_eq!(shop.export(customer).await["status"], 404);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_visitor_can_agree_again_after_the_consent_cookie_has_expired() {
+    let shop = Shop::plain().await;
+    for (general, stored) in [("out", 1), ("in", 0)] {
+        let body = json!({"consent": [{"value": {"general": general}}], "identityMap": {"ECID": [{"id": "42"}]}});
+        shop.post("/ee/v1/privacy/set-consent?configId=stream", body).await;
+        assert_eq!(shop.opt_outs("visitor:stream:42").await.len(), stored);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_with_an_expired_token_is_refused_and_not_swallowed() {
+    let shop = Shop::plain().await;
+    let token = shop.token("23", json!({"expiresInSeconds": 1})).await;
+    shop.node.clock.advance(Duration::from_secs(1));
+    assert_eq!(shop.get(&format!("/udb/23/optout/i.gif?userKey={token}")).await.status, StatusCode::UNAUTHORIZED);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_customer_merges_only_so_many_visitors_an_hour() {
+    let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true})).await;
+    let token = shop.token("web", json!({})).await;
+    for number in 0..25 {
+        shop.hero(json!({"visitor": number.to_string(), "customer": token})).await;
+    }
+    assert_eq!(shop.export("ann").await["merged"].as_array().unwrap().len(), 20);
+}

@@ -150,3 +150,26 @@ async fn claims_leave_a_customer_room_for_the_retries_of_their_own_calls() {
     }
     panic!("the claims were never stopped");
 }
+
+#[tokio::test(start_paused = true)]
+async fn hoarded_tokens_leave_that_quarter_too() {
+    let shop = Shop::open(json!([]), json!({"callsPerSecondPerAddress": 0})).await;
+    set_quotas(&shop, r#"{"profiles": 40}"#).await;
+    for offer in join_all((0..60).map(|_| shop.hero(json!({})))).await {
+        shop.report(&offer["token"], "impression").await;
+    }
+    for customer in ["bob", "eve", "tim"] {
+        shop.node.ok("PUT", &format!("/api/v1/profiles/{customer}"), r#"{"segments": ["new"]}"#).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_decision_of_one_call_counts_towards_the_tenants_rate() {
+    let shop = Shop::open(json!([]), json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0})).await;
+    set_quotas(&shop, r#"{"callsPerSecond": 4}"#).await;
+    let events =
+        |count| json!({"events": vec![json!({"query": {"personalization": {"decisionScopes": ["hero"]}}}); count]});
+    shop.post("/ee/v1/interact?configId=stream", events(10)).await;
+    assert!(shop.metric(r#"decisions_total{degraded="none"}"#).await <= 4);
+    assert_eq!(shop.post("/ee/v1/interact?configId=stream", events(11)).await.pointers(), ["/events"]);
+}
