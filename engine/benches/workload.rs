@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog, Touched};
-use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{CapKey, CustomerId, Revision, TenantId};
 use proffer_engine::model::offer::Pacing;
 use proffer_engine::primitives::counting::Window;
@@ -423,22 +423,9 @@ impl Workload {
 
     fn request(&self, slots: Vec<SlotRequest>) -> Request {
         Request {
-            tenant: self.tenant.clone(),
-            customer: CustomerId::new("customer-1"),
-            channel: None,
             slots,
-            flow: None,
-            limit: None,
             attributes: vec![(Arc::from("page"), Value::text("home"))],
-            context: Vec::new(),
-            segments: Vec::new(),
-            exclude_offers: Vec::new(),
-            exclude_creatives: Vec::new(),
-            duplicates: Duplicates::Never,
-            arbitration: None,
-            explain: Explain::Off,
-            counters: true,
-            hides_profile: false,
+            ..Request::new(self.tenant.clone(), CustomerId::new("customer-1"))
         }
     }
 

@@ -301,22 +301,9 @@ pub fn for_activities(view: &TenantView, customer: CustomerId, slots: Vec<SlotRe
         SlotTarget::Placement(placement) => view.catalog.channel_of(placement),
     });
     Request {
-        tenant: view.tenant.clone(),
-        customer,
         channel: channels.next().filter(|first| channels.all(|other| other == *first)),
         slots,
-        flow: None,
-        limit: None,
-        attributes: Vec::new(),
-        context: Vec::new(),
-        segments: Vec::new(),
-        exclude_offers: Vec::new(),
-        exclude_creatives: Vec::new(),
-        duplicates: Duplicates::Never,
-        arbitration: None,
-        explain: Explain::Off,
-        counters: true,
-        hides_profile: false,
+        ..Request::new(view.tenant.clone(), customer)
     }
 }
 

@@ -12,7 +12,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
 use proffer_engine::decide::comparisons::{Comparison, Test};
-use proffer_engine::decide::request::{Duplicates, Explain, Request};
+use proffer_engine::decide::request::Request;
 use proffer_engine::expr::{Name, Namespace};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
@@ -218,24 +218,7 @@ pub(super) fn messages() -> Vec<Message> {
         quote: None,
     };
     let call = Call { idempotency: Some(CallKey { key: 1, body: 2 }), trace: true, ..Call::until(Instant::now()) };
-    let request = Request {
-        tenant: tenant(),
-        customer: customer("c"),
-        channel: None,
-        slots: Vec::new(),
-        flow: None,
-        limit: Some(1),
-        attributes: Vec::new(),
-        context: Vec::new(),
-        segments: Vec::new(),
-        exclude_offers: Vec::new(),
-        exclude_creatives: Vec::new(),
-        duplicates: Duplicates::Never,
-        arbitration: None,
-        explain: Explain::Off,
-        counters: true,
-        hides_profile: false,
-    };
+    let request = Request { limit: Some(1), ..Request::new(tenant(), customer("c")) };
     let outcome = RespondRequest {
         tenant: tenant(),
         customer: customer("c"),

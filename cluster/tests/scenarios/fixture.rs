@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, NewApiKey, Op, Role};
-use proffer_engine::decide::request::{Duplicates, Explain, Request};
+use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::time::Timestamp;
@@ -155,24 +155,7 @@ pub(super) fn key_of(handle: &Handle, id: &str) -> OfferKey {
 }
 
 pub(super) fn request(customer: CustomerId) -> Request {
-    Request {
-        tenant: tenant(),
-        customer,
-        channel: None,
-        slots: Vec::new(),
-        flow: None,
-        limit: Some(1),
-        attributes: Vec::new(),
-        context: Vec::new(),
-        segments: Vec::new(),
-        exclude_offers: Vec::new(),
-        exclude_creatives: Vec::new(),
-        duplicates: Duplicates::Never,
-        arbitration: None,
-        explain: Explain::Off,
-        counters: true,
-        hides_profile: false,
-    }
+    Request { limit: Some(1), ..Request::new(tenant(), customer) }
 }
 
 pub(super) fn keyed(key: u128) -> Call {

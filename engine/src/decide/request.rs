@@ -45,6 +45,30 @@ pub struct Request {
     pub hides_profile: bool,
 }
 
+impl Request {
+    /// Returns a request for one ranked list, with exact counters and nothing else set.
+    pub fn new(tenant: TenantId, customer: CustomerId) -> Self {
+        Request {
+            tenant,
+            customer,
+            channel: None,
+            slots: Vec::new(),
+            flow: None,
+            limit: None,
+            attributes: Vec::new(),
+            context: Vec::new(),
+            segments: Vec::new(),
+            exclude_offers: Vec::new(),
+            exclude_creatives: Vec::new(),
+            duplicates: Duplicates::Never,
+            arbitration: None,
+            explain: Explain::Off,
+            counters: true,
+            hides_profile: false,
+        }
+    }
+}
+
 /// The scope within which one offer may appear more than once in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Duplicates {

@@ -357,7 +357,6 @@ fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::decide::request::Duplicates;
     use crate::keys::{CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, PlacementKey, TenantId};
     use crate::model::algorithm::Learner;
     use crate::profile::decision::{FlowChoice, Funnel, Remarks, SlotOutcome};
@@ -409,22 +408,12 @@ mod tests {
 
     fn trace_with(tallies: Tallies, rows: Vec<(SchemaKey, ReferenceRow)>) -> Trace {
         let request = Request {
-            tenant: TenantId::new("acme"),
-            customer: CustomerId::new("ann"),
             channel: Some(ChannelKey(7)),
-            slots: Vec::new(),
-            flow: None,
             limit: Some(3),
-            attributes: Vec::new(),
             context: vec![("city".into(), Value::text("Bonn"))],
-            segments: Vec::new(),
             exclude_offers: vec![OfferKey(3)],
-            exclude_creatives: Vec::new(),
-            duplicates: Duplicates::Never,
-            arbitration: None,
             explain: Explain::Full { limit: 10 },
-            counters: true,
-            hides_profile: false,
+            ..Request::new(TenantId::new("acme"), CustomerId::new("ann"))
         };
         let mut symbols = Symbols::default();
         for name in ["unused", "age", "other", "vip"] {

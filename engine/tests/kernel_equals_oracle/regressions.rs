@@ -32,24 +32,7 @@ fn stranger(catalog: &TenantCatalog) -> Inputs {
 }
 
 fn plain_request(made: &Made) -> Request {
-    Request {
-        tenant: made.tenant.clone(),
-        customer: CustomerId::new("ada"),
-        channel: None,
-        slots: Vec::new(),
-        flow: None,
-        limit: None,
-        attributes: Vec::new(),
-        context: Vec::new(),
-        segments: Vec::new(),
-        exclude_offers: Vec::new(),
-        exclude_creatives: Vec::new(),
-        duplicates: Duplicates::Never,
-        arbitration: None,
-        explain: Explain::Off,
-        counters: true,
-        hides_profile: false,
-    }
+    Request { ..Request::new(made.tenant.clone(), CustomerId::new("ada")) }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::decide::request::{Duplicates, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::learn::{Learned, Tallies};
 use proffer_engine::profile::decision::RemovalReason;
@@ -132,22 +132,9 @@ impl Scene {
 
     pub fn request(&self) -> Request {
         Request {
-            tenant: self.made.tenant.clone(),
-            customer: CustomerId::new("ada"),
             channel: Some(ChannelKey(0)),
-            slots: Vec::new(),
-            flow: None,
-            limit: None,
-            attributes: Vec::new(),
-            context: Vec::new(),
-            segments: Vec::new(),
-            exclude_offers: Vec::new(),
-            exclude_creatives: Vec::new(),
-            duplicates: Duplicates::Never,
-            arbitration: None,
             explain: Explain::Full { limit: 100 },
-            counters: true,
-            hides_profile: false,
+            ..Request::new(self.made.tenant.clone(), CustomerId::new("ada"))
         }
     }
 

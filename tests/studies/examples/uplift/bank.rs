@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog};
-use proffer_engine::decide::request::{Duplicates, Explain, Request};
+use proffer_engine::decide::request::Request;
 use proffer_engine::decide::{Scratch, Taking, decide, enrolments_of, take_of};
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, TenantId,
@@ -314,22 +314,11 @@ impl Bank {
 
     fn request(&self, id: &CustomerId, ranking: Ranking, limit: u32) -> Request {
         Request {
-            tenant: self.tenant.clone(),
-            customer: id.clone(),
             channel: self.catalog().channels().key_of("in_app"),
-            slots: Vec::new(),
             flow: self.catalog().flow_by_key(ranking.flow()).map(|flow| flow.key),
             limit: Some(limit),
-            attributes: Vec::new(),
-            context: Vec::new(),
-            segments: Vec::new(),
-            exclude_offers: Vec::new(),
-            exclude_creatives: Vec::new(),
-            duplicates: Duplicates::Never,
-            arbitration: None,
-            explain: Explain::Off,
             counters: false,
-            hides_profile: false,
+            ..Request::new(self.tenant.clone(), id.clone())
         }
     }
 

@@ -7,7 +7,7 @@ use proffer_cluster::types::limits::ESCROW_WAIT_MS;
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::catalog::{Actor, Command, CommandV1, EntityKind, Op};
 use proffer_engine::decide::certificate::{self, Certificate, Earnings, SAMPLED_SHARE};
-use proffer_engine::decide::request::{Duplicates, Explain, Request};
+use proffer_engine::decide::request::Request;
 use proffer_engine::decide::{Scratch, Situation, Taking, decide, take_of};
 use proffer_engine::keys::{CustomerId, FlowKey, OfferKey, ShardId, TenantId};
 use proffer_engine::learn::NOTHING;
@@ -232,10 +232,6 @@ impl Shop {
 
     fn request(&self, id: &ProfileId, values: &[f64]) -> Request {
         Request {
-            tenant: id.tenant.clone(),
-            customer: id.customer.clone(),
-            channel: None,
-            slots: Vec::new(),
             flow: self.flow,
             limit: Some(self.market.slots as u32),
             attributes: self
@@ -244,15 +240,8 @@ impl Shop {
                 .zip(values)
                 .map(|((_, name), value)| (Arc::clone(name), Value::Number(*value)))
                 .collect(),
-            context: Vec::new(),
-            segments: Vec::new(),
-            exclude_offers: Vec::new(),
-            exclude_creatives: Vec::new(),
-            duplicates: Duplicates::Never,
-            arbitration: None,
-            explain: Explain::Off,
             counters: false,
-            hides_profile: false,
+            ..Request::new(id.tenant.clone(), id.customer.clone())
         }
     }
 }
