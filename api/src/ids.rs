@@ -23,9 +23,14 @@ pub fn request_id(headers: &HeaderMap, entropy: &dyn Entropy) -> HeaderValue {
     if let Some(given) = headers.get(REQUEST_ID).filter(|id| is_sane(id.as_bytes())) {
         return given.clone();
     }
-    let bits = u128::from(entropy.u64()) << 64 | u128::from(entropy.u64());
+    let bits = random_bits(entropy);
     let digits: [u8; 20] = std::array::from_fn(|place| DIGITS[(bits >> (place * 5)) as usize & 31]);
     HeaderValue::from_bytes(&digits).expect("digits are visible")
+}
+
+/// Returns 128 random bits. Unlike [`Entropy::fill`], it costs no system call.
+pub(crate) fn random_bits(entropy: &dyn Entropy) -> u128 {
+    u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())
 }
 
 fn is_sane(id: &[u8]) -> bool {

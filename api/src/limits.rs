@@ -188,6 +188,8 @@ pub const NODE_NAMES_KEPT: u64 = 1_024;
 pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
 /// Events of one alloy call. Alloy itself sends one.
 pub const SITE_EVENTS_MAX: usize = 10;
+/// Identities of one alloy event that are read.
+pub const IDENTITIES_MAX: usize = 20;
 /// Length of a customer token or an event token.
 pub const SITE_TOKEN_BYTES_MAX: usize = 8 * 1024;
 /// Length of a `Host` that addresses in an answer repeat: a domain name and a port.

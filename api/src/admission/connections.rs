@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proffer_cluster::types::metrics::Counter;
 
-use crate::admission::rates::network;
+use crate::admission::rates::{MACHINE_BITS, network};
 use crate::limits::CONNECTIONS_OF_ONE;
 
 /// The places that there are. One client may have [`CONNECTIONS_OF_ONE`] times as many as are free, which is most of them where it is
@@ -42,7 +42,7 @@ impl Connections {
 
     /// A place for a connection from `address`; `None`: it has too many, or there is none. O(1).
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Connected> {
-        let network = network(address);
+        let network = network(address, MACHINE_BITS);
         let mut open = self.open();
         let free = self.most.saturating_sub(open.all);
         let of_one = open.by_network.get(&network).copied().unwrap_or_default();

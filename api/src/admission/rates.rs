@@ -92,11 +92,14 @@ impl By {
     }
 }
 
-/// The address, without what one machine of IPv6 chooses itself.
-pub(crate) fn network(address: IpAddr) -> u128 {
+/// The prefix of an IPv6 address that one machine may have for itself.
+pub(crate) const MACHINE_BITS: u32 = 64;
+
+/// Returns an IPv4 address, or the first `bits` of an IPv6 address.
+pub(crate) fn network(address: IpAddr, bits: u32) -> u128 {
     match address.to_canonical() {
         IpAddr::V4(address) => u128::from(address.to_bits()),
-        IpAddr::V6(address) => address.to_bits() >> 64 << 64,
+        IpAddr::V6(address) => address.to_bits() >> (128 - bits) << (128 - bits),
     }
 }
 
@@ -116,7 +119,7 @@ impl Throttle {
     fn client(&self, limit: &Limit, request: &Request) -> Option<u64> {
         let (hasher, headers) = (&self.hasher, request.headers());
         match (limit.by, headers.get("x-api-key")) {
-            (By::Address, _) => Some(hasher.hash_one(network(request.extensions().get::<Client>()?.0))),
+            (By::Address, _) => Some(hasher.hash_one(network(request.extensions().get::<Client>()?.0, MACHINE_BITS))),
             (By::Key, Some(key)) => Some(hasher.hash_one(key.as_bytes())),
             (By::Key, None) => {
                 let (issuer, token) = (self.issuer.as_ref()?.load(), jwt::shown(headers)?);

@@ -154,7 +154,7 @@ impl Fault {
     }
 }
 
-/// Counts of what became of the calls to sites.
+/// Counters of the decisions, outcomes and faults of sites.
 #[derive(Debug, Default)]
 pub struct SiteMeters {
     /// Decisions that nothing held back.

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use proffer_engine::snapshot::Snapshot;
+use proffer_engine::snapshot::facts::NULL;
 use proffer_engine::value::Value;
 
 use crate::limits::NAME_BYTES_MAX;
 use crate::wire::field::is_short;
-
-static NULL: Value = Value::Null;
 
 /// Accessors that take a value of the wrong type for a missing one.
 pub(super) trait Lenient {

@@ -190,8 +190,7 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         ticket: None,
         customer,
     };
-    let mut visit =
-        Visit { ctx, site, address, admitted: Ok(()), degraded: OnceLock::new(), has_decided: false.into() };
+    let mut visit = Visit { ctx, site, address, admitted: Ok(()), degraded: OnceLock::new() };
     if let Some(foreign) = foreign {
         visit.warn(
             "origin",

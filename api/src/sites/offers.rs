@@ -1,7 +1,6 @@
 //! Decides for a page. It always has an answer: what is refused or fails gets the fallback offers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use proffer_cluster::Error;
 use proffer_cluster::catalogue::view::TenantView;
@@ -22,7 +21,6 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::admission::sites::Degraded;
 use crate::limits::{LAST_WORD, PROPOSITIONS_MAX};
 use crate::sites::visit::{Limited, Person, Trust, Visit};
-use crate::tokens::recommendation::TokenProposition;
 use crate::tokens::site::{EventToken, TokenDecision};
 use crate::wire::answer::{Content, Words};
 use crate::wire::resolve::for_activities;
@@ -36,8 +34,10 @@ pub(super) struct Question<'a> {
     /// Each activity with the most offers that it may give.
     pub(super) slots: Vec<(ActivityKey, u32)>,
     pub(super) context: Vec<(Arc<str>, Value)>,
-    /// The id that the SDK keeps when it retries, and the place of this question in its call.
-    pub(super) retry: Option<(&'a str, usize)>,
+    /// The id that the SDK keeps when it retries.
+    pub(super) request_id: Option<&'a str>,
+    /// The number of earlier questions in the same call.
+    pub(super) place: usize,
     pub(super) explain: Explain,
     /// Creatives that the page does not want.
     pub(super) blocked: Vec<CreativeKey>,
@@ -49,7 +49,16 @@ impl<'a> Question<'a> {
     /// Asks for `slots`, with nothing else set.
     pub(super) fn new(person: &'a Person, slots: Vec<(ActivityKey, u32)>) -> Self {
         let (context, blocked) = Default::default();
-        Question { person, slots, context, retry: None, explain: Explain::Off, blocked, has_consent: true }
+        Question {
+            person,
+            slots,
+            context,
+            request_id: None,
+            place: 0,
+            explain: Explain::Off,
+            blocked,
+            has_consent: true,
+        }
     }
 }
 
@@ -116,10 +125,9 @@ impl Visit {
 
     async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Decided, Option<Degraded>), Degraded> {
         // The gate has counted a call's first decision.
-        let is_further = self.has_decided.swap(true, Ordering::Relaxed);
         let is_within_rates =
             || self.take(Limited::Calls, None).is_some() && self.ctx.app.fairness.count_further_call(&self.ctx).is_ok();
-        if self.admitted.is_err() || is_further && !is_within_rates() {
+        if self.admitted.is_err() || question.place > 0 && !is_within_rates() {
             return Err(Degraded::Rate);
         }
         let Person { customer, trust } = question.person;
@@ -155,9 +163,9 @@ impl Visit {
 
     /// Returns the idempotency key. It holds the trust, so a stranger cannot repeat the answer that a customer got.
     fn call_key(&self, question: &Question<'_>) -> Option<CallKey> {
-        let (request_id, place) = question.retry?;
+        let request_id = question.request_id?;
         let mut hash = Xxh3::new();
-        let trust = [u8::from(question.person.trust.is_anonymous()), place as u8];
+        let trust = [u8::from(question.person.trust.is_anonymous()), question.place as u8];
         [self.site.id.as_bytes(), &[0], &trust, request_id.as_bytes()].iter().for_each(|part| hash.update(part));
         let key = hash.digest128();
         for (activity, limit) in &question.slots {
@@ -201,11 +209,8 @@ impl Visit {
 
     /// Returns the event token of `items`.
     pub(super) fn seal(&self, offers: &Offers, items: &[Item<'_>], target: Option<String>) -> String {
-        let entry = |item: &Item<'_>| {
-            let Proposition { offer, creative, channel, placement, kind, .. } = *item.proposition;
-            (item.rank, TokenProposition { offer, creative, channel, placement, kind })
-        };
-        let token = EventToken { decision: offers.decision.clone(), offers: items.iter().map(entry).collect(), target };
+        let shown = items.iter().map(|item| (item.rank, item.proposition.into())).collect();
+        let token = EventToken { decision: offers.decision.clone(), offers: shown, target };
         self.cipher().seal(&token, &*self.ctx.app.config.entropy)
     }
 }

@@ -1,8 +1,7 @@
-//! One call to a site: who makes it, how far that is proved, and what it may still use.
+//! One call to a site: its caller's identity, and the limits that it counts against.
 
 use std::fmt::Arguments;
 use std::net::IpAddr;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,8 +11,10 @@ use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::admission::rates::network;
 use crate::admission::sites::{Degraded, Fault, Rate, Use};
 use crate::context::request::RequestContext;
+use crate::ids::random_bits;
 use crate::limits::{
     CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, OUTCOMES_PER_DECISION,
     SIGN_INS_PER_HOUR,
@@ -25,6 +26,8 @@ use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
 const VISITOR: &str = "visitor:";
 /// The longest id of a visitor that its profile id holds as it is.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
+/// The prefix of an IPv6 address that providers give one household (RFC 6177).
+const HOUSEHOLD_BITS: u32 = 56;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -42,8 +45,6 @@ pub(super) struct Visit {
     pub(super) admitted: Result<(), Problem>,
     /// The first reason why the answer has less than it could have had.
     pub(super) degraded: OnceLock<Degraded>,
-    /// True once the call has asked for a decision.
-    pub(super) has_decided: AtomicBool,
 }
 
 /// The person that a call is about.
@@ -54,14 +55,14 @@ pub(super) struct Person {
     pub(super) trust: Trust,
 }
 
-/// How far a caller has proved who the person is.
+/// The proof that a caller has given of who the person is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// Not at all. The profile is one of the site's own visitors.
+    /// None. The profile is one of the site's own visitors.
     Visitor,
-    /// Not at all, but the site has `trustClaimedIds`.
+    /// None, but the site has `trustClaimedIds`.
     Claimed,
-    /// By a customer token.
+    /// A customer token.
     Signed { has_profile_access: bool },
     /// The caller is a server with an API key.
     Key,
@@ -127,19 +128,16 @@ impl Visit {
             };
             return Some(if self.has_key() { Person { trust: Trust::Key, ..person } } else { person });
         }
-        let trust = match () {
-            () if id.len() > CUSTOMER_ID_BYTES_MAX => return Some(self.visitor(id)),
-            () if self.has_key() => Trust::Key,
-            () if self.site.body.trust_claimed_ids && !id.starts_with(VISITOR) => Trust::Claimed,
-            () => return Some(self.visitor(id)),
-        };
-        Some(Person { customer: CustomerId::new(id), trust })
+        let is_trusted = self.has_key() || self.site.body.trust_claimed_ids && !id.starts_with(VISITOR);
+        if !is_trusted || id.len() > CUSTOMER_ID_BYTES_MAX {
+            return Some(self.visitor(id));
+        }
+        Some(Person { customer: CustomerId::new(id), trust: if self.has_key() { Trust::Key } else { Trust::Claimed } })
     }
 
     /// Returns the random bits of a new visitor's id. A retry with the same `request_id` gets the same, and so is the same visitor.
     pub(super) fn draw_visitor(&self, request_id: Option<&str>) -> u128 {
-        let entropy = &self.ctx.app.config.entropy;
-        request_id.map_or_else(|| u128::from(entropy.u64()) << 64 | u128::from(entropy.u64()), |id| self.digest(id))
+        request_id.map_or_else(|| random_bits(&*self.ctx.app.config.entropy), |id| self.digest(id))
     }
 
     fn digest(&self, text: &str) -> u128 {
@@ -188,7 +186,9 @@ impl Visit {
         let counted = (self.ctx.view.number, self.site.key.0, limited);
         let own = match (customer, self.address) {
             (Some(customer), _) => Some(rates.take((counted, 0_u8, &customer.0), of_caller, false)?),
-            (None, Some(address)) => Some(rates.take((counted, 1_u8, household(address)), of_caller, false)?),
+            (None, Some(address)) => {
+                Some(rates.take((counted, 1_u8, network(address, HOUSEHOLD_BITS)), of_caller, false)?)
+            }
             (None, None) => None,
         };
         let shared = rates.take(counted, Rate::new(of_site, period), true);
@@ -228,12 +228,4 @@ impl Visit {
 /// Returns the 429 of a call that has no fallback to answer with.
 pub(super) fn too_many_calls() -> Problem {
     Problem::Busy { message: "too many calls from this address, or to this site".to_owned(), retry_after_ms: 1_000 }
-}
-
-/// Returns an IPv4 address, or the first 56 bits of an IPv6 address: providers give one household that many (RFC 6177).
-fn household(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()),
-        IpAddr::V6(address) => address.to_bits() >> 72 << 72,
-    }
 }

@@ -160,8 +160,8 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
             None => visit.note_unknown_slot(name),
         }
     }
-    let (context, retry) = (context(&visit.ctx.view.snapshot, members(&body.context)), request_id.map(|id| (id, 0)));
-    let offers = visit.decide(Question { context, retry, ..Question::new(&person, slots) }).await;
+    let context = context(&visit.ctx.view.snapshot, members(&body.context));
+    let offers = visit.decide(Question { context, request_id, ..Question::new(&person, slots) }).await;
     let entries = |slot| {
         let entries = offers.items(slot).into_iter().map(|item| Entry {
             token: visit.seal(&offers, std::slice::from_ref(&item), None),

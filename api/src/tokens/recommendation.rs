@@ -16,7 +16,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use proffer_engine::codec;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, Revision, TenantId};
 use proffer_engine::profile::command::DecisionId;
-use proffer_engine::profile::decision::{Ghost, PropositionKind};
+use proffer_engine::profile::decision::{Ghost, Proposition, PropositionKind};
 use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::time::Timestamp;
 use sha2::Sha256;
@@ -78,6 +78,12 @@ pub struct TokenProposition {
     pub placement: PlacementKey,
     /// The way the offer entered the decision.
     pub kind: PropositionKind,
+}
+
+impl From<&Proposition> for TokenProposition {
+    fn from(&Proposition { offer, creative, channel, placement, kind, .. }: &Proposition) -> Self {
+        TokenProposition { offer, creative, channel, placement, kind }
+    }
 }
 
 /// Stored form: an id must be readable for its whole life, also by the next releases.

@@ -14,6 +14,7 @@ use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::time::Timestamp;
 
+use crate::ids::random_bits;
 use crate::limits::SITE_TOKEN_BYTES_MAX;
 use crate::tokens::recommendation::{TokenKeys, TokenProposition};
 
@@ -99,8 +100,7 @@ impl SiteCipher<'_> {
     /// Returns a token. Two tokens of the same content cannot be linked.
     pub fn seal<T: Sealed>(self, content: &T, entropy: &dyn Entropy) -> String {
         let key = &self.keys.current;
-        // `fill` would cost a system call.
-        let random = (u128::from(entropy.u64()) << 64 | u128::from(entropy.u64())).to_le_bytes();
+        let random = random_bits(entropy).to_le_bytes();
         let nonce: [u8; NONCE_LEN] = std::array::from_fn(|index| random[index]);
         let mut text = codec::encode(content);
         let padding = BLOCK_BYTES - text.len() % BLOCK_BYTES;

@@ -158,13 +158,6 @@ pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerI
         Some(arm) if arm.control => TokenArm::Control,
         Some(_) => TokenArm::Treated,
     };
-    let propositions = decision.propositions.iter().map(|chosen| TokenProposition {
-        offer: chosen.offer,
-        creative: chosen.creative,
-        channel: chosen.channel,
-        placement: chosen.placement,
-        kind: chosen.kind,
-    });
     ctx.app.config.token_keys.seal(Token {
         tenant: ctx.tenant().clone(),
         customer: customer_hash(customer),
@@ -174,7 +167,7 @@ pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerI
         revision: decision.revision,
         flow: decision.flow.key.map(|key| (key, decision.flow.version)),
         arm,
-        propositions: propositions.collect(),
+        propositions: decision.propositions.iter().map(TokenProposition::from).collect(),
         ghosts: decision.ghosts.clone(),
         feature_bins: decision.feature_bins.clone(),
     })

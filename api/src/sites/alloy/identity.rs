@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use proffer_engine::value::Value;
 use serde::Serialize;
 
+use crate::limits::IDENTITIES_MAX;
 use crate::sites::json::{Lenient, members};
 use crate::sites::visit::{Person, Visit};
 
@@ -89,9 +90,6 @@ impl<'a> Browser<'a> {
     }
 }
 
-/// Identities of one event that are read.
-const IDENTITIES_MAX: usize = 20;
-
 /// Returns the full name of one of the site's cookies.
 pub(super) fn cookie_name(visit: &Visit, name: &str) -> String {
     ["kndctr_", &visit.site.body.org_id.as_deref().unwrap_or_default().replace('@', "_"), "_", name].concat()
@@ -111,9 +109,14 @@ fn cookie<'a>(visit: &'a Visit, body: &'a Value, name: &str) -> Option<Cow<'a, s
 
 /// Returns the ECID in an identity cookie. Adobe's own cookies have more fields after it, and either alphabet of base64.
 fn decode_identity(cookie: &str) -> Option<Arc<str>> {
-    let bytes = URL_SAFE_NO_PAD.decode(cookie.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()?;
+    let bytes = decode_base64(cookie)?;
     let [ECID_FIELD, length @ 1..=127, rest @ ..] = &bytes[..] else { return None };
     Some(str::from_utf8(rest.get(..usize::from(*length))?).ok()?.into())
+}
+
+/// Decodes base64 of either alphabet, with or without padding.
+pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }
 
 /// Returns 38 digits: two numbers below 2⁶³ of 19 digits each, as Adobe's older libraries expect.

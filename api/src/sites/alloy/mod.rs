@@ -149,7 +149,8 @@ async fn handle_events<'a>(
         scopes.unknown.iter().for_each(|scope| visit.note_unknown_slot(scope));
         let question = Question {
             context: context(&visit.ctx.view.snapshot, ["xdm", "data"].map(|name| (name, event.at(name)))),
-            retry: request_id.map(|id| (id, index)),
+            request_id,
+            place: decisions.len(),
             ..Question::new(&person, scopes.slots())
         };
         let offers = visit.decide(question).await;

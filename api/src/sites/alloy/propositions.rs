@@ -1,13 +1,12 @@
 //! Matches scopes and surfaces with a site's slots, and writes offers in the shapes that pages read.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proffer_engine::keys::ActivityKey;
 use proffer_engine::model::template::Escape;
 use proffer_engine::value::Value;
 use serde::Serialize;
 
 use crate::limits::{ADOBE_ITEMS_MAX, PROPOSITIONS_MAX};
+use crate::sites::alloy::identity::decode_base64;
 use crate::sites::json::Lenient;
 use crate::sites::offers::{ActivityRow, Item, Offers};
 use crate::sites::visit::Visit;
@@ -128,8 +127,7 @@ impl<'a> Asked<'a> {
             let shape = slot.selector.as_deref().filter(|_| is_page(scope)).map_or(Shape::Content, Shape::DomAction);
             return Some(Asked { scope, activity, ids: Value::Null, limit: 1, shape });
         }
-        let encoded = scope.trim_end_matches('=').replace('+', "-").replace('/', "_");
-        let ids = value::read(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()?;
+        let ids = value::read(&decode_base64(scope)?).ok()?;
         let (_, activity) = visit.slot_named(member(&ids, "activityId").as_text()?)?;
         let limit = member(&ids, "itemCount").as_whole().unwrap_or(1).clamp(1, ADOBE_ITEMS_MAX);
         Some(Asked { scope, activity, ids, limit, shape: Shape::Offer })

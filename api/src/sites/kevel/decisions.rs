@@ -23,8 +23,6 @@ use crate::wire::value::Json;
 
 /// Kevel's limit of `count`.
 const COUNT_MAX: u32 = 20;
-/// Removed offers that an explanation lists.
-const EXPLAINED_MAX: u32 = 100;
 
 pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     let placements = body.at("placements").items();
@@ -49,7 +47,8 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
         .filter(|(_, value)| !value.is_null())
         .collect();
     let explains = visit.has_key() && visit.ctx.headers.contains_key(EXPLAIN);
-    let explain = if explains { Explain::Full { limit: EXPLAINED_MAX } } else { Explain::Off };
+    let explain =
+        if explains { Explain::Full { limit: visit.ctx.view.catalog.settings().explain_limit } } else { Explain::Off };
     let blocked = body.at("blockedCreatives").items().iter().take(EXCLUDES_MAX);
     let question = Question {
         context: context(&visit.ctx.view.snapshot, facts),

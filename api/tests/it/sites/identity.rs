@@ -1,4 +1,4 @@
-//! What a browser's word is worth.
+//! Tests of visitors, claimed ids, customer tokens and consent.
 
 use std::time::Duration;
 

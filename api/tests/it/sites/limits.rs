@@ -1,4 +1,4 @@
-//! What a robot can take, and what the page gets when it may take no more.
+//! Tests of the limits on calls, reservations and room, and of the answers beyond them.
 
 use std::time::Duration;
 
