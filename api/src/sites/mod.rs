@@ -192,10 +192,8 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     };
     let mut visit = Visit { ctx, site, address, admitted: Ok(()), degraded: OnceLock::new() };
     if let Some(foreign) = foreign {
-        visit.warn(
-            "origin",
-            format_args!("refused the origin {:?}", foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX)),
-        );
+        let shown = foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX).unwrap_or("(unreadable)");
+        visit.warn("origin", format_args!("refused the origin {shown:?}"));
         return Err(Problem::Forbidden(format!("the origin {foreign:?} is not among the site's allowedOrigins")));
     }
     if let Some(proxy) = proxy {
