@@ -143,6 +143,8 @@ pub const BAD_LINES_MAX: usize = 100;
 pub const BULK_LINES_MAX: usize = 500_000;
 /// Maximum time by which the timestamp of an outcome may be ahead of the cluster's clock.
 pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
+/// Largest `conversionValue`, either side of 0, before and after its conversion to the reporting currency.
+pub const CONVERSION_VALUE_MAX: f64 = 1e9;
 
 /// An offer is a trouble once so many sampled decisions could have proposed it, and no decision did.
 pub const NEVER_PROPOSED_SAMPLES_MIN: u32 = 50;

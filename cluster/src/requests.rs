@@ -10,12 +10,14 @@ use bincode::{Decode, Encode};
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::decide::comparisons::Comparison;
 use proffer_engine::keys::{
-    CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
-    ShardId, TenantId,
+    CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey, ShardId,
+    TenantId,
 };
+use proffer_engine::model::currency::Amount;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
 use proffer_engine::profile::decision::{Decision, RemovalReason};
 use proffer_engine::profile::experiment_tally::ExperimentTally;
+use proffer_engine::profile::orders::OrderReport;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::profile::shard::CHUNKS;
@@ -298,9 +300,9 @@ pub struct RespondRequest {
     /// The outcome that occurred.
     pub outcome: OutcomeKey,
     /// Money or value of a conversion.
-    pub value: Option<Micros>,
-    /// The id of the order that it reports.
-    pub order: Option<String>,
+    pub value: Option<Amount>,
+    /// The order or refund that it reports.
+    pub order: Option<OrderReport>,
     /// Time of the outcome by the client's clock. It is only stored.
     pub client_time: Option<Timestamp>,
     /// True if it is evidence for learning (not for fallback, mandatory and held-out propositions).
@@ -326,6 +328,8 @@ pub struct Responded {
     pub repeat: bool,
     /// Past a limit: stored, uncounted.
     pub over_cap: bool,
+    /// The refund asked for more than was left of its order, and counted only the rest.
+    pub exceeds_order: bool,
 }
 
 /// Units to give back.
@@ -477,8 +481,8 @@ pub struct ShardReport {
     pub free: u64,
     /// Held for propositions not yet shown.
     pub reserved: u64,
-    /// Confirmed.
-    pub spent: u64,
+    /// Confirmed, net of refunds. Negative if the shard has refunded orders that other shards counted.
+    pub spent: i128,
     /// Log time of this report.
     pub as_of: Timestamp,
 }

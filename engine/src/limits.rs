@@ -200,6 +200,8 @@ pub const RESERVATION_SECONDS_MAX: u32 = 86_400;
 pub const LOOKBACK_DAYS_MAX: f64 = 365.0;
 /// Behavioural metrics of one tenant.
 pub const METRICS_MAX: usize = 100;
+/// Highest value of one unit of a currency in the reporting currency.
+pub const EXCHANGE_RATE_MAX: f64 = 1e9;
 /// Models of one tenant.
 pub const MODELS_MAX: usize = 100;
 /// Features of one model.

@@ -89,7 +89,7 @@ impl Visit {
                 channel: shown.channel,
                 placement: shown.placement,
                 outcome: *outcome,
-                value: *value,
+                value: value.map(Into::into),
                 order: None,
                 client_time: None,
                 evidence: shown.kind == PropositionKind::Regular && !decision.is_control,

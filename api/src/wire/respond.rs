@@ -1,5 +1,6 @@
 //! Bodies of `respond` and `release`.
 
+use proffer_engine::model::currency::Currency;
 use proffer_engine::record;
 use proffer_engine::value::Value;
 
@@ -22,10 +23,14 @@ record! {
         pub outcome: Name => "outcome",
         /// Counts once under this key; the header `Idempotency-Key` says the same.
         pub idempotency_key: Option<Name> => "idempotencyKey" = None,
-        /// Money or value of a conversion.
+        /// Money or value of a conversion. A negative value refunds the order `orderId`.
         pub conversion_value: Option<f64> => "conversionValue" = None,
         /// The order that this reports. It counts once in each experiment and metric, however often it is reported.
         pub order_id: Option<Name> => "orderId" = None,
+        /// Identifies a refund of the order, so that the refund counts once. Without a value, it cancels the rest of the order.
+        pub refund_id: Option<Name> => "refundId" = None,
+        /// The currency of the value, such as `JPY`. The default is the tenant's reporting currency, or for a refund the order's currency.
+        pub currency: Option<Currency> => "currency" = None,
         /// Time of the outcome. It is only stored.
         pub timestamp: Option<String> => "timestamp" = None,
         /// Free details; `scope` of an opt-out.

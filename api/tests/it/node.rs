@@ -165,7 +165,8 @@ impl Node {
             counted.profiles.extend(state.profiles_of(&tenant).map(|(id, profile)| (id, profile.clone())));
             counted.evidence.push(state.evidence(&tenant).cloned());
             let accounts = state.accounts();
-            let units = accounts.map(|(id, account)| ((shard, id), [account.reserved(), account.spent()]));
+            let units =
+                accounts.map(|(id, account)| ((shard, id), [account.reserved(), account.spent().try_into().unwrap()]));
             counted.units.extend(units.filter(|(_, units)| *units != [0, 0]));
         }
         let catalogue = MetaState::decode_chunks(self.stored(Group::Meta).await.into_iter()).unwrap();

@@ -366,7 +366,7 @@ mod tests {
                 returned: 0,
                 free: 0,
                 reserved: 0,
-                spent: granted,
+                spent: granted.into(),
                 wish: 1,
                 minted: 0,
                 version: 0,

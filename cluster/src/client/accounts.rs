@@ -63,7 +63,7 @@ impl Sides {
                 in_flight += (seen.granted - held.granted_seen) + (held.returned - seen.returned);
                 untold += held.minted - seen.minted;
                 let Held { free, reserved, spent, as_of, .. } = *held;
-                if free + reserved + spent > 0 {
+                if (free, reserved, spent) != (0, 0, 0) {
                     held_units.push(ShardReport { shard, free, reserved, spent, as_of });
                 }
             }
@@ -104,7 +104,16 @@ mod tests {
 
     fn held(granted_seen: u64, returned: u64, minted: u64, spent: u64) -> Held {
         let free = granted_seen + minted - returned - spent;
-        Held { account: ACCOUNT, granted_seen, returned, minted, free, reserved: 0, spent, as_of: Timestamp(1) }
+        Held {
+            account: ACCOUNT,
+            granted_seen,
+            returned,
+            minted,
+            free,
+            reserved: 0,
+            spent: spent.into(),
+            as_of: Timestamp(1),
+        }
     }
 
     fn sides(ledger: LedgerRow, shards: [Held; 2]) -> Sides {
@@ -117,7 +126,7 @@ mod tests {
 
     fn total(report: &BudgetReport) -> i64 {
         let account = &report.accounts[0];
-        let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent).sum();
+        let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
         account.pool + i64::try_from(account.in_flight + held).unwrap()
     }
 

@@ -141,11 +141,11 @@ impl Handle {
         self.record(CustomerEvent::Outcome(request), call).await
     }
 
-    /// Records what the tenant's metrics make of an event. Returns true if it was recorded before. `call.idempotency` is required.
+    /// Records what the tenant's metrics make of an event. `call.idempotency` is required.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn event(&self, request: EventRequest, call: Call) -> Result<bool, Error> {
+    pub async fn event(&self, request: EventRequest, call: Call) -> Result<Responded, Error> {
         if let Some(view) = self.tenant(&request.tenant)
             && let Some(metric) = metric_over_budget(&view.catalog, &request)
         {
@@ -153,7 +153,7 @@ impl Handle {
             self.inner.background.count(&request.tenant, &error);
             return Err(error);
         }
-        self.record(CustomerEvent::Event(request), call).await.map(|responded| responded.duplicate)
+        self.record(CustomerEvent::Event(request), call).await
     }
 
     async fn record(&self, event: CustomerEvent, call: Call) -> Result<Responded, Error> {

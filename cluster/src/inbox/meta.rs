@@ -324,7 +324,7 @@ mod tests {
             returned: 0,
             free: 0,
             reserved: 0,
-            spent,
+            spent: spent.into(),
             wish,
             minted: 0,
             version: 0,

@@ -227,6 +227,6 @@ pub(crate) struct Held {
     pub(crate) minted: u64,
     pub(crate) free: u64,
     pub(crate) reserved: u64,
-    pub(crate) spent: u64,
+    pub(crate) spent: i128,
     pub(crate) as_of: Timestamp,
 }

@@ -241,7 +241,7 @@ pub(super) fn messages() -> Vec<Message> {
         tenant: tenant(),
         customer: customer("c"),
         event_type: "e".to_owned(),
-        value: Some(2.0),
+        value: Some(proffer_engine::keys::Micros(2).into()),
         offer: Some(OfferKey(6)),
         channel: None,
         properties: Default::default(),
@@ -406,6 +406,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Error::QuotaExceeded(_) => "quota exceeded",
             Error::OverBudget { .. } => "over budget",
             Error::AnswerTooLarge => "answer too large",
+            Error::Refund(_) => "refund",
         },
     }
 }
@@ -465,6 +466,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
             late: true,
             repeat: false,
             over_cap: true,
+            exceeds_order: false,
         })),
         of_shard(ShardAnswer::Profile(Some(Box::default()))),
         of_shard(ShardAnswer::Noted),
@@ -502,6 +504,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         Err(Error::QuotaExceeded(ShardTable::Names)),
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
         Err(Error::AnswerTooLarge),
+        Err(Error::Refund(proffer_engine::profile::refunds::RefundError::UnknownOrder)),
         Ok(Answer::Decided(Box::new(decided()))),
         Ok(Answer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

@@ -13,6 +13,7 @@ use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::measured::{Measured, MeasuredOp};
 use proffer_engine::profile::merging::MergeStep;
+use proffer_engine::profile::orders::{Counter, Order};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
@@ -116,7 +117,10 @@ impl EscrowClient {
         match &measured.op {
             MeasuredOp::Take(take) => self.note_take(state, take),
             MeasuredOp::Respond(respond) => self.note_respond(state, respond),
-            MeasuredOp::Event(event) => self.note_held(state, &event.tenant, &event.customer),
+            MeasuredOp::Event(event) => {
+                self.note_held(state, &event.tenant, &event.customer);
+                self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref());
+            }
         }
     }
 
@@ -129,6 +133,20 @@ impl EscrowClient {
     fn note_respond(&mut self, state: &ShardState, respond: &Respond) {
         self.note_held(state, &respond.tenant, &respond.customer);
         self.used.extend(respond.counts.iter().filter_map(|take| global(&take.account)));
+        self.note_refund(state, &respond.tenant, &respond.customer, respond.order.as_deref());
+    }
+
+    /// Marks the global accounts of a refunded order as touched and possibly freed.
+    fn note_refund(&mut self, state: &ShardState, tenant: &TenantId, customer: &CustomerId, order: Option<&Order>) {
+        let Some(order) = order.filter(|order| order.refund.is_some()) else { return };
+        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+        let record = state.profile(&id).and_then(|profile| profile.interactions.as_ref()?.orders.get(order.hash));
+        for entry in record.iter().flat_map(|record| &record.entries) {
+            if let Counter::GlobalCap(account, _) = entry.counter {
+                self.touched.insert(account);
+                self.freed.insert(account);
+            }
+        }
     }
 
     /// Decisions found nothing free in these accounts.

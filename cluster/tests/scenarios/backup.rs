@@ -110,7 +110,7 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
     }
     let report = other.budget(&tenant(), key_of(&other, "one"), false, soon()).await.unwrap();
     let account = &report.accounts[0];
-    let taken: u64 = account.shards.iter().map(|shard| shard.reserved + shard.spent).sum();
+    let taken: u64 = account.shards.iter().map(|shard| shard.reserved + shard.spent as u64).sum();
     assert_eq!((account.pool, account.in_flight, taken), (0, 0, LIMIT), "{report:?}");
     let changed = change(&other, offer("two", 60, vec![])).await;
     assert!(changed.revision.0 > 1 << 32, "revisions that were given after the copy was taken are not given again");

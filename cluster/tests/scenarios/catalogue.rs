@@ -256,7 +256,7 @@ async fn a_shard_hears_of_a_grant_only_after_its_commit() {
         returned: 0,
         free: 0,
         reserved: 0,
-        spent: granted,
+        spent: granted.into(),
         wish: 5,
         minted: 0,
         version: 0,

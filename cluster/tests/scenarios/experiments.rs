@@ -151,7 +151,7 @@ async fn buy(
         channel: ChannelKey::NONE,
         placement: PlacementKey::NONE,
         outcome,
-        value: Some(Micros(value)),
+        value: Some(Micros(value).into()),
         client_time: None,
         evidence: false,
         feature_bins: Vec::new(),

@@ -225,11 +225,11 @@ async fn spent(handle: &Handle, offer: OfferKey) -> (u64, u64) {
     let report = handle.budget(&tenant(), offer, false, soon()).await.unwrap();
     let shards = || report.accounts.iter().flat_map(|account| &account.shards);
     for account in &report.accounts {
-        let held: i128 = shards().map(|of| i128::from(of.free + of.reserved + of.spent)).sum();
+        let held: i128 = shards().map(|of| i128::from(of.free + of.reserved + of.spent as u64)).sum();
         assert_eq!(i128::from(account.pool) + i128::from(account.in_flight) + held, i128::from(account.limit));
         assert!(account.pool >= 0);
     }
-    (shards().map(|shard| shard.spent).sum(), shards().map(|shard| shard.reserved).sum())
+    (shards().map(|shard| shard.spent as u64).sum(), shards().map(|shard| shard.reserved).sum())
 }
 
 async fn run(seed: u64) -> Seen {

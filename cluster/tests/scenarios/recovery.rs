@@ -161,7 +161,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     assert_eq!(entry.roster().generation(Group::Shard(loss.shard)), 0, "nothing was done");
     let read = entry.budget(&tenant(), key_of(entry, "one"), false, soon()).await.unwrap();
     let account = &read.accounts[0];
-    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent).sum();
+    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
     let sum = account.pool + i64::try_from(held + account.in_flight).unwrap();
     assert_eq!(sum, i64::try_from(LIMIT).unwrap(), "the lost shard's last report makes up the sum: {read:?}");
     let linearizable = entry.budget(&tenant(), key_of(entry, "one"), true, soon()).await;
@@ -226,7 +226,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
         }
     };
     let account = &report.accounts[0];
-    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent).sum();
+    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
     assert_eq!(account.pool + i64::try_from(held).unwrap(), i64::try_from(LIMIT).unwrap(), "{report:?}");
     let shown = cluster.node(leader).report().groups;
     let recovery = shown.into_iter().find(|group| group.shard == Some(loss.shard)).and_then(|group| group.recovery);
@@ -399,7 +399,7 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     assert!(sold <= LIMIT, "{sold} of {LIMIT}");
     let report = handle.budget(&tenant(), key_of(&handle, "one"), false, soon()).await.unwrap();
     let account = &report.accounts[0];
-    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent).sum();
+    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
     assert_eq!((account.pool, account.in_flight, held), (0, 0, LIMIT), "{report:?}");
     let stranger = Arc::new(MemoryDisk::new());
     assert!(alone(&stranger, true).await.unwrap_err().to_string().contains("no cluster"));

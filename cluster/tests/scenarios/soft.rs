@@ -51,7 +51,7 @@ async fn show(handle: &Handle, number: usize, one: OfferKey, key: u128) -> Optio
 async fn account(handle: &Handle, one: OfferKey) -> AccountReport {
     let report = handle.budget(&tenant(), one, false, soon()).await.unwrap();
     let [account] = &report.accounts[..] else { panic!("{report:?}") };
-    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent).sum();
+    let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
     assert_eq!(
         i128::from(account.pool) + i128::from(account.in_flight + held),
         i128::from(account.limit),
@@ -61,7 +61,7 @@ async fn account(handle: &Handle, one: OfferKey) -> AccountReport {
 }
 
 fn spent(account: &AccountReport) -> u64 {
-    account.shards.iter().map(|shard| shard.spent).sum()
+    account.shards.iter().map(|shard| shard.spent as u64).sum()
 }
 
 async fn round() {

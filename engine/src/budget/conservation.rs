@@ -30,6 +30,8 @@ enum Step {
     Confirm(usize),
     Release(usize),
     Spend(usize),
+    /// The order may have been counted on any shard.
+    Refund(usize),
     SetLimit(u64),
     Soften(bool),
     Wait(i64),
@@ -48,7 +50,8 @@ fn step() -> impl Strategy<Value = Step> {
         6 => shard.clone().prop_map(Step::Reserve),
         4 => shard.clone().prop_map(Step::Confirm),
         2 => shard.clone().prop_map(Step::Release),
-        4 => shard.prop_map(Step::Spend),
+        4 => shard.clone().prop_map(Step::Spend),
+        2 => shard.prop_map(Step::Refund),
         1 => (0..60_u64).prop_map(Step::SetLimit),
         2 => (1..1_500_i64).prop_map(Step::Wait),
     ]
@@ -160,6 +163,13 @@ impl Fixture {
             Step::Spend(shard) => {
                 let spent = self.shards[shard].as_mut().is_some_and(|account| account.spend(unit, now));
                 self.sold += u64::from(spent);
+            }
+            Step::Refund(shard) => {
+                let account = self.shards[shard].as_mut().filter(|account| now < account.span().until);
+                if let Some(account) = account.filter(|_| self.sold > 0) {
+                    account.refund(unit, now, now);
+                    self.sold -= 1;
+                }
             }
             Step::SetLimit(limit) => {
                 self.relimit(limit * unit, unit, self.soft);
@@ -307,7 +317,7 @@ proptest! {
         let window = 2_000;
         let mut fixture = Fixture::new(limit, 1, window, Span::ALWAYS);
         let mut uses: Vec<Timestamp> = Vec::new();
-        for step in steps.into_iter().filter(|step| !matches!(step, Step::SetLimit(_))) {
+        for step in steps.into_iter().filter(|step| !matches!(step, Step::SetLimit(_) | Step::Refund(_))) {
             let before = fixture.sold;
             fixture.run(step);
             fixture.check();

@@ -23,7 +23,8 @@ pub struct EscrowAccount {
     granted_seen: u64,
     returned: u64,
     reserved: u64,
-    spent: u64,
+    /// Net of refunds. Negative if this shard has refunded more than it has spent, because merges brought orders from other shards.
+    spent: i128,
     /// Spent units of a rolling cap by the instant they are free again, earliest first.
     cooling: VecDeque<(Timestamp, u64)>,
     /// Size of the last grant: the shard asks for more when half of it is used.
@@ -54,8 +55,8 @@ pub struct EscrowReport {
     pub free: u64,
     /// Held for propositions not yet counted.
     pub reserved: u64,
-    /// Counted, those of a rolling window that are not yet free again included.
-    pub spent: u64,
+    /// Counted, those of a rolling window that are not yet free again included. Net of refunds, so it can be negative.
+    pub spent: i128,
     /// Units the shard would like, 0 for none.
     pub wish: u64,
     /// Total that it ever counted without a unit in hand.
@@ -68,6 +69,11 @@ pub struct EscrowReport {
     pub as_of: Timestamp,
     /// Present while the shard knows the account as paced.
     pub pacing: Option<PacingReport>,
+}
+
+/// Returns a sum of signed amounts as units. A sum of reports from different instants can be negative, and then counts as 0.
+pub fn units(sum: i128) -> u64 {
+    u64::try_from(sum.max(0)).unwrap_or(u64::MAX)
 }
 
 impl EscrowReport {
@@ -125,6 +131,7 @@ impl EscrowAccount {
         // As much as may be out is held, and then spent as any unit is: a rolling cap's cools.
         account.granted_seen = granted;
         account.returned = returned;
+        account.spent = account.out().min(0);
         account.reserved = account.free();
         account.confirm(account.reserved, spent_by);
         account.recent = (Timestamp(i64::MIN), 0, 0);
@@ -167,16 +174,20 @@ impl EscrowAccount {
 
     /// Units that may be taken, the account's period permitting.
     pub fn free(&self) -> u64 {
-        self.granted_seen + self.minted - self.returned - self.reserved - self.spent - self.cooling_units()
+        (self.out() - i128::from(self.reserved) - self.spent()) as u64
+    }
+
+    /// Returns the units that the shard has received or minted, less those that it has returned.
+    fn out(&self) -> i128 {
+        i128::from(self.granted_seen) + i128::from(self.minted) - i128::from(self.returned)
     }
 
     /// Returns how much of a soft account's limit is left, as far as the shard knows. Returns `None` for a strict account, where
     /// [`EscrowAccount::free`] is the amount that may be taken.
     pub fn left(&self) -> Option<u64> {
         let soft = self.soft?;
-        let here = self.granted_seen + self.minted - self.returned;
-        let elsewhere = soft.taken_elsewhere.saturating_sub(soft.returned_elsewhere);
-        Some(soft.limit.saturating_sub(here.saturating_add(elsewhere)))
+        let elsewhere = i128::from(soft.taken_elsewhere) - i128::from(soft.returned_elsewhere);
+        Some(soft.limit.saturating_sub(units(self.out() + elsewhere)))
     }
 
     /// Total that was ever counted without a unit in hand.
@@ -227,9 +238,9 @@ impl EscrowAccount {
         self.reserved
     }
 
-    /// Confirmed units, cooling ones included.
-    pub fn spent(&self) -> u64 {
-        self.spent + self.cooling_units()
+    /// Confirmed units, cooling ones included, net of refunds. Only the sum over all shards is never negative.
+    pub fn spent(&self) -> i128 {
+        self.spent + i128::from(self.cooling_units())
     }
 
     /// Total ever given back to the ledger.
@@ -275,16 +286,36 @@ impl EscrowAccount {
         self.reserved -= amount;
         self.note_use(amount, now);
         if self.cooling_ms == 0 {
-            self.spent += amount;
+            self.spent += i128::from(amount);
             return;
         }
-        let width = self.cooling_ms.div_euclid(COOLING_BUCKETS).max(1);
-        let free_at = now.plus_ms(self.cooling_ms).plus_ms(width - 1);
-        let due = Timestamp(free_at.0.div_euclid(width).saturating_mul(width));
+        let due = self.cooled_at(now);
         match self.cooling.back_mut() {
             Some((last, units)) if *last >= due => *units += amount,
             Some(_) | None => self.cooling.push_back((due, amount)),
         }
+    }
+
+    /// Returns the time at which a unit of a rolling cap is free again, rounded up to the end of its bucket.
+    fn cooled_at(&self, spent_at: Timestamp) -> Timestamp {
+        let width = self.cooling_ms.div_euclid(COOLING_BUCKETS).max(1);
+        let free_at = spent_at.plus_ms(self.cooling_ms).plus_ms(width - 1);
+        Timestamp(free_at.0.div_euclid(width).saturating_mul(width))
+    }
+
+    /// Frees `amount` that an order spent at `spent_at`, on this shard or another. Does nothing after the account's period.
+    /// A rolling cap frees only units of the order's own bucket, because the shard that spent a unit frees it when the bucket ends.
+    pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) {
+        if now >= self.span.until {
+            return;
+        }
+        let due = self.cooled_at(spent_at);
+        if self.cooling_ms == 0 {
+            self.spent -= i128::from(amount);
+        } else if let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) {
+            *units = units.saturating_sub(amount);
+        }
+        self.advance_time(now);
     }
 
     /// Lets held units go.
@@ -343,10 +374,15 @@ impl EscrowAccount {
 
     /// Returns true if the parts fit into the whole: of bytes from outside, nothing is taken for granted.
     pub(crate) fn is_sound(&self) -> bool {
-        let parts = [self.returned, self.reserved, self.spent].into_iter();
-        let used = parts.chain(self.cooling.iter().map(|(_, units)| *units)).map(u128::from);
-        let whole = self.granted_seen.checked_add(self.minted);
-        whole.is_some_and(|whole| used.sum::<u128>() <= u128::from(whole)) && self.unit > 0 && self.cooling_ms >= 0
+        let cooling: i128 = self.cooling.iter().map(|(_, units)| i128::from(*units)).sum();
+        let free = (self.out() - i128::from(self.reserved) - cooling).saturating_sub(self.spent);
+        let fits = |amount: i128| u64::try_from(amount).is_ok();
+        fits(free)
+            && fits(cooling)
+            && fits(self.spent.saturating_abs())
+            && self.granted_seen.checked_add(self.minted).is_some()
+            && self.unit > 0
+            && self.cooling_ms >= 0
     }
 
     fn cooling_units(&self) -> u64 {

@@ -59,7 +59,7 @@ impl Holdings {
         for (_, report) in account.reports() {
             free += i128::from(report.free);
             reserved += i128::from(report.reserved);
-            spent += i128::from(report.spent);
+            spent += report.spent;
         }
         let pool = account.pool();
         let in_flight = i128::from(account.limit()) - pool - free - reserved - spent;

@@ -474,8 +474,7 @@ impl Ledger {
             .shards
             .iter()
             .filter(|(shard, given)| {
-                given.out() > 0
-                    && !given.is_drained()
+                !given.is_drained()
                     && self.message(id, **shard, now).is_some_and(|message| message.recall != Recall::Nothing)
             })
             .map(|(shard, given)| {
@@ -507,7 +506,7 @@ impl Ledger {
             account.starving.remove(&shard);
             let version = account.version;
             let Some(given) = account.shards.get_mut(&shard) else { continue };
-            let spent = given.granted.saturating_add(given.minted_seen).saturating_sub(given.returned_seen);
+            let spent = given.out();
             given.last = Some(EscrowReport {
                 account: *id,
                 granted_seen: given.granted,
@@ -548,7 +547,7 @@ impl Ledger {
         for (_, held) in shards {
             seen.free += i128::from(held.free());
             seen.reserved += i128::from(held.reserved());
-            seen.spent += i128::from(held.spent());
+            seen.spent += held.spent();
             seen.in_flight -= i128::from(held.granted_seen()) + i128::from(held.minted()) - i128::from(held.returned());
         }
         Some(seen)

@@ -52,6 +52,8 @@ pub struct CapDefinition {
     pub reservation_seconds: Option<u32>,
     /// A profile cap that is younger than its offer. The profile's history counts for it too.
     pub is_backfilled: bool,
+    /// True if a full refund returns the units that its order took.
+    pub return_on_refund: bool,
     /// The way in which its units are spread over the period.
     pub pacing: Pacing,
 }
@@ -146,6 +148,7 @@ fn authored(tenant: &TenantCatalog, offer: &Offer) -> Vec<CapDefinition> {
         placement: cap.placement_id.as_ref().and_then(|placement| tenant.placements().key_of(&placement.0)),
         enforcement: cap.enforcement.unwrap_or_else(|| cap.count_on.default_enforcement()),
         reservation_seconds: cap.reservation_seconds,
+        return_on_refund: cap.return_on_refund,
         pacing: cap.pacing,
     };
     offer.caps.iter().enumerate().map(define).collect()
@@ -167,6 +170,7 @@ fn from_budget(offer: &Offer) -> Vec<CapDefinition> {
         enforcement: count_on.default_enforcement(),
         count_on,
         reservation_seconds: None,
+        return_on_refund: budget.return_on_refund,
         pacing: budget.pacing,
     };
     let impressions = budget.max_impressions.map(|limit| {
@@ -203,6 +207,7 @@ fn from_frequency(offer: &Offer) -> Vec<CapDefinition> {
             placement: None,
             enforcement: Enforcement::Strict,
             reservation_seconds: None,
+            return_on_refund: true,
             pacing: Pacing::Asap,
         })
     };

@@ -133,7 +133,8 @@ fn reached_by_history(case: &Case<'_>, profile: &Profile) -> Vec<(Option<Placeme
 #[inline]
 pub(crate) fn backfill(case: &Case<'_>, cap: &CapPlan, window: Window) -> u64 {
     let (Some(offer), Some(count_on), Some(profile)) = (cap.backfill, cap.count_on, case.profile) else { return 0 };
-    let backfill = Backfill { cap: cap.cap, offer, placement: cap.placement, count_on };
+    let backfill =
+        Backfill { cap: cap.cap, offer, placement: cap.placement, count_on, return_on_refund: cap.return_on_refund };
     backfill.uses(profile, window, case.at.now) + backfill.reservations(profile, case.at.now)
 }
 

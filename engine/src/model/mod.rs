@@ -18,6 +18,7 @@ pub mod category;
 pub mod channel;
 pub mod collection;
 pub mod creative;
+pub mod currency;
 pub mod filter;
 pub mod flow;
 pub mod guardrail;

@@ -109,6 +109,8 @@ record! {
         pub cost_per_action: Option<Money> => "costPerAction" = None,
         /// The action that incurs the cost.
         pub count_on: CountOn => "countOn" = CountOn::Impression,
+        /// Returns an order's cost to the daily budget when the order is refunded in full.
+        pub return_on_refund: bool => "returnOnRefund" = true,
         /// The way in which both limits are spread over their time.
         pub pacing: Pacing => "pacing" = Pacing::Asap,
     }
@@ -159,6 +161,8 @@ record! {
         pub enforcement: Option<Enforcement> => "enforcement" = None,
         /// Seconds for which a proposition reserves its unit, 1–86,400.
         pub reservation_seconds: Option<u32> => "reservationSeconds" = None,
+        /// Returns an order's unit to the cap when the order is refunded in full.
+        pub return_on_refund: bool => "returnOnRefund" = true,
         /// The way in which the units are spread over the period. Only for strict global caps that do not roll.
         pub pacing: Pacing => "pacing" = Pacing::Asap,
     }

@@ -1,5 +1,7 @@
 //! Tenant settings, each with its default.
 
+use std::collections::BTreeMap;
+
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -10,6 +12,7 @@ use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
 use crate::fields::shape::Shape;
+use crate::model::currency::Currency;
 use crate::value::Value;
 
 record! {
@@ -29,6 +32,10 @@ record! {
         pub reservation_seconds: u32 => "reservationSeconds" = 900,
         /// Days for which outcomes are accepted for a `recommendationId`, 1–365.
         pub outcome_window_days: u32 => "outcomeWindowDays" = 90,
+        /// The currency in which the values of outcomes and events are added up, such as `EUR`.
+        pub reporting_currency: Option<Currency> => "reportingCurrency" = None,
+        /// The value of one unit of each other currency in the reporting currency, such as `{"JPY": 0.0062}`.
+        pub exchange_rates: BTreeMap<String, f64> => "exchangeRates" = BTreeMap::new(),
         /// Most slots in one request, 1–100.
         pub max_slots: u32 => "maxSlots" = 30,
         /// Most removed offers in an explanation, ≤ 10,000.
@@ -62,6 +69,12 @@ record! {
 pub const GLOBAL_HOLDOUT: &str = "global-holdout";
 
 impl Settings {
+    /// Returns the value of one unit of `currency` in the reporting currency, or `None` if the tenant has set no such rate.
+    pub fn exchange_rate(&self, currency: Currency) -> Option<f64> {
+        let is_own = self.reporting_currency? == currency;
+        if is_own { Some(1.0) } else { self.exchange_rates.get(&currency.to_string()).copied() }
+    }
+
     /// Returns the name of the time zone attribute, without `customer.` before it.
     pub fn zone_attribute(&self) -> Option<String> {
         let name = Name::from(self.customer_time_zone_attribute.as_deref()?);

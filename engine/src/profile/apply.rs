@@ -22,6 +22,7 @@ use crate::profile::command::{
 };
 use crate::profile::draft::Draft;
 use crate::profile::merging::Unmergeable;
+use crate::profile::refunds::RefundError;
 use crate::profile::state::{Named, Profile};
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Allowance;
@@ -68,6 +69,8 @@ pub struct Responded {
     pub repeat: bool,
     /// A limit had no unit left: stored, uncounted there.
     pub over_cap: bool,
+    /// The refund asked for more than was left of its order, and counted only the rest.
+    pub exceeds_order: bool,
 }
 
 /// The reason why a command changed nothing.
@@ -123,6 +126,9 @@ pub enum Refusal {
     /// The leader is close to its memory limit.
     #[error("the node is low on memory: it takes no new customers and no more data")]
     MemoryLow,
+    /// A refund does not fit the customer's orders.
+    #[error(transparent)]
+    Refund(#[from] RefundError),
 }
 
 /// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own

@@ -20,6 +20,8 @@ pub struct Backfill {
     pub placement: Option<PlacementKey>,
     /// The event that it counts.
     pub count_on: CountEvent,
+    /// True if fully refunded orders do not count.
+    pub return_on_refund: bool,
 }
 
 impl Backfill {
@@ -33,8 +35,10 @@ impl Backfill {
                 let records =
                     profile.outcomes().iter().filter(|record| (record.offer, record.outcome) == (self.offer, outcome));
                 records
-                    .filter(|record| !record.repeat && window.contains(record.at, now))
-                    .map(|record| u64::from(record.times))
+                    .filter(|record| !record.repeat && !record.is_refund && window.contains(record.at, now))
+                    .map(|record| {
+                        u64::from(record.times.saturating_sub(if self.return_on_refund { record.refunded } else { 0 }))
+                    })
                     .sum()
             }
         };

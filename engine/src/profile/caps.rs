@@ -19,6 +19,20 @@ impl Profile {
 }
 
 impl InteractionHistory {
+    /// Takes back one use of `cap` that was counted `at`. A use of an earlier calendar period changes nothing.
+    pub(crate) fn uncount_use(&mut self, cap: CapKey, at: Timestamp) {
+        let [CapUse { used, .. }, ..] = self.cap_uses.of_mut(cap) else { return };
+        match used {
+            Used::Calendar(span, _) if !span.contains(at) => {}
+            Used::Lifetime(count) | Used::Calendar(_, count) => *count = count.saturating_sub(1),
+            Used::Rolling(times) => {
+                if let Some(place) = times.iter().position(|time| *time == at) {
+                    times.remove(place);
+                }
+            }
+        }
+    }
+
     /// Counts one confirmed use of `cap` in `window`. A use in a calendar period that is over changes nothing any more.
     pub(crate) fn count_use(&mut self, cap: CapKey, window: Window, now: Timestamp) {
         let first = || match window {

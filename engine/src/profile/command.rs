@@ -8,11 +8,12 @@ use bincode::{Decode, Encode};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision,
-    SchemaKey, TenantId,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey,
+    TenantId,
 };
 use crate::level::Level;
 use crate::limits::KEPT_ANSWER_BYTES;
+use crate::model::currency::Amount;
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::decision::{Decision, Ghost};
@@ -420,9 +421,9 @@ pub struct Respond {
     /// The outcome's sentiment.
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
-    pub value: Option<Micros>,
-    /// The order that it reports.
-    pub order: Option<Order>,
+    pub value: Option<Amount>,
+    /// The order or refund that it reports.
+    pub order: Option<Box<Order>>,
     /// Time of the outcome by the client's clock. It is only stored: all counting uses log time.
     pub client_time: Option<Timestamp>,
     /// True if it is evidence for learning (not for fallback, mandatory, held-out propositions).

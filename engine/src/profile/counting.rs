@@ -56,6 +56,7 @@ fn feeds(now: Timestamp, of: u32, number: i64) -> Vec<Feed> {
         generation: GENERATION,
         group: group(of),
         number: Micros(number),
+        is_value: true,
         window: window(metric, now),
     };
     (0..METRICS).map(feed).collect()

@@ -315,6 +315,16 @@ impl Experiments {
         converted
     }
 
+    /// Changes the value that outcomes of an offer have brought in an experiment, also after the offer's window. Counts stay.
+    pub(crate) fn correct(&mut self, experiment: ExperimentId, offer: OfferKey, outcome: OutcomeKey, change: Micros) {
+        let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
+        let find = |offer| part.reactions.binary_search_by_key(&(offer, outcome), key);
+        if let Ok(place) = find(Some(offer)).or_else(|_| find(None)) {
+            let value = &mut part.reactions[place].value;
+            *value = Micros(value.0.saturating_add(change.0));
+        }
+    }
+
     /// Adds the part that another profile of the same person takes, as far as there is room.
     pub(crate) fn take_in(&mut self, other: Experiments) {
         for mut part in other.0 {

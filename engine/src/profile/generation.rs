@@ -7,6 +7,7 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::ledger::Ledger;
 use crate::keys::{Revision, ShardId};
 use crate::profile::command::TakeAccount;
+use crate::profile::orders::Counter;
 use crate::profile::shard::ShardState;
 use crate::time::Timestamp;
 
@@ -21,7 +22,8 @@ impl ShardState {
     /// generation before took was taken after `spent_by`. O(profiles + accounts).
     ///
     /// Per account, all that the ledger does not know to have come back is spent; of units that profiles hold, settling one takes none
-    /// and letting it go gives none back. Accounts that the ledger has closed are forgotten.
+    /// and letting it go gives none back. Nor does the refund of an earlier order, which the lost replicas may have applied.
+    /// Accounts that the ledger has closed are forgotten.
     pub fn begin_generation(
         &mut self,
         generation: u64,
@@ -31,9 +33,14 @@ impl ShardState {
     ) {
         self.generation = generation;
         self.fence = self.fence.max(fence);
-        self.change_reservations(|held| {
-            if let TakeAccount::Global { amount, .. } = &mut held.account {
-                *amount = 0;
+        self.change_holders(|history| {
+            for held in history.reservations.iter_mut() {
+                if let TakeAccount::Global { amount, .. } = &mut held.account {
+                    *amount = 0;
+                }
+            }
+            for order in &mut history.orders.0 {
+                order.entries.retain(|entry| !matches!(entry.counter, Counter::GlobalCap(..)));
             }
         });
         let known = std::mem::take(&mut Arc::make_mut(&mut self.escrow).accounts);

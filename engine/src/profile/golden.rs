@@ -178,7 +178,7 @@ pub(super) fn commands() -> Vec<(&'static str, ShardOp)> {
         category: Some(CategoryKey(5)),
         outcome: OutcomeKey(4),
         sentiment: Sentiment::Positive,
-        value: Some(Micros(1_500_000)),
+        value: Some(Micros(1_500_000).into()),
         client_time: Some(Timestamp(400)),
         evidence: true,
         feature_bins: vec![feature_bins()],
@@ -307,6 +307,7 @@ fn measured(op: MeasuredOp) -> ShardOp {
         generation: 1,
         group,
         number: Micros(number),
+        is_value: true,
         window,
     };
     let feeds = vec![

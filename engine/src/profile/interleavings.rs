@@ -395,7 +395,7 @@ proptest! {
             prop_assert_eq!(account.map_or(0, |account| account.reserved()), 0);
             spent += account.map_or(0, |account| account.spent());
         }
-        prop_assert_eq!(spent, fixture.used_global);
+        prop_assert_eq!(spent, i128::from(fixture.used_global));
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl Profile {
         interactions.policy_holds.retain(|hold| now < hold.expires_at);
         interactions.keyed.lapse(now);
         interactions.pages.retain(|given| now < given.until);
-        interactions.orders.retain(|mark| now < mark.until);
+        interactions.orders.0.retain(|order| now < order.until);
         interactions.forget_decisions(|record| record.until <= now);
         interactions.cap_uses.retain(|use_of| match &use_of.used {
             Used::Lifetime(_) => true,
@@ -149,7 +149,7 @@ impl InteractionHistory {
         let holds = self.policy_holds.iter().map(|hold| hold.expires_at);
         let keyed = self.keyed.iter().map(|keyed| keyed.until);
         let decisions = self.decisions.iter().map(|record| record.until);
-        let marks = self.pages.iter().map(|given| given.until).chain(self.orders.iter().map(|mark| mark.until));
+        let marks = self.pages.iter().map(|given| given.until).chain(self.orders.0.iter().map(|order| order.until));
         Due(held
             .chain(holds)
             .chain(marks)

@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::keys::{CustomerId, MetricKey, TenantId};
+use crate::keys::{CustomerId, MetricKey, Micros, TenantId};
 use crate::limits::PROPOSITIONS_PER_TAKE;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded};
@@ -11,7 +11,7 @@ use crate::profile::draft::Draft;
 use crate::profile::experiments::Enrolment;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::{Feed, Trigger};
-use crate::profile::orders::{Counter, Order};
+use crate::profile::orders::{Counter, Entry, Order};
 use crate::profile::state::{InteractionHistory, Profile};
 
 /// A command, and what metrics count if it is done.
@@ -54,8 +54,15 @@ pub struct Event {
     pub customer: CustomerId,
     /// Counts once under this key.
     pub idempotency: Idempotency,
-    /// The order that it reports.
-    pub order: Option<Order>,
+    /// The order or refund that it reports.
+    pub order: Option<Box<Order>>,
+}
+
+impl Feed {
+    /// Returns the place in which an order counts once.
+    pub(super) fn counter(&self) -> Counter {
+        Counter::Metric { metric: self.metric, generation: self.generation, group: self.group.digest() }
+    }
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -79,15 +86,22 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Counts what the command's metrics count when `trigger` comes. Each counts an `order` once.
-    pub(crate) fn feed(&self, profile: &mut Profile, trigger: Trigger, order: Option<Order>) {
+    pub(crate) fn feed(&self, profile: &mut Profile, trigger: Trigger, order: Option<&Order>) {
         if self.feeds.is_empty() && self.gone.is_empty() {
             return;
         }
         let InteractionHistory { metrics, orders, .. } = &mut **profile.interactions.get_or_insert_default();
         metrics.forget(&self.gone);
+        let now = self.now();
+        let mut record = order.map(|order| orders.open(order, now));
         for feed in self.feeds.iter().filter(|feed| feed.trigger == trigger) {
-            if order.is_none_or(|order| order.count_once(&Counter::Metric(feed.metric, &feed.group), orders)) {
-                metrics.feed(feed, self.now());
+            let Some(record) = &mut record else {
+                metrics.feed(feed, now);
+                continue;
+            };
+            let value = if feed.is_value { feed.number } else { Micros(0) };
+            if let Some(net) = record.count_once(Entry { counter: feed.counter(), source: None, at: now, value }) {
+                metrics.feed(&Feed { number: if feed.is_value { net } else { feed.number }, ..feed.clone() }, now);
             }
         }
     }
@@ -98,9 +112,19 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(Outcome::Responded(first));
         }
         let mut profile = self.open_active(&id)?;
-        self.feed(&mut profile, Trigger::Itself, event.order);
-        self.keep_answer(KeyKind::Event, &id, &event.idempotency, Responded::default());
+        let mut answer = Responded::default();
+        match event.order.as_deref() {
+            Some(order @ Order { refund: Some(refund), .. }) => {
+                answer = self.refund(profile.interactions.get_or_insert_default(), order, refund)?.answer;
+            }
+            Some(order) => {
+                profile.interactions.get_or_insert_default().orders.open(order, self.now());
+                self.feed(&mut profile, Trigger::Itself, Some(order));
+            }
+            None => self.feed(&mut profile, Trigger::Itself, None),
+        }
+        self.keep_answer(KeyKind::Event, &id, &event.idempotency, answer);
         self.store_profile(id, profile);
-        Ok(Outcome::Responded(Responded::default()))
+        Ok(Outcome::Responded(answer))
     }
 }

@@ -11,13 +11,14 @@ use crate::expr::{Meter, Spender, readable};
 use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
 use crate::limits::{EVENT_STEPS_MAX, METRIC_GROUP_BYTES};
 use crate::model::Status;
+use crate::model::currency::Amount;
 use crate::model::filter::{Combinator, FilterCondition, FilterGroup, FilterTerm};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::primitives::counting::cap_window;
 use crate::profile::command::{Idempotency, Respond, ShardOp, Take};
 use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::metrics::{Feed, Group, GroupRef, Metrics, Trigger, aggregate};
-use crate::profile::orders::Order;
+use crate::profile::orders::{Order, OrderReport};
 use crate::profile::state::Profile;
 use crate::profile::view::Instant;
 use crate::time::Timestamp;
@@ -36,15 +37,15 @@ pub struct EventRequest {
     /// The event type.
     pub event_type: String,
     /// Its number, at most [`NUMBER_MAX`] either side of 0.
-    pub value: Option<f64>,
+    pub value: Option<Amount>,
     /// The offer it is about.
     pub offer: Option<OfferKey>,
     /// The channel it happened on.
     pub channel: Option<ChannelKey>,
     /// More about it, by name.
     pub properties: Members,
-    /// The id of the order that it reports.
-    pub order: Option<String>,
+    /// The order or refund that it reports.
+    pub order: Option<OrderReport>,
 }
 
 /// An occurrence in the form that metrics read.
@@ -69,11 +70,18 @@ pub fn micros(number: f64) -> Option<Micros> {
     (libm::fabs(number) <= NUMBER_MAX).then(|| Micros(libm::round(number * 1e6) as i64))
 }
 
+/// Returns the `value` that metrics read. A cancellation has none yet: `apply` takes it from the order.
+fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros> {
+    let is_refund = order.is_some_and(|order| order.refund.is_some());
+    amount.map(|amount| amount.value).or(is_refund.then_some(Micros(0)))
+}
+
 /// The command that records an outcome, with what metrics count then. O(metrics).
 pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respond: Respond, at: &Instant) -> ShardOp {
+    let value = metric_value(respond.value, respond.order.as_deref());
     let happening = |what| MetricEvent {
         what: EventKind::Outcome(what),
-        value: respond.value,
+        value,
         offer: Some(respond.offer),
         category: respond.category,
         channel: Some(respond.channel).filter(|channel| *channel != ChannelKey::NONE),
@@ -82,8 +90,7 @@ pub fn measure_respond(catalog: &TenantCatalog, profile: Option<&Profile>, respo
     };
     let mut feeds = Vec::new();
     // An outcome may imply an impression: whether it does, `apply` knows.
-    let shown =
-        MetricEvent { value: respond.value.filter(|_| respond.outcome == IMPRESSION), ..happening("impression") };
+    let shown = MetricEvent { value: value.filter(|_| respond.outcome == IMPRESSION), ..happening("impression") };
     feeds_of(catalog, &shown, Trigger::Impression(0), at, &mut feeds);
     if let Some(word) = catalog.outcomes().word(respond.outcome).filter(|_| respond.outcome != IMPRESSION) {
         feeds_of(catalog, &happening(word), Trigger::Itself, at, &mut feeds);
@@ -149,9 +156,11 @@ pub fn measure_event(
 ) -> ShardOp {
     let offer = request.offer.and_then(|offer| catalog.offers().get(offer));
     let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
+    let reported = (&*request.event_type, None, request.value);
+    let order = request.order.as_ref().map(|report| Order::plan(catalog, profile, report, reported, at.now));
     let happening = MetricEvent {
         what: EventKind::Event(&request.event_type),
-        value: request.value.and_then(micros),
+        value: metric_value(request.value, order.as_deref()),
         offer: request.offer,
         category,
         channel: request.channel,
@@ -160,7 +169,6 @@ pub fn measure_event(
     };
     let mut feeds = Vec::new();
     feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
-    let order = request.order.as_ref().map(|id| Order::new(catalog, id, request.value.and_then(micros), at.now));
     let event = Event { tenant: request.tenant.clone(), customer: request.customer.clone(), idempotency, order };
     ShardOp::Measured(Box::new(Measured { op: MeasuredOp::Event(event), feeds, gone: gone(catalog, profile) }))
 }
@@ -221,7 +229,8 @@ fn feeds_of(
             continue;
         };
         let window = cap_window(metric.per, effective_window(metric.per, metric.window), &at.frame);
-        feeds.push(Feed { trigger, metric: row.key, generation: metric.generation, group, number, window });
+        let is_value = metric.aggregation != Aggregation::Count && metric.field == VALUE;
+        feeds.push(Feed { trigger, metric: row.key, generation: metric.generation, group, number, is_value, window });
     }
 }
 

@@ -10,7 +10,9 @@ use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
 
+use crate::codec::encode;
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
 use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
 use crate::model::metric::Aggregation;
@@ -34,6 +36,13 @@ pub struct Group {
     pub property: Option<Box<str>>,
 }
 
+impl Group {
+    /// Returns XXH3-64 of the group's bytes. An order's record names a group by it.
+    pub fn digest(&self) -> u64 {
+        xxh3_64(&encode(self))
+    }
+}
+
 /// One occurrence as one metric counts it, with everything that `apply` needs to know about the metric.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Feed {
@@ -47,6 +56,8 @@ pub struct Feed {
     pub group: Group,
     /// The number that is aggregated; 0 for a count.
     pub number: Micros,
+    /// True if the number is the occurrence's `value`, which a refund lowers.
+    pub is_value: bool,
     /// The window it looks back on, around the command's time.
     pub window: Window,
 }
@@ -298,6 +309,29 @@ impl Metrics {
                     self.drop_stalest();
                 }
             }
+        }
+    }
+
+    /// Changes the sum of a series for an occurrence that was counted `at`. Does nothing if the window has moved past it. O(series + buckets).
+    pub(crate) fn correct(
+        &mut self,
+        (metric, generation, group): (MetricKey, u32, u64),
+        at: Timestamp,
+        change: Micros,
+        now: Timestamp,
+    ) {
+        let mut of_metric =
+            self.0.iter_mut().filter(|series| (series.metric, series.generation) == (metric, generation));
+        let tally = of_metric.find(|series| series.group.digest() == group).and_then(|series| match &mut series.kept {
+            Kept::Ever(tally) => Some(tally),
+            Kept::Period(span, tally) => span.contains(at).then_some(tally),
+            // A bucket has the time of its last occurrence.
+            Kept::Rolling(ms, buckets) => {
+                buckets.iter_mut().find(|(last, _)| *last >= at && now.since_ms(at) < *ms).map(|(_, tally)| tally)
+            }
+        });
+        if let Some(tally) = tally {
+            tally.sum = tally.sum.saturating_add(change.0.into());
         }
     }
 

@@ -35,6 +35,7 @@ pub mod pages;
 pub mod patch;
 pub mod planning;
 pub mod receptions;
+pub mod refunds;
 pub mod respond;
 mod retries;
 mod room;

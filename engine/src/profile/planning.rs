@@ -4,13 +4,14 @@ use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
-use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::model::currency::Amount;
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::cap_window;
 use crate::profile::backfill::Backfill;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, OptOut, Respond, TakeAccount};
-use crate::profile::orders::Order;
+use crate::profile::orders::{Order, OrderReport};
 use crate::profile::receptions::FeatureBins;
 use crate::profile::state::Profile;
 use crate::profile::view::{EscrowView, Instant};
@@ -42,9 +43,9 @@ pub struct RespondRequest {
     /// The outcome's sentiment.
     pub sentiment: Sentiment,
     /// Money or value of a conversion.
-    pub value: Option<Micros>,
-    /// The id of the order that it reports.
-    pub order: Option<String>,
+    pub value: Option<Amount>,
+    /// The order or refund that it reports.
+    pub order: Option<OrderReport>,
     /// See [`Respond::client_time`].
     pub client_time: Option<Timestamp>,
     /// For `opt_out`.
@@ -96,12 +97,19 @@ pub fn plan_respond(
             if let (TakeAccount::Profile { limit, window }, Some(profile), true) =
                 (&mut account, profile, cap.is_backfilled)
             {
-                let backfill = Backfill { cap: cap.cap, offer: request.offer, placement: cap.placement, count_on };
+                let backfill = Backfill {
+                    cap: cap.cap,
+                    offer: request.offer,
+                    placement: cap.placement,
+                    count_on,
+                    return_on_refund: cap.return_on_refund,
+                };
                 *limit = limit.saturating_sub(backfill.uses(profile, *window, at.now));
             }
             CapTake { cap: cap.cap, account, count_on, expires_at: at.now }
         })
         .collect();
+    let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
     Respond {
         tenant: request.tenant,
         customer: request.customer,
@@ -121,7 +129,7 @@ pub fn plan_respond(
         order: request
             .order
             .filter(|_| request.outcome != IMPRESSION)
-            .map(|id| Order::new(catalog, &id, request.value, at.now)),
+            .map(|report| Order::plan(catalog, profile, &report, reported, at.now)),
         client_time: request.client_time,
         evidence: request.proposition.is_some_and(|of| of.evidence),
         feature_bins: request.feature_bins,

@@ -2,7 +2,7 @@
 
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::IMPRESSION;
-use crate::keys::{CapKey, OutcomeKey};
+use crate::keys::{CapKey, Micros, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::access::{ProfileId, StateReader};
@@ -12,10 +12,11 @@ use crate::profile::draft::Draft;
 use crate::profile::evidence::Observation;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::Trigger;
-use crate::profile::orders::Counter;
+use crate::profile::orders::{Counter, Entry, Order, Source};
 use crate::profile::state::{
     Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
 };
+use crate::time::Timestamp;
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
@@ -27,26 +28,53 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(Outcome::Responded(first));
         }
         let mut profile = self.open_active(&id)?;
-        let is_known_order = respond.order.is_some_and(|order| {
-            !order.count_once(
-                &Counter::Offer(respond.offer, respond.outcome),
-                &mut profile.interactions.get_or_insert_default().orders,
-            )
-        });
-        let is_answered = is_repeat(&profile, respond);
-        let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
-        if !is_answered && !respond.withheld {
-            self.count(&id, &mut profile, respond, &mut responded);
+        let responded = match respond.order.as_deref() {
+            Some(order @ Order { refund: Some(refund), .. }) => {
+                let history = profile.interactions.get_or_insert_default();
+                let refunded = self.refund(history, order, refund)?;
+                if refunded.is_occurrence {
+                    history.note_outcome(OutcomeRecord { value: None, ..respond.record(self.now()) });
+                }
+                refunded.answer
+            }
+            Some(_) | None => self.record(&id, &mut profile, respond),
+        };
+        if let Some(opt_out) = respond.opt_out {
+            profile.interactions.get_or_insert_default().bar(opt_out);
         }
-        if responded.repeat && respond.order.is_some() && !respond.withheld {
-            // One proposition may lead to several orders.
-            self.feed(&mut profile, Trigger::Itself, respond.order);
-        }
-        self.hear(&mut profile, respond);
-        self.note_outcome(&mut profile, respond, responded);
         self.keep_answer(KeyKind::Outcome, &id, &respond.idempotency, responded);
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))
+    }
+
+    /// Counts an outcome that is no refund, and adds it to the history.
+    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Responded {
+        let now = self.now();
+        let mut is_answered = is_repeat(profile, respond);
+        let mut is_known_order = false;
+        if let Some(order) = &respond.order {
+            let orders = &mut profile.interactions.get_or_insert_default().orders;
+            // The refunds have returned the proposition's units, so its next order must take units again.
+            is_answered &= !orders.are_all_refunded(respond.source());
+            is_known_order = orders.open(order, now).count_once(respond.entry(Counter::Offer, now)).is_none();
+        }
+        let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
+        if !is_answered && !respond.withheld {
+            self.count(id, profile, respond, &mut responded);
+        }
+        if !responded.repeat {
+            respond.note_unit(profile, Counter::History, now);
+        } else if respond.order.is_some() && !respond.withheld {
+            // One proposition may lead to several orders.
+            self.feed(profile, Trigger::Itself, respond.order.as_deref());
+        }
+        self.hear(profile, respond);
+        if respond.outcome != IMPRESSION || responded.repeat || responded.over_cap {
+            let record =
+                OutcomeRecord { over_cap: responded.over_cap, repeat: responded.repeat, ..respond.record(now) };
+            profile.interactions.get_or_insert_default().note_outcome(record);
+        }
+        responded
     }
 
     /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat, late, past a cap or withheld
@@ -56,10 +84,10 @@ impl<L: StateReader> Draft<'_, L> {
             let positive = respond.sentiment == Sentiment::Positive;
             let now = self.now();
             let value_in = |experiment| {
-                let counter = Counter::Experiment(experiment, respond.outcome);
-                respond
-                    .value
-                    .filter(|_| respond.order.is_none_or(|order| order.count_once(&counter, &mut interactions.orders)))
+                let value = respond.value?.value;
+                let Some(order) = &respond.order else { return Some(value) };
+                let entry = Entry { value, ..respond.entry(Counter::Experiment(experiment), now) };
+                interactions.orders.open(order, now).count_once(entry)
             };
             let converted = interactions.experiments.hear(respond.offer, (respond.outcome, positive), value_in, now);
             self.writes().contribution.extend(converted.into_iter().map(|seen| (respond.tenant.clone(), seen)));
@@ -99,7 +127,7 @@ impl<L: StateReader> Draft<'_, L> {
                 observe(self, false, true);
             }
             self.note_answer(profile, respond, respond.outcome, positive);
-            self.feed(profile, Trigger::Itself, respond.order);
+            self.feed(profile, Trigger::Itself, respond.order.as_deref());
         }
         if respond.sentiment == Sentiment::Positive {
             let now = self.now();
@@ -122,7 +150,7 @@ impl<L: StateReader> Draft<'_, L> {
         responded: &mut Responded,
     ) {
         let now = self.now();
-        let mut confirmed = Vec::new();
+        let mut confirmed: Vec<(CapKey, TakeAccount)> = Vec::new();
         if let Some((decision, rank)) = respond.proposition {
             let interactions = profile.interactions.get_or_insert_default();
             let is_counted = |cap| respond.counts.iter().any(|unit| unit.cap == cap);
@@ -136,7 +164,7 @@ impl<L: StateReader> Draft<'_, L> {
                         interactions.count_use(unit.cap, window_now(respond, unit.cap).unwrap_or(window), now)
                     }
                     TakeAccount::Global { account, .. }
-                        if confirmed.contains(&unit.cap) || self.is_of_another_period(account) =>
+                        if confirmed.iter().any(|(cap, _)| *cap == unit.cap) || self.is_of_another_period(account) =>
                     {
                         self.give_back(unit.account);
                         continue;
@@ -147,15 +175,29 @@ impl<L: StateReader> Draft<'_, L> {
                         }
                     }
                 }
-                confirmed.push(unit.cap);
+                confirmed.push((unit.cap, unit.account));
             }
         }
-        for unit in respond.counts.iter().filter(|unit| unit.count_on == event && !confirmed.contains(&unit.cap)) {
+        for unit in respond.counts.iter().filter(|unit| unit.count_on == event) {
+            if confirmed.iter().any(|(cap, _)| *cap == unit.cap) {
+                continue;
+            }
             let lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
             responded.late |= lapsed
                 .filter(|lapsed| Some((lapsed.decision, lapsed.rank)) == respond.proposition)
                 .any(|lapsed| lapsed.cap == unit.cap);
-            responded.over_cap |= !self.use_unit(profile, unit);
+            match self.use_unit(profile, unit) {
+                true => confirmed.push((unit.cap, unit.account)),
+                false => responded.over_cap = true,
+            }
+        }
+        // A refund does not undo the impression.
+        for (cap, account) in confirmed.into_iter().filter(|_| event != CountEvent::Impression) {
+            let counter = match account {
+                TakeAccount::Profile { .. } => Counter::ProfileCap(cap),
+                TakeAccount::Global { account, amount } => Counter::GlobalCap(account, amount),
+            };
+            respond.note_unit(profile, counter, now);
         }
     }
 
@@ -177,25 +219,30 @@ impl<L: StateReader> Draft<'_, L> {
         }
         interactions.answers.push(Answer { decision, rank, outcome, positive });
     }
+}
 
-    fn note_outcome(&self, profile: &mut Profile, respond: &Respond, responded: Responded) {
-        let now = self.now();
-        let interactions = profile.interactions.get_or_insert_default();
-        if respond.outcome != IMPRESSION || responded.repeat || responded.over_cap {
-            interactions.note_outcome(OutcomeRecord {
-                at: now,
-                offer: respond.offer,
-                category: respond.category,
-                outcome: respond.outcome,
-                value: respond.value,
-                client_lag_ms: respond.client_time.map_or(0, |sent_at| now.since_ms(sent_at)),
-                over_cap: responded.over_cap,
-                repeat: responded.repeat,
-                times: 1,
-            });
+impl Respond {
+    fn source(&self) -> Source {
+        Source { offer: self.offer, outcome: self.outcome, proposition: self.proposition }
+    }
+
+    fn entry(&self, counter: Counter, at: Timestamp) -> Entry {
+        Entry { counter, source: Some(self.source()), at, value: Micros(0) }
+    }
+
+    /// Adds a unit to the record of the reported order, if there is one, so that a full refund can return the unit.
+    fn note_unit(&self, profile: &mut Profile, counter: Counter, now: Timestamp) {
+        if let Some(order) = &self.order {
+            profile.interactions.get_or_insert_default().orders.open(order, now).entries.push(self.entry(counter, now));
         }
-        if let Some(opt_out) = respond.opt_out {
-            interactions.bar(opt_out);
+    }
+
+    fn record(&self, now: Timestamp) -> OutcomeRecord {
+        OutcomeRecord {
+            category: self.category,
+            value: self.value,
+            client_lag_ms: self.client_time.map_or(0, |sent_at| now.since_ms(sent_at)),
+            ..OutcomeRecord::new(now, self.offer, self.outcome)
         }
     }
 }

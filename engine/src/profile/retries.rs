@@ -1,6 +1,6 @@
 //! Recognises retries of outcomes, events and patches.
 //!
-//! The tag of a key holds 13 bits of the body's hash and the 3 flags of the first answer.
+//! The tag of a key holds 12 bits of the body's hash and the 4 flags of the first answer.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -11,7 +11,7 @@ use crate::profile::draft::Draft;
 use crate::profile::key_table::{KeyEntry, KeyKind};
 use crate::time::Timestamp;
 
-const FLAG_BITS: u32 = 3;
+const FLAG_BITS: u32 = 4;
 /// A key is kept longer than asked by at most this fraction. A table has up to twice as many buckets.
 const BUCKETS_MIN: i64 = 16;
 
@@ -44,12 +44,21 @@ impl<L: StateReader> Draft<'_, L> {
         if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
             return Err(Refusal::IdempotencyConflict);
         }
-        Ok(Some(Responded { duplicate: true, late: tag & 1 != 0, repeat: tag & 2 != 0, over_cap: tag & 4 != 0 }))
+        Ok(Some(Responded {
+            duplicate: true,
+            late: tag & 1 != 0,
+            repeat: tag & 2 != 0,
+            over_cap: tag & 4 != 0,
+            exceeds_order: tag & 8 != 0,
+        }))
     }
 
     /// Keeps the answer to a call for its retries.
     pub(super) fn keep_answer(&mut self, kind: KeyKind, id: &ProfileId, call: &Idempotency, answer: Responded) {
-        let flags = u16::from(answer.late) | u16::from(answer.repeat) << 1 | u16::from(answer.over_cap) << 2;
+        let flags = u16::from(answer.late)
+            | u16::from(answer.repeat) << 1
+            | u16::from(answer.over_cap) << 2
+            | u16::from(answer.exceeds_order) << 3;
         let entry = KeyEntry {
             digest: digest(id, call),
             tag: body_bits(call) | flags,

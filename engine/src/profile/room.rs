@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keys::{CapKey, Micros};
+use crate::keys::CapKey;
 use crate::limits::{
     ANSWERS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
 };
@@ -33,7 +33,7 @@ fn drop_oldest<T>(list: &mut Vec<T>, limit: usize) {
 }
 
 impl Profile {
-    /// Brings every list back under its limit. O(1) unless one is over it.
+    /// Brings every list back under its limit. O(orders) unless one is over it.
     pub(crate) fn make_room(&mut self, now: Timestamp) {
         if self.exposures.len() > EXPOSURES_PER_PROFILE {
             self.compact_impressions(now);
@@ -58,7 +58,7 @@ impl Profile {
         }
         drop_oldest(&mut interactions.ghosts, INTERACTIONS_PER_PROFILE);
         drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
-        drop_oldest(&mut interactions.orders, INTERACTIONS_PER_PROFILE);
+        interactions.orders.make_room();
         if interactions.answered.len() > INTERACTIONS_PER_PROFILE {
             self.prune_answered();
         }
@@ -123,8 +123,7 @@ impl InteractionHistory {
     fn compact_outcomes(&mut self) {
         let mut seen: BTreeMap<_, OutcomeRecord> = BTreeMap::new();
         for outcome in self.outcomes.drain(..) {
-            let same = (outcome.offer, outcome.category, outcome.outcome, outcome.over_cap, outcome.repeat);
-            seen.entry(same).and_modify(|earlier| *earlier = outcome.after(earlier)).or_insert(outcome);
+            seen.entry(outcome.kind()).and_modify(|earlier| *earlier = outcome.after(earlier)).or_insert(outcome);
         }
         self.outcomes = seen.into_values().collect();
         self.outcomes.sort_by_key(|outcome| outcome.at);
@@ -133,11 +132,7 @@ impl InteractionHistory {
 
     /// Adds an outcome. A repeated one says no more than that it came again.
     pub(crate) fn note_outcome(&mut self, outcome: OutcomeRecord) {
-        let same = |known: &OutcomeRecord| {
-            known.repeat
-                && (known.offer, known.category, known.outcome, known.over_cap)
-                    == (outcome.offer, outcome.category, outcome.outcome, outcome.over_cap)
-        };
+        let same = |known: &OutcomeRecord| known.kind() == outcome.kind();
         let earlier = self.outcomes.iter().position(same).filter(|_| outcome.repeat);
         let outcome = earlier.map_or(outcome, |index| outcome.after(&self.outcomes.remove(index)));
         self.outcomes.push(outcome);
@@ -200,11 +195,18 @@ impl InteractionHistory {
 }
 
 impl OutcomeRecord {
+    /// Returns what outcomes must share to be kept as one record.
+    fn kind(&self) -> impl Ord + use<> {
+        let currency = self.value.and_then(|amount| amount.currency);
+        (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.is_refund, currency)
+    }
+
     /// This outcome, and one like it that came earlier.
     fn after(mut self, earlier: &OutcomeRecord) -> Self {
         self.times = self.times.saturating_add(earlier.times);
+        self.refunded = self.refunded.saturating_add(earlier.refunded);
         self.value = match (self.value, earlier.value) {
-            (Some(value), Some(before)) => Some(Micros(value.0.saturating_add(before.0))),
+            (Some(value), Some(before)) => Some(value.plus(before)),
             (value, before) => value.or(before),
         };
         self

@@ -15,7 +15,7 @@ use crate::model::quotas::ShardTable;
 use crate::profile::access::{Due, ProfileId, StateReader, StateWriter};
 use crate::profile::evidence::{Deleted, Evidence, Observation};
 use crate::profile::key_table::{KeyEntry, KeyKind, KeyTable};
-use crate::profile::state::{Profile, Reservation};
+use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::strata::Contribution;
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Usage;
@@ -354,17 +354,22 @@ impl ShardState {
         self.chunks_due[chunk_of(hash)] = chunk.due.first_key_value().map_or(Timestamp::FOREVER, |((at, _), _)| *at);
     }
 
-    /// Changes what every profile holds. Nothing of it may fall due at another instant than before. O(profiles).
-    pub(super) fn change_reservations(&mut self, change: impl Fn(&mut Reservation)) {
+    /// Changes every profile that has reservations or orders. Nothing of these may fall due at another instant than before. O(profiles).
+    pub(super) fn change_holders(&mut self, change: impl Fn(&mut InteractionHistory)) {
         for chunk in &mut self.chunks {
-            let holds =
-                |entry: &Entry| entry.profile.interactions.as_ref().is_some_and(|of| !of.reservations.is_empty());
+            let holds = |entry: &Entry| {
+                entry
+                    .profile
+                    .interactions
+                    .as_ref()
+                    .is_some_and(|of| !of.reservations.is_empty() || !of.orders.0.is_empty())
+            };
             if !chunk.table.iter().any(|entry| holds(entry)) {
                 continue;
             }
             let entries = Arc::make_mut(chunk).table.iter_mut();
             let interactions = entries.filter_map(|entry| entry.profile.interactions.as_mut());
-            interactions.flat_map(|interactions| interactions.reservations.iter_mut()).for_each(&change);
+            interactions.for_each(|interactions| change(interactions));
         }
     }
 

@@ -7,8 +7,9 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
 };
+use crate::model::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::bucketing::BucketingId;
 use crate::profile::by_cap::ByCap;
@@ -19,7 +20,7 @@ use crate::profile::keyed::KeyedCalls;
 use crate::profile::lapse::Due;
 use crate::profile::merging::Merges;
 use crate::profile::metrics::Metrics;
-use crate::profile::orders::Order;
+use crate::profile::orders::Orders;
 use crate::profile::pages::PageOffer;
 use crate::time::{Span, Timestamp};
 use crate::value::Value;
@@ -197,8 +198,8 @@ pub struct InteractionHistory {
     pub keyed: KeyedCalls,
     /// Offers given under page keys, oldest first.
     pub pages: Vec<PageOffer>,
-    /// Marks of orders that were counted, oldest first.
-    pub orders: Vec<Order>,
+    /// The orders of the outcome window, with their refunds.
+    pub orders: Orders,
     /// Earlier ids that arms and variants are drawn by.
     pub bucketing_ids: Vec<BucketingId>,
     /// The counts of the behavioural metrics.
@@ -223,7 +224,7 @@ pub struct OutcomeRecord {
     /// The outcome type.
     pub outcome: OutcomeKey,
     /// Money or value.
-    pub value: Option<Micros>,
+    pub value: Option<Amount>,
     /// Milliseconds before `at` that the outcome happened by the client's clock; 0 if the client gave the same time or none.
     pub client_lag_ms: i64,
     /// Past a limit: stored, uncounted.
@@ -232,6 +233,29 @@ pub struct OutcomeRecord {
     pub repeat: bool,
     /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept individually.
     pub times: u32,
+    /// Number of those outcomes whose order was refunded in full.
+    pub refunded: u32,
+    /// True if this is the refund of an earlier outcome of this type. No cap or policy counts a refund.
+    pub is_refund: bool,
+}
+
+impl OutcomeRecord {
+    /// Returns the record of one outcome that counts, without a category or a value.
+    pub fn new(at: Timestamp, offer: OfferKey, outcome: OutcomeKey) -> Self {
+        OutcomeRecord {
+            at,
+            offer,
+            category: None,
+            outcome,
+            value: None,
+            client_lag_ms: 0,
+            over_cap: false,
+            repeat: false,
+            times: 1,
+            refunded: 0,
+            is_refund: false,
+        }
+    }
 }
 
 /// Confirmed use of one profile cap.

@@ -18,7 +18,7 @@ use crate::profile::decision::Ghost;
 use crate::profile::experiments::{Opened, Participation, Reaction};
 use crate::profile::merging::Arrival;
 use crate::profile::metrics::{Series, Tally};
-use crate::profile::orders::Order;
+use crate::profile::orders::{Entry, OrderRecord};
 use crate::profile::pages::PageOffer;
 use crate::profile::state::{
     Answer, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile,
@@ -38,7 +38,8 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
             + size_of::<PolicyHold>()
             + size_of::<OptOut>()
             + size_of::<PageOffer>()
-            + size_of::<Order>()
+            + size_of::<OrderRecord>()
+            + size_of::<Entry>()
             + size_of::<(OfferKey, Timestamp)>()
             + size_of::<(Ghost, Timestamp)>()
             + size_of::<DecisionRecord>())
@@ -132,7 +133,7 @@ impl InteractionHistory {
             + size_of_val(self.answers.as_slice())
             + size_of_val(self.lapsed.as_slice())
             + size_of_val(self.pages.as_slice())
-            + size_of_val(self.orders.as_slice())
+            + self.orders.weight()
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
     }

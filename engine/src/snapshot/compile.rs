@@ -350,6 +350,7 @@ fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Ca
         reservation_seconds: cap.reservation_seconds,
         origin: cap.origin,
         backfill: cap.is_backfilled.then_some(offer),
+        return_on_refund: cap.return_on_refund,
     }
 }
 

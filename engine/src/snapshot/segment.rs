@@ -214,6 +214,8 @@ pub struct CapPlan {
     pub origin: CapOrigin,
     /// Its offer, if the profile's history of that offer counts too.
     pub backfill: Option<OfferKey>,
+    /// True if fully refunded orders in that history do not count.
+    pub return_on_refund: bool,
 }
 
 impl CapPlan {

@@ -336,7 +336,10 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
             tenant: tenant.clone(),
             customer: customer.clone(),
             event_type: dice.pick(&["click", "buy", "view", "view"]).to_owned(),
-            value: dice.pick(&[None, Some(1.5), Some(20.0), Some(-3.25)]),
+            value: dice
+                .pick(&[None, Some(1.5), Some(20.0), Some(-3.25)])
+                .and_then(proffer_engine::profile::measuring::micros)
+                .map(Into::into),
             offer: dice.chance(85).then_some(offer),
             channel: dice.pick(&[Some(ChannelKey(0)), Some(ChannelKey(1)), None]),
             properties: [("brand".into(), Value::text(brand))].into(),
@@ -403,6 +406,8 @@ fn happen(
             value: None,
             client_lag_ms: 0,
             over_cap: dice.chance(10),
+            refunded: dice.chance(10).into(),
+            is_refund: dice.chance(10),
             repeat: false,
             times: 1,
         }),

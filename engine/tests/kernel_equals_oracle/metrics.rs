@@ -33,7 +33,7 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
             tenant: id.tenant.clone(),
             customer: id.customer.clone(),
             event_type: (*event_type).to_owned(),
-            value: Some(*value),
+            value: proffer_engine::profile::measuring::micros(*value).map(Into::into),
             offer: offer.map(|offer| scene.key(offer)),
             channel: Some(ChannelKey(0)),
             properties: [("brand".into(), text(brand))].into(),

@@ -32,6 +32,8 @@ fn scene() -> Scene {
         value: None,
         client_lag_ms: 0,
         over_cap: false,
+        refunded: 0,
+        is_refund: false,
         repeat: false,
         times: 1,
     };

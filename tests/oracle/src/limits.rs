@@ -95,7 +95,13 @@ impl Case<'_> {
     /// Uses and reservations from before the cap was added.
     fn backfill(&self, cap: &CapDefinition, offer: OfferKey) -> u64 {
         let Some(count_on) = counted_event(self.catalog, cap).filter(|_| cap.is_backfilled) else { return 0 };
-        let backfill = Backfill { cap: cap.cap, offer, placement: cap.placement, count_on };
+        let backfill = Backfill {
+            cap: cap.cap,
+            offer,
+            placement: cap.placement,
+            count_on,
+            return_on_refund: cap.return_on_refund,
+        };
         let window = cap_window(cap.per, cap.window, &self.at.frame);
         backfill.uses(self.profile, window, self.now()) + backfill.reservations(self.profile, self.now())
     }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::requests::Call;
+use proffer_cluster::requests::{Call, Responded};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::respond::{order_id, timestamp};
+use crate::handlers::decisions::orders::Reported;
+use crate::handlers::decisions::respond::timestamp;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::idempotency;
@@ -17,9 +18,16 @@ use crate::wire::event::Event;
 use crate::wire::resolve;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct EventAnswer {
     recorded: bool,
     duplicate: bool,
+    /// Present if a refund was counted before, or if nothing was left of its order.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    repeat: bool,
+    /// Present if a refund asked for more than was left of its order. Only the rest counted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    exceeds_order: bool,
 }
 
 /// `POST /api/v1/events`.
@@ -27,37 +35,43 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Event = typed(&value)?;
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
-    let request = read(&ctx, body)?;
+    let request = read(&ctx, body, &key)?;
     ctx.note_customer(&request.customer);
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
-    let duplicate = ctx.handle().event(request, call).await?;
-    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate }))
+    let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
+    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate, repeat, exceeds_order }))
 }
 
-fn read(ctx: &RequestContext, body: Event) -> Result<EventRequest, Problem> {
+fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Problem> {
     let catalog = &*ctx.view.catalog;
     let mut faults = Faults::new();
     let offer = body.offer_id.as_ref();
     let offer = offer.and_then(|name| resolve::find(catalog.offers(), "offerId", "offer", name, &mut faults));
     let channel = resolve::channel(catalog, body.channel.as_ref(), body.channel_id.as_ref(), &mut faults);
-    if body.value.is_some_and(|value| value.abs() > NUMBER_MAX) {
-        faults.add_at("value", format!("must be from {} to {NUMBER_MAX}", -NUMBER_MAX));
-    }
+    let properties = body.properties.0.into_iter().collect();
+    let reported = Reported {
+        value: ("value", body.value, NUMBER_MAX),
+        currency: body.currency,
+        order_id: body.order_id.as_ref(),
+        refund_id: body.refund_id.as_ref(),
+        details: ("properties", Some(&properties)),
+        is_money: false,
+    };
+    let (value, order) = reported.read(catalog.settings(), key, &mut faults);
     // Events are not kept one by one: there is nothing that it could be kept with.
     timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
     if !faults.is_empty() {
         return Err(Problem::Invalid(faults.into_vec()));
     }
-    let properties = body.properties.0.into_iter().collect();
     Ok(EventRequest {
         tenant: ctx.tenant().clone(),
         customer: CustomerId(body.customer_id.0),
         event_type: body.event_type.0.to_string(),
-        value: body.value,
+        value,
         offer,
         channel,
-        order: order_id(body.order_id.as_ref(), Some(&properties)),
+        order,
         properties,
     })
 }

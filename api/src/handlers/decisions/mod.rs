@@ -4,6 +4,7 @@ mod adobe;
 mod batch;
 mod batch_run;
 mod events;
+mod orders;
 mod recommend;
 mod respond;
 mod traces;

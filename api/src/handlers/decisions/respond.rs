@@ -6,20 +6,21 @@ use axum::http::StatusCode;
 use proffer_cluster::requests::{Call, ReleaseRequest, RespondRequest};
 use proffer_cluster::types::limits::REVISION_WAIT;
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::catalog::outcomes::OPT_OUT;
+use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use proffer_engine::catalog::table::Resolved;
-use proffer_engine::expr::readable;
 use proffer_engine::fields::fault::Faults;
-use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, PlacementKey};
+use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::model::Ref;
+use proffer_engine::model::settings::Sentiment;
 use proffer_engine::profile::command::{DecisionId, OptOut};
 use proffer_engine::profile::decision::PropositionKind;
 use proffer_engine::time::Timestamp;
-use proffer_engine::value::{Members, Value};
+use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
+use crate::handlers::decisions::orders::Reported;
+use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::idempotency;
@@ -35,6 +36,9 @@ pub(super) struct RespondAnswer {
     late: bool,
     repeat: bool,
     over_cap: bool,
+    /// Present if a refund asked for more than was left of its order. Only the rest counted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    exceeds_order: bool,
 }
 
 /// `POST /api/v1/respond`.
@@ -51,7 +55,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
     let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
     let newer = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
-    let request = outcome(&ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, &body, token.as_ref(), customer);
+    let request = outcome(&ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, &body, &key, token.as_ref(), customer);
     // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
     let request = request.map_err(|problem| newer.err().map_or(problem, Problem::from))?;
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
@@ -63,6 +67,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
         late: responded.late,
         repeat: responded.repeat,
         over_cap: responded.over_cap,
+        exceeds_order: responded.exceeds_order,
     };
     Ok(json(StatusCode::OK, &answer))
 }
@@ -84,6 +89,7 @@ fn outcome(
     ctx: &RequestContext,
     catalog: &TenantCatalog,
     body: &Respond,
+    key: &str,
     token: Option<&Token>,
     customer: CustomerId,
 ) -> Result<RespondRequest, Problem> {
@@ -99,7 +105,19 @@ fn outcome(
     };
     let decided_at = token.map(|token| token.at);
     let client_time = timestamp(body.timestamp.as_deref(), decided_at, ctx.now(), &mut faults);
-    let value = money(body.conversion_value, &mut faults);
+    let reported = Reported {
+        value: ("conversionValue", body.conversion_value, CONVERSION_VALUE_MAX),
+        currency: body.currency,
+        order_id: body.order_id.as_ref(),
+        refund_id: body.refund_id.as_ref(),
+        details: ("outcomeDetails", body.outcome_details.as_ref().and_then(Value::as_map)),
+        // The negative value of a complaint is a cost.
+        is_money: kind.is_some_and(|kind| kind.sentiment != Sentiment::Negative),
+    };
+    let (value, order) = reported.read(catalog.settings(), key, &mut faults);
+    if kind.is_some_and(|kind| kind.key == IMPRESSION) && order.as_ref().is_some_and(|order| order.refund.is_some()) {
+        faults.add_at("outcome", "an impression cannot be refunded; name the outcome that reported the order");
+    }
     let outcome = kind.map(|kind| kind.key);
     let opt_out = match (outcome, &shown) {
         (Some(OPT_OUT), Some(shown)) => opt_out(catalog, body, shown, &mut faults),
@@ -120,7 +138,7 @@ fn outcome(
         placement: shown.placement,
         outcome,
         value,
-        order: order_id(body.order_id.as_ref(), body.outcome_details.as_ref().and_then(Value::as_map)),
+        order,
         client_time,
         evidence: shown.evidence,
         feature_bins: token.map(|token| token.feature_bins.clone()).unwrap_or_default(),
@@ -297,20 +315,6 @@ pub(super) fn timestamp(
         faults.add_at("timestamp", "lies before the decision");
     }
     Some(at)
-}
-
-/// Returns `orderId` of a body, else that among its free `details`.
-pub(super) fn order_id(given: Option<&Name>, details: Option<&Members>) -> Option<String> {
-    given.map(|id| id.0.to_string()).or_else(|| readable(details?.get("orderId").filter(|id| !id.is_missing())?))
-}
-
-fn money(amount: Option<f64>, faults: &mut Faults) -> Option<Micros> {
-    let amount = amount?;
-    if amount.abs() > 1e9 {
-        faults.add_at("conversionValue", "must be from -1000000000 to 1000000000");
-        return None;
-    }
-    Some(Micros((amount * 1e6).round() as i64))
 }
 
 fn check_details(details: Option<&Value>, faults: &mut Faults) {

@@ -61,6 +61,7 @@ struct Shard {
     shard: u16,
     free: Number,
     reserved: Number,
+    /// Net of refunds. Negative if the shard has refunded orders that a merge brought from another shard.
     spent: Number,
     as_of: String,
 }
@@ -68,7 +69,7 @@ struct Shard {
 /// `GET /api/v1/offers/{id}/budget?consistency=`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     // Every shard is asked where it is led: what a read adds up lies between what was spent before it began and when it is answered, and a count that
-    // only grows comes by each number on its way. So its `spent` is linearizable; money comes in larger pieces, and a rolling window forgets.
+    // only grows comes by each number on its way. So its `spent` is linearizable; money comes in larger pieces, and a rolling window or a refund lowers it.
     let consistency = ctx.query.get("consistency");
     if consistency.is_some_and(|consistency| consistency != LINEARIZABLE) {
         return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")));
@@ -96,7 +97,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp) -> Account<'a> {
     let is_money = cap.origin == CapOrigin::BudgetDaily;
     let amount = |units: f64| Number(if is_money { units.round() / 1e6 } else { units });
-    let sum = |part: fn(&ShardReport) -> u64| amount(account.shards.iter().map(part).sum::<u64>() as f64);
+    let sum = |part: fn(&ShardReport) -> i128| amount(account.shards.iter().map(part).sum::<i128>() as f64);
     let Span { from, until } = account.span;
     let shards = account.shards.iter().map(|shard| Shard {
         shard: shard.shard.0,
@@ -118,8 +119,8 @@ fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp)
         limit: amount(account.limit as f64),
         pool: amount(account.pool as f64),
         in_flight: amount(account.in_flight as f64),
-        free: sum(|shard| shard.free),
-        reserved: sum(|shard| shard.reserved),
+        free: sum(|shard| shard.free.into()),
+        reserved: sum(|shard| shard.reserved.into()),
         spent: sum(|shard| shard.spent),
         shards: shards.collect(),
         pacing: account.pacer.as_ref().and_then(|pacer| AccountPacing::new(cap, pacer, now)),

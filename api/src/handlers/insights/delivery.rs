@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, Fate, Window};
 use proffer_cluster::requests::{AccountReport, Spending};
+use proffer_engine::budget::escrow::units;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::OfferKey;
@@ -109,7 +110,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 fn spending(account: &AccountReport) -> Spending {
-    let spent = account.shards.iter().fold(0, |sum, shard| shard.spent.saturating_add(sum));
+    let spent = units(account.shards.iter().map(|shard| shard.spent).sum());
     let used = account.shards.iter().fold(spent, |sum, shard| shard.reserved.saturating_add(sum));
     Spending { cap: account.cap, span: account.span, limit: account.limit, spent, used, pacer: account.pacer.clone() }
 }

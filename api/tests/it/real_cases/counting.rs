@@ -132,7 +132,7 @@ async fn an_order_page_that_is_opened_twice_counts_its_revenue_once() {
     )
     .await;
     let id = shop.recommend("ann").await["recommendationId"].clone();
-    for (order, value) in [("1001", 80), ("1001", 80), ("1002", 30), ("1002", -4), ("1002", -6), ("1002", -6)] {
+    for (order, value) in [("1001", 80), ("1001", 80), ("1002", 30), ("1002", -4), ("1002", -6)] {
         let conversion = json!({"customerId": "ann", "recommendationId": id, "rank": 1, "outcome": "conversion",
             "conversionValue": value, "outcomeDetails": {"orderId": order}});
         shop.report("respond", conversion).await;

@@ -4,6 +4,7 @@ mod authoring;
 mod counting;
 mod explaining;
 mod profiles;
+mod refunds;
 mod retries;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use proffer_engine::budget::escrow::units;
 use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::{Account, AccountState};
 use proffer_engine::calendar::Calendar;
@@ -253,7 +254,7 @@ impl MetaLeader {
         let is_wanted = |account: &Account| self.now().since_ms(account.span().until) < 2 * DAY_MS;
         let own = accounts.filter(|(id, account)| Some(id.tenant) == number && is_wanted(account));
         own.map(|(id, account)| {
-            let spent = account.reports().fold(0, |sum, (_, report)| report.spent.saturating_add(sum));
+            let spent = units(account.reports().map(|(_, report)| report.spent).sum());
             let (used, pacer) = (account.used(), account.pacer().cloned());
             Spending { cap: id.cap, span: account.span(), limit: account.limit(), spent, used, pacer }
         })

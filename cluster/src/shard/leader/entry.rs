@@ -240,6 +240,7 @@ impl ShardLeader {
                 late: responded.late,
                 repeat: responded.repeat,
                 over_cap: responded.over_cap,
+                exceeds_order: responded.exceeds_order,
             }))),
             (.., Outcome::Took(_) | Outcome::Released { .. } | Outcome::Done) => Err(Error::Unknown),
         };
@@ -328,6 +329,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         // A move is over in a moment. A caller that waits for a leader also waits for this.
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
         Refusal::Moved { into } => Error::Moved { into: into.clone() },
+        Refusal::Refund(why) => Error::Refund(*why),
         Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),
     }
 }

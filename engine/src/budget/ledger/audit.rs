@@ -25,9 +25,9 @@ impl Account {
     /// Checks a report against this account. O(log shards).
     pub(super) fn check(&self, shard: ShardId, report: &EscrowReport) -> Result<(), Discrepancy> {
         let given = self.shards.get(&shard).copied().unwrap_or_default();
-        let sum = |parts: &[u64]| parts.iter().copied().map(u128::from).sum::<u128>();
+        let sum = |parts: &[u64]| parts.iter().copied().map(i128::from).sum::<i128>();
         let EscrowReport { granted_seen, minted, returned, free, reserved, spent, version, .. } = *report;
-        if sum(&[returned, free, reserved, spent]) != sum(&[granted_seen, minted]) {
+        if spent != sum(&[granted_seen, minted]) - sum(&[returned, free, reserved]) {
             Err(Discrepancy::Unbalanced)
         } else if granted_seen > given.granted {
             Err(Discrepancy::NeverGranted)

@@ -1,7 +1,7 @@
 //! The ledger's side of pacing: which accounts have a [`Pacer`], and what it is told.
 
 use super::{Account, AccountState, Ledger};
-use crate::budget::escrow::EscrowReport;
+use crate::budget::escrow::{EscrowReport, units};
 use crate::budget::message::AccountId;
 use crate::budget::pacing::{Pacer, Size, Timetable};
 use crate::keys::ShardId;
@@ -23,7 +23,7 @@ impl Account {
 
     /// Returns the reserved and spent amount, by the shards' last reports. O(shards).
     pub fn used(&self) -> u64 {
-        self.reports().fold(0, |sum, (_, report)| sum.saturating_add(report.reserved).saturating_add(report.spent))
+        units(self.reports().map(|(_, report)| i128::from(report.reserved) + report.spent).sum())
     }
 
     /// Returns the amount of which a grant is a share: the pool, but no more than a pacer allows.

@@ -168,6 +168,7 @@ fn a_metric_that_a_catalogue_has_not_heard_of_yet_was_not_deleted() {
             generation: 0,
             group: Group::default(),
             number: Micros(1),
+            is_value: true,
             window: Window::Lifetime,
         };
         let mut profile = Profile::default();

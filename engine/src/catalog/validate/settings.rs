@@ -11,6 +11,7 @@ use crate::expr::{Name, Namespace};
 use crate::fields::fault::Faults;
 use crate::limits;
 use crate::model::channel::Channel;
+use crate::model::currency::Currency;
 use crate::model::offer::CountOn;
 use crate::model::placement::Placement;
 use crate::model::policy::PolicyConfig;
@@ -43,6 +44,7 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     if let Some(flow) = &settings.default_flow_key {
         check_flow("defaultFlowKey", flow, tenant, faults);
     }
+    check_currencies(settings, tenant, faults);
     check_routes(settings, tenant, faults);
     check_outcomes(settings, tenant, faults);
 }
@@ -51,6 +53,33 @@ fn check_flow(member: &str, key: &str, tenant: &TenantCatalog, faults: &mut Faul
     if tenant.flow_by_key(key).is_none() {
         faults.add_at(member, format!("no decision flow has the key {:?}", shown(key)));
     }
+}
+
+fn check_currencies(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faults) {
+    match (tenant.settings().reporting_currency, settings.reporting_currency) {
+        (Some(before), Some(after)) if before != after => faults.add_at(
+            "reportingCurrency",
+            format!(
+                "stored revenue is in {before} and would not be converted; to add {after} to it anyway, set null first"
+            ),
+        ),
+        (_, None) if !settings.exchange_rates.is_empty() => faults.add_at("exchangeRates", "needs a reportingCurrency"),
+        (_, _) => {}
+    }
+    faults.within("exchangeRates", |faults| {
+        if settings.exchange_rates.len() > limits::LIST_ITEMS_MAX {
+            return faults.add(format!("must have at most {} rates", limits::LIST_ITEMS_MAX));
+        }
+        for (code, rate) in &settings.exchange_rates {
+            match Currency::parse(code).filter(|currency| currency.to_string() == *code) {
+                None => faults.add_at(shown(code), "must be named by three capital letters, such as USD"),
+                own if own == settings.reporting_currency && *rate != 1.0 => {
+                    faults.add_at(code, "must be 1, because it is the reporting currency");
+                }
+                Some(_) => text::check_positive(code, *rate, limits::EXCHANGE_RATE_MAX, faults),
+            }
+        }
+    });
 }
 
 fn check_routes(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Faults) {

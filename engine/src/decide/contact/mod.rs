@@ -254,9 +254,9 @@ fn recent_outcomes<'b>(
     lookback_ms: i64,
 ) -> impl Iterator<Item = &'b OutcomeRecord> {
     let records = case.profile.map_or(&[][..], |profile| profile.outcomes());
-    records
-        .iter()
-        .filter(move |record| outcomes.contains(&record.outcome) && case.at.now.since_ms(record.at) < lookback_ms)
+    records.iter().filter(move |record| {
+        !record.is_refund && outcomes.contains(&record.outcome) && case.at.now.since_ms(record.at) < lookback_ms
+    })
 }
 
 /// The first offer shown within the time of those that `holds`, and whether another one was.

@@ -133,7 +133,7 @@ fn responding(
         category: Some(CategoryKey(offer % 2)),
         outcome,
         sentiment: if outcome == CLICK { Sentiment::Positive } else { Sentiment::Neutral },
-        value: Some(Micros(5)),
+        value: Some(Micros(5).into()),
         client_time: None,
         evidence: false,
         feature_bins: Vec::new(),
@@ -152,6 +152,7 @@ fn viewing(customer: &str, key: u128, number: i64, now: Timestamp) -> ShardOp {
         generation: 1,
         group: Group::default(),
         number: Micros(number),
+        is_value: true,
         window,
     };
     let feeds = (0..).zip(windows(now)).map(feed).collect();

@@ -167,7 +167,7 @@ proptest! {
         prop_assert_eq!(account(&fixture.source).reserved(), 0);
         for state in [&fixture.source, &fixture.target] {
             let held = account(state);
-            prop_assert_eq!(held.free() + held.reserved() + held.spent(), 100);
+            prop_assert_eq!(i128::from(held.free() + held.reserved()) + held.spent(), 100);
             let restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
             prop_assert_eq!(restored.hash(), state.hash());
             prop_assert!(!restored.is_merging());

@@ -1,11 +1,13 @@
 //! The total that all shards have spent from an account never exceeds the largest limit it ever had (promise 1). Spent units stay spent while their
 //! account is open, so the latest observations of the shards can be added up, whenever each was made. Limits are only sampled. The check reports
-//! nothing if a limit came and went between two samples, or if a shard knows a newer one.
+//! nothing if a limit came and went between two samples, or if a shard knows a newer one. Refunds lower what is spent, so `check_orders`
+//! checks the refunded cap instead.
 
 use std::collections::BTreeMap;
 
 use proffer_cluster::types::group::Group;
 use proffer_engine::budget::message::AccountId;
+use proffer_engine::model::offer::CountOn;
 use proffer_engine::profile::access::StateReader;
 
 use crate::check::{Invariant, Seen, State};
@@ -20,8 +22,9 @@ struct Account {
     /// There was a limit that was not seen.
     is_unsure: bool,
     is_soft: bool,
+    is_refunded: bool,
     /// By shard: at which entry, and how much.
-    spent: BTreeMap<Group, (u64, u64)>,
+    spent: BTreeMap<Group, (u64, i128)>,
 }
 
 /// The invariant that total spending never exceeds an account's largest limit.
@@ -38,12 +41,17 @@ impl Invariant for CapsHold {
     fn check(&mut self, seen: &Seen) -> Result<(), String> {
         match &*seen.state {
             State::Meta(state) => {
+                let tenants = state.catalog().tenants().map(|(_, tenant)| tenant);
+                let caps = tenants.flat_map(|tenant| tenant.offers().iter().flat_map(|offer| tenant.caps(offer.key)));
+                let refunded: Vec<_> =
+                    caps.filter(|cap| matches!(cap.count_on, CountOn::Outcome(_))).map(|cap| cap.cap).collect();
                 for (id, known) in state.ledger().accounts() {
                     let account = self.accounts.entry(id).or_default();
                     account.is_unsure |= known.version() > account.version + 1;
                     account.version = account.version.max(known.version());
                     account.limit = account.limit.max(Some(known.limit()));
                     account.is_soft |= known.is_soft();
+                    account.is_refunded |= refunded.contains(&id.cap);
                 }
                 Ok(())
             }
@@ -53,9 +61,10 @@ impl Invariant for CapsHold {
                     account.reported = account.reported.max(held.report(id, state.log_time()).version);
                     let newest = account.spent.entry(seen.group).or_default();
                     *newest = (*newest).max((seen.position.index, held.spent()));
-                    let spent: u64 = account.spent.values().map(|(_, spent)| spent).sum();
+                    let spent: i128 = account.spent.values().map(|(_, spent)| spent).sum();
                     if let Some(limit) = account.limit
-                        && spent > limit
+                        && spent > limit.into()
+                        && !account.is_refunded
                         && !account.is_soft
                         && !account.is_unsure
                         && account.reported <= account.version

@@ -385,7 +385,7 @@ impl Bank {
             placement: PlacementKey::NONE,
             outcome: OutcomeKey(outcome.key.0),
             sentiment: outcome.sentiment,
-            value: is_sale.then_some(Micros(OFFERS[offer].revenue as i64 * 1_000_000)),
+            value: is_sale.then_some(Micros(OFFERS[offer].revenue as i64 * 1_000_000).into()),
             client_time: None,
             opt_out: None,
             withheld: proposition.is_none(),

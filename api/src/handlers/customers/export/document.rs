@@ -37,7 +37,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     /// Offers given under page keys.
     pub(super) page_offers: Vec<Mark<'a>>,
     /// Marks of orders that were counted.
-    pub(super) orders: Vec<Mark<'a>>,
+    pub(super) orders: Vec<Order>,
     /// Earlier ids that arms and variants are drawn by.
     pub(super) bucketing_ids: Vec<&'a str>,
     /// Other ids of the same person.
@@ -109,7 +109,11 @@ pub(super) struct Outcome<'a> {
     pub(super) outcome: Option<&'a str>,
     #[serde(flatten)]
     pub(super) thing: Thing<'a>,
+    /// In the reporting currency. A refund is negative.
     pub(super) conversion_value: Option<Number>,
+    /// The amount as it was sent, if its currency is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) original: Option<Original>,
     pub(super) over_cap: bool,
     pub(super) repeat: bool,
     pub(super) times: u32,
@@ -273,6 +277,38 @@ pub(super) struct TraceEntry<'a> {
 }
 
 /// A hash of a key that is remembered for some time.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "OriginalAmount")]
+pub(super) struct Original {
+    pub(super) value: Number,
+    pub(super) currency: String,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedOrder")]
+pub(super) struct Order {
+    /// A hash of the `orderId`.
+    pub(super) hash: String,
+    /// In the reporting currency, before refunds.
+    pub(super) value: Option<Number>,
+    /// The amount as it was sent, if its currency is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) original: Option<Original>,
+    pub(super) refunds: Vec<Refund>,
+    /// The end of the time in which the order can be refunded.
+    pub(super) until: String,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedRefund")]
+pub(super) struct Refund {
+    /// A hash of the `refundId`, or of the idempotency key.
+    pub(super) hash: String,
+    pub(super) at: String,
+    /// The requested amount, in the order's own currency.
+    pub(super) amount: Number,
+}
+
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedMark")]
 #[serde(rename_all = "camelCase")]

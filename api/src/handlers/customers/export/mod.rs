@@ -14,12 +14,14 @@ use proffer_cluster::requests::{Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::keys::{CapKey, CategoryKey, ChannelKey, CreativeKey, Micros, OfferKey, OutcomeKey, PlacementKey};
+use proffer_engine::model::currency::Amount;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use proffer_engine::profile::experiments::{ExperimentId, Participation};
 use proffer_engine::profile::keyed::Keyed;
 use proffer_engine::profile::metrics::{Kept, Series, Tally};
+use proffer_engine::profile::orders::{OrderRecord, RefundRecord};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
 use proffer_engine::time::{Span, Timestamp};
 
@@ -264,6 +266,25 @@ fn money(micros: Micros) -> Number {
     Number(micros.0 as f64 / 1e6)
 }
 
+fn original(amount: Amount) -> Option<document::Original> {
+    Some(document::Original { value: money(amount.original), currency: amount.currency?.to_string() })
+}
+
+fn order(record: &OrderRecord) -> document::Order {
+    let refund = |refund: &RefundRecord| document::Refund {
+        hash: format!("{:016x}", refund.id),
+        at: iso(refund.at),
+        amount: money(refund.amount),
+    };
+    document::Order {
+        hash: format!("{:016x}", record.hash),
+        value: record.amount.map(|amount| money(amount.value)),
+        original: record.amount.and_then(original),
+        refunds: record.refunds.iter().map(refund).collect(),
+        until: iso(record.until),
+    }
+}
+
 fn period(span: Span) -> Period {
     Period { from: iso(span.from), until: iso(span.until) }
 }
@@ -343,7 +364,8 @@ fn describe<'a>(
                     category_id: of.category.and_then(|category| names.category(category)),
                     ..Thing::default()
                 },
-                conversion_value: of.value.map(money),
+                conversion_value: of.value.map(|amount| money(amount.value)),
+                original: of.value.and_then(original),
                 over_cap: of.over_cap,
                 repeat: of.repeat,
                 times: of.times,
@@ -377,7 +399,7 @@ fn describe<'a>(
             .iter()
             .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
             .collect(),
-        orders: interactions.orders.iter().map(|order| mark(order.hash, None, order.until)).collect(),
+        orders: interactions.orders.records().iter().map(order).collect(),
         bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: interactions
             .merges

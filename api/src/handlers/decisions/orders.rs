@@ -1,0 +1,90 @@
+//! The members that outcomes and events share: a value with its currency, an order, and a refund (docs/adr/0052).
+
+use proffer_engine::expr::readable;
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::record::Field;
+use proffer_engine::model::currency::{Amount, Currency};
+use proffer_engine::model::settings::Settings;
+use proffer_engine::profile::measuring::micros;
+use proffer_engine::profile::orders::{OrderReport, RefundId};
+use proffer_engine::value::{Members, Value};
+
+use crate::wire::field::Name;
+
+/// The money that a body reports.
+pub(super) struct Reported<'a> {
+    /// The name of the value's member, the value, and its limit either side of 0.
+    pub(super) value: (&'static str, Option<f64>, f64),
+    pub(super) currency: Option<Currency>,
+    pub(super) order_id: Option<&'a Name>,
+    pub(super) refund_id: Option<&'a Name>,
+    /// The name of the body's free-form object, and its members. `orderId`, `refundId` and `currency` may stand there too.
+    pub(super) details: (&'static str, Option<&'a Members>),
+    /// True if a negative value is a refund even without an order or a currency.
+    pub(super) is_money: bool,
+}
+
+impl Reported<'_> {
+    /// Returns the converted amount and the order. A refund without a `refundId` is identified by `idempotency_key`.
+    pub(super) fn read(
+        &self,
+        settings: &Settings,
+        idempotency_key: &str,
+        faults: &mut Faults,
+    ) -> (Option<Amount>, Option<OrderReport>) {
+        let (member, value, _) = self.value;
+        let id = |given: Option<&Name>, name| given.map(|id| id.0.to_string()).or_else(|| readable(self.detail(name)?));
+        let (order_id, refund_id) = (id(self.order_id, "orderId"), id(self.refund_id, "refundId"));
+        let is_money = self.is_money || self.currency.is_some() || order_id.is_some();
+        let is_refund = refund_id.is_some() || is_money && value.is_some_and(|value| value < 0.0);
+        if is_refund && order_id.is_none() {
+            faults.add_at("orderId", format!("is required for a refund, which has a negative {member} or a refundId"));
+        }
+        if is_refund && value.is_some_and(|value| value >= 0.0) {
+            faults.add_at(member, "must be negative in a refund; leave it out to refund the rest of the order");
+        }
+        let amount = self.amount(settings, faults).map(|amount| match amount.currency {
+            None if !is_refund => Amount { currency: settings.reporting_currency, ..amount },
+            Some(_) | None => amount,
+        });
+        let refund =
+            refund_id.map(RefundId::Given).or_else(|| is_refund.then(|| RefundId::Key(idempotency_key.to_owned())));
+        (amount, order_id.map(|id| OrderReport { id, refund }))
+    }
+
+    fn detail(&self, name: &str) -> Option<&Value> {
+        self.details.1?.get(name).filter(|value| !value.is_missing())
+    }
+
+    fn amount(&self, settings: &Settings, faults: &mut Faults) -> Option<Amount> {
+        let (member, value, limit) = self.value;
+        let value = value?;
+        // A tenant without a reporting currency converts nothing, so a currency among the details is only a detail.
+        let detail = self.detail("currency").filter(|_| settings.reporting_currency.is_some());
+        let (currency, rate) = match (self.currency, detail) {
+            (Some(currency), _) => (Some(currency), rate_of(currency, settings, faults)?),
+            (None, Some(detail)) => faults.within(self.details.0, |faults| {
+                let currency = faults.within("currency", |faults| Currency::read(detail, faults))?;
+                Some((Some(currency), rate_of(currency, settings, faults)?))
+            })?,
+            (None, None) => (None, 1.0),
+        };
+        if value.abs().max((value * rate).abs()) > limit {
+            faults.add_at(member, format!("must be from {} to {limit}", -limit));
+            return None;
+        }
+        Some(Amount { value: micros(value * rate)?, original: micros(value)?, currency })
+    }
+}
+
+fn rate_of(currency: Currency, settings: &Settings, faults: &mut Faults) -> Option<f64> {
+    let rate = settings.exchange_rate(currency);
+    if rate.is_none() {
+        let remedy = match settings.reporting_currency {
+            Some(own) => format!("add the value of 1 {currency} in {own} to exchangeRates"),
+            None => "set reportingCurrency".to_owned(),
+        };
+        faults.add_at("currency", format!("{currency} has no exchange rate: {remedy} with PUT /api/v1/settings"));
+    }
+    rate
+}

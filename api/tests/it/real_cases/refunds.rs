@@ -1,0 +1,327 @@
+//! Refunds and currencies.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{NOTHING, Shop, names};
+
+/// Opens a shop whose offer has these caps, an experiment without a holdout, and metrics of orders by both routes.
+async fn shop(caps: Value) -> Shop {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"caps": caps})).await;
+    shop.flow(json!([]), json!({"experiment": {"enabled": true, "key": "test", "holdoutPercent": 0}})).await;
+    for (name, aggregation) in [("spent", "sum"), ("orders", "count"), ("mean", "avg"), ("least", "min")] {
+        let metric = json!({"name": name, "aggregation": aggregation, "outcomes": ["conversion"], "events": ["buy"]});
+        shop.post("behavioral-metrics", metric).await;
+    }
+    shop
+}
+
+/// One conversion for each customer, and `limit` in all. `more` is added to both caps.
+fn caps(limit: u64, more: Value) -> Value {
+    [("profile", 1), ("global", limit)]
+        .map(|(scope, limit)| with(json!({"scope": scope, "limit": limit, "countOn": "conversion"}), more.clone()))
+        .into()
+}
+
+fn with(mut body: Value, more: Value) -> Value {
+    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    body
+}
+
+fn outcome(order: &str, value: impl Into<Value>) -> Value {
+    json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": order, "conversionValue": value.into()})
+}
+
+fn event(order: &str, value: impl Into<Value>) -> Value {
+    json!({"customerId": "ann", "type": "buy", "orderId": order, "value": value.into()})
+}
+
+/// Proposes the offer to a customer, who orders for 80. Returns the outcome's body.
+async fn buy(shop: &Shop, customer: &str, order: &str) -> Value {
+    let answer = shop.recommend(customer).await;
+    assert_eq!(names(&answer), ["A"], "{customer}");
+    let more = json!({"customerId": customer, "recommendationId": answer["recommendationId"]});
+    let body = with(outcome(order, 80), more);
+    assert_eq!(shop.report("respond", body.clone()).await["overCap"], false);
+    body
+}
+
+async fn spent(shop: &Shop) -> Value {
+    shop.get("offers/a/budget?consistency=linearizable").await["spent"].clone()
+}
+
+async fn metrics(shop: &Shop) -> Value {
+    shop.get("profiles/ann").await["metrics"].clone()
+}
+
+async fn revenue(shop: &Shop) -> Value {
+    shop.get("experiments/test/results").await["arms"]["treatment"]["revenue"].clone()
+}
+
+/// Waits until a returned unit has reached the customer's shard.
+async fn until_offered(shop: &Shop, customer: &str) {
+    for _ in 0..400 {
+        if names(&shop.recommend(customer).await) == ["A"] {
+            return;
+        }
+        // A shard keeps the units that it used in the last second.
+        shop.node.clock.advance(Duration::from_millis(100));
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    panic!("{customer} never gets the offer");
+}
+
+#[tokio::test]
+async fn a_full_refund_returns_the_units_once_and_a_partial_one_only_lowers_the_value() {
+    let strict = json!({"enforcement": "strict"});
+    let rolling = json!({"enforcement": "strict", "per": {"hours": 24}});
+    for more in [json!({}), json!({"per": "day"}), strict, rolling] {
+        let shop = shop(caps(100, more.clone())).await;
+        buy(&shop, "bob", "1000").await;
+        buy(&shop, "ann", "1001").await;
+        shop.report("respond", outcome("1001", -30)).await;
+        assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(2), json!(130)), "{more}");
+        assert_eq!(names(&shop.simulate("ann").await), NOTHING, "{more}");
+
+        assert_eq!(shop.report("respond", outcome("1001", -50)).await["repeat"], false);
+        assert_eq!(shop.report("respond", outcome("1001", -80)).await["repeat"], true);
+        assert_eq!(shop.report("respond", outcome("1001", 80)).await["repeat"], true, "a nightly job");
+        assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(1), json!(80)), "{more}");
+        assert_eq!(metrics(&shop).await, json!({"spent": 0, "orders": 1, "mean": 0, "least": 80}));
+        assert_eq!(names(&shop.simulate("ann").await), ["A"], "{more}");
+    }
+}
+
+#[tokio::test]
+async fn an_event_refunds_an_order_that_came_as_an_outcome_and_counts_under_its_own_type() {
+    let shop = shop(caps(100, json!({}))).await;
+    for (name, aggregation, events) in
+        [("net", "sum", json!(["refund"])), ("returns", "count", json!(["refund"])), ("back", "sum", json!(["refund"]))]
+    {
+        let outcomes = if name == "net" { json!(["conversion"]) } else { json!([]) };
+        let metric = json!({"name": name, "aggregation": aggregation, "events": events, "outcomes": outcomes});
+        shop.post("behavioral-metrics", metric).await;
+    }
+    buy(&shop, "ann", "1001").await;
+    shop.report("events", with(event("1001", -30), json!({"type": "refund"}))).await;
+    shop.report("events", with(event("1001", Value::Null), json!({"type": "refund", "refundId": "rest"}))).await;
+    let now = metrics(&shop).await;
+    assert_eq!([&now["net"], &now["returns"], &now["back"], &now["orders"]], [0, 2, -80, 1]);
+    assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(0), json!(0)));
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+}
+
+#[tokio::test]
+async fn a_cap_or_a_budget_can_keep_the_unit_and_impressions_stay_spent() {
+    let kept = shop(caps(100, json!({"returnOnRefund": false}))).await;
+    let shown = shop(caps(100, json!({"countOn": "impression"}))).await;
+    for shop in [kept, shown] {
+        buy(&shop, "ann", "1001").await;
+        shop.report("respond", outcome("1001", -80)).await;
+        assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(1), json!(0)));
+        assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+    }
+    for (is_returned, left) in [(true, 0.0), (false, 2.5)] {
+        let shop = shop(json!([])).await;
+        let budget = json!({"maxDailyBudget": 100, "costPerAction": 2.5, "countOn": "conversion", "returnOnRefund": is_returned});
+        shop.put("offers/a", json!({"budget": budget})).await;
+        buy(&shop, "ann", "1001").await;
+        shop.report("events", event("1001", -80)).await;
+        assert_eq!(spent(&shop).await.as_f64(), Some(left));
+    }
+}
+
+#[tokio::test]
+async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_the_order() {
+    for (route, body) in [("respond", outcome as fn(&'static str, i32) -> Value), ("events", event)] {
+        let shop = shop(json!([])).await;
+        shop.recommend("ann").await;
+        shop.report(route, body("1", 50)).await;
+        shop.report(route, body("1", -10)).await;
+        shop.report(route, body("1", -10)).await;
+        assert_eq!(metrics(&shop).await["spent"], 30, "{route}");
+        assert_eq!(revenue(&shop).await, if route == "respond" { 30 } else { 0 });
+
+        let named = with(body("1", -5), json!({"refundId": "re_1"}));
+        shop.report(route, named.clone()).await;
+        assert_eq!(shop.report(route, named).await["repeat"], true);
+        let keyed = with(body("1", -5), json!({"idempotencyKey": "once"}));
+        shop.post(route, keyed.clone()).await;
+        assert_eq!(shop.post(route, keyed.clone()).await["duplicate"], true);
+        shop.travel_to("2026-06-20T12:00Z");
+        assert_eq!(shop.post(route, keyed).await["repeat"], true, "the order remembers the key");
+        assert_eq!(metrics(&shop).await["spent"], 20, "{route}");
+
+        let excess = with(body("1", -500), json!({"idempotencyKey": "excess"}));
+        for _ in 0..2 {
+            assert_eq!(shop.post(route, excess.clone()).await["exceedsOrder"], true);
+        }
+        assert_eq!(metrics(&shop).await, json!({"spent": 0, "orders": 1, "mean": 0, "least": 50}));
+    }
+}
+
+#[tokio::test]
+async fn a_shop_that_reports_everything_by_both_routes_refunds_once() {
+    let shop = shop(caps(100, json!({}))).await;
+    buy(&shop, "ann", "1").await;
+    shop.report("events", event("1", 80)).await;
+    shop.report("respond", outcome("1", -40)).await;
+    assert_eq!(shop.report("events", event("1", -40)).await["repeat"], true);
+    assert_eq!([revenue(&shop).await, metrics(&shop).await["spent"].clone(), spent(&shop).await], [40, 40, 1]);
+}
+
+#[tokio::test]
+async fn a_refund_is_no_evidence_and_no_conversion_for_a_policy_or_a_later_cap() {
+    let shop = shop(json!([])).await;
+    let policy = json!({"name": "Rest", "ruleType": "outcome_based",
+        "config": {"outcomes": ["conversion"], "lookbackDays": 7, "action": "suppress_offer"}});
+    shop.post("contact-policies", policy).await;
+    let order = buy(&shop, "ann", "1").await;
+    shop.travel_to("2026-06-10T12:00Z");
+    // The shop names the newest recommendation, which has had no outcome yet.
+    let newest = shop.recommend("ann").await["recommendationId"].clone();
+    shop.report("respond", with(order, json!({"conversionValue": -80, "recommendationId": newest}))).await;
+    let export = shop.get("profiles/ann/export").await;
+    assert_eq!(export["exposures"].as_array().unwrap().len(), 1);
+    assert_eq!(export["lastPositiveOutcomes"][0]["at"].as_str().map(|at| &at[..10]), Some("2026-06-01"));
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+    for (is_returned, offers) in [(true, &["A"][..]), (false, &[])] {
+        let cap = json!({"scope": "profile", "limit": 1, "countOn": "conversion", "returnOnRefund": is_returned});
+        shop.put("offers/a", json!({"caps": [cap]})).await;
+        assert_eq!(names(&shop.simulate("ann").await), offers);
+    }
+}
+
+#[tokio::test]
+async fn a_unit_stays_spent_while_another_order_stands_and_a_new_order_takes_a_unit_again() {
+    let shop = shop(caps(100, json!({}))).await;
+    let first = buy(&shop, "ann", "1").await;
+    let order = |id: &str, value: i32| with(first.clone(), json!({"orderId": id, "conversionValue": value}));
+    for (id, value, is_capped) in [("2", 20, true), ("1", -80, true), ("2", -20, false), ("3", 10, true)] {
+        shop.report("respond", order(id, value)).await;
+        assert_eq!(names(&shop.simulate("ann").await).is_empty(), is_capped, "{id}: {value}");
+        assert_eq!(spent(&shop).await, u8::from(is_capped), "{id}: {value}");
+    }
+    assert_eq!(shop.report("respond", outcome("4", 10)).await["overCap"], true);
+    shop.report("respond", outcome("3", -10)).await;
+    assert_eq!((names(&shop.simulate("ann").await).len(), spent(&shop).await), (0, json!(1)));
+}
+
+#[tokio::test]
+async fn a_refund_changes_the_period_of_its_order_and_no_later_one() {
+    for per in [json!("day"), json!({"hours": 24})] {
+        let shop = shop(caps(100, json!({"per": per}))).await;
+        let metric = json!({"name": "lately", "aggregation": "sum", "outcomes": ["conversion"], "per": per});
+        shop.post("behavioral-metrics", metric).await;
+        buy(&shop, "ann", "1").await;
+        shop.travel_to("2026-06-02T14:00Z");
+        until_offered(&shop, "ann").await;
+        buy(&shop, "ann", "2").await;
+        shop.report("respond", outcome("1", -80)).await;
+        let now = metrics(&shop).await;
+        assert_eq!([&now["lately"], &now["spent"], &spent(&shop).await], [80, 80, 1], "{per}");
+        assert_eq!(names(&shop.simulate("ann").await), NOTHING, "{per}");
+        shop.report("respond", outcome("2", -30)).await;
+        assert_eq!(metrics(&shop).await["lately"], 50, "{per}");
+    }
+}
+
+#[tokio::test]
+async fn the_last_unit_is_sold_again_after_a_refund_on_any_shard_that_the_order_was_merged_to() {
+    for enforcement in ["strict", "soft"] {
+        let shop = shop(caps(1, json!({"enforcement": enforcement}))).await;
+        let mut has_crossed = false;
+        for turn in 0..6 {
+            let (guest, member) = (format!("guest-{turn}"), format!("member-{turn}"));
+            until_offered(&shop, &guest).await;
+            let order = with(outcome("1", 80), json!({"customerId": guest}));
+            let held = shop.get(&format!("profiles/{guest}/export")).await["reservations"].clone();
+            assert_eq!(held.as_array().unwrap().is_empty(), enforcement == "soft");
+            // The reservation lapses, so the order takes the unit from its shard.
+            shop.travel_to(&format!("2026-06-0{}T12:00Z", turn + 2));
+            assert_eq!(shop.report("respond", order).await["overCap"], false);
+            assert_eq!(spent(&shop).await, 1);
+            shop.post(&format!("profiles/{member}/merge"), json!({"from": guest})).await;
+            shop.report("events", with(event("1", -80), json!({"customerId": member}))).await;
+            assert_eq!(spent(&shop).await, 0, "{enforcement}, turn {turn}");
+            let shards = shop.get("offers/a/budget?consistency=linearizable").await["shards"].clone();
+            has_crossed |= shards.as_array().unwrap().iter().any(|shard| shard["spent"] == -1);
+        }
+        assert!(has_crossed, "no order moved to another shard");
+    }
+}
+
+#[tokio::test]
+async fn a_refund_that_fits_no_order_is_refused_and_changes_nothing() {
+    let shop = shop(caps(100, json!({}))).await;
+    shop.report("respond", outcome("free", Value::Null)).await;
+    let before = shop.get("profiles/ann/export").await;
+    for (route, body, pointer) in [
+        ("respond", outcome("unknown", -80), "/orderId"),
+        ("events", event("unknown", -80), "/orderId"),
+        ("respond", outcome("free", -80), "/orderId"),
+        ("respond", with(outcome("", -80), json!({"orderId": null})), "/orderId"),
+        ("events", with(event("", -80), json!({"orderId": null, "refundId": "1"})), "/orderId"),
+        ("respond", with(outcome("free", 80), json!({"refundId": "1"})), "/conversionValue"),
+        ("respond", with(outcome("free", -80), json!({"outcome": "impression"})), "/outcome"),
+    ] {
+        let problem = shop.refused("POST", route, with(body, json!({"idempotencyKey": "k"}))).await;
+        assert!(problem.contains(&format!("\"{pointer}\"")), "{problem}");
+    }
+    let after = shop.get("profiles/ann/export").await;
+    assert_eq!(with(before, json!({"exportedAt": 0})), with(after, json!({"exportedAt": 0})));
+    shop.report("respond", with(outcome("free", Value::Null), json!({"refundId": "1"}))).await;
+    assert_eq!(spent(&shop).await, 0);
+}
+
+#[tokio::test]
+async fn amounts_are_converted_and_kept_and_a_refund_uses_the_rate_of_its_order() {
+    for (route, body) in [("respond", outcome as fn(&'static str, i32) -> Value), ("events", event)] {
+        let shop = shop(json!([])).await;
+        shop.recommend("ann").await;
+        let money = |order, value, currency: &str| with(body(order, value), json!({"currency": currency}));
+        let refused = async |body: Value| shop.refused("POST", route, with(body, json!({"idempotencyKey": "k"}))).await;
+        assert!(refused(money("1", 50, "EUR")).await.contains("set reportingCurrency"));
+        shop.put("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"JPY": 0.0062}})).await;
+        assert!(refused(money("1", 50, "USD")).await.contains("USD has no exchange rate"));
+        assert!(refused(money("1", 50, "€")).await.contains("\"/currency\""));
+
+        shop.report(route, money("1", 50, "eur")).await;
+        shop.report(route, money("2", 8_000, "JPY")).await;
+        assert_eq!(metrics(&shop).await["spent"], 99.6);
+        let export = shop.get("profiles/ann/export").await;
+        assert_eq!(export["orders"][1]["original"], json!({"value": 8_000, "currency": "JPY"}));
+        if route == "respond" {
+            assert_eq!(revenue(&shop).await, 99.6);
+            assert_eq!(export["outcomes"][1]["original"], export["orders"][1]["original"]);
+        }
+
+        shop.put("settings", json!({"exchangeRates": {"JPY": 0.01}})).await;
+        assert!(refused(money("2", -10, "EUR")).await.contains("must be JPY"));
+        shop.report(route, money("2", -1_000, "JPY")).await;
+        assert_eq!(metrics(&shop).await["spent"], 93.4);
+        shop.report(route, body("2", -7_000)).await;
+        assert_eq!(metrics(&shop).await["spent"], 50);
+
+        let details = if route == "respond" { "outcomeDetails" } else { "properties" };
+        shop.report(route, with(body("3", 100), json!({details: {"currency": "JPY"}}))).await;
+        assert_eq!(metrics(&shop).await["spent"], 51);
+    }
+}
+
+#[tokio::test]
+async fn settings_refuse_bad_rates_and_a_silent_change_of_the_reporting_currency() {
+    let shop = Shop::open().await;
+    assert!(shop.refused("PUT", "settings", json!({"exchangeRates": {"JPY": 1}})).await.contains("/exchangeRates"));
+    shop.put("settings", json!({"reportingCurrency": "EUR"})).await;
+    for (body, pointer) in [
+        (json!({"reportingCurrency": "USD"}), "/reportingCurrency"),
+        (json!({"exchangeRates": {"JPY": 0}}), "/exchangeRates/JPY"),
+        (json!({"exchangeRates": {"yen": 1}}), "/exchangeRates/yen"),
+        (json!({"exchangeRates": {"EUR": 2}}), "/exchangeRates/EUR"),
+    ] {
+        assert!(shop.refused("PUT", "settings", body).await.contains(pointer), "{pointer}");
+    }
+}

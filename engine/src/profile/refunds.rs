@@ -1,0 +1,169 @@
+//! Applies a refund: it lowers the values that its order added, and a full refund returns the order's units (docs/adr/0052).
+
+use bincode::{Decode, Encode};
+
+use crate::keys::Micros;
+use crate::model::currency::{Amount, Currency};
+use crate::profile::access::StateReader;
+use crate::profile::apply::Responded;
+use crate::profile::draft::Draft;
+use crate::profile::metrics::{Feed, Trigger};
+use crate::profile::orders::{Counter, Entry, Order, OrderRecord, Refund, RefundRecord, Source, share};
+use crate::profile::state::{InteractionHistory, OutcomeRecord};
+use crate::time::Timestamp;
+
+/// The reason why a refund does not fit the customer's orders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub enum RefundError {
+    /// The profile has no record of the order.
+    #[error("this customer has no such order within the outcome window; report an order before its refund")]
+    UnknownOrder,
+    /// The refund has an amount, so it may be partial, but the order has no amount to compare it with.
+    #[error("the order was reported without a value; to cancel the order, send a refundId and no value")]
+    OrderWithoutValue,
+    /// The refund is in another currency than its order.
+    #[error("must be {0}, the currency of the order")]
+    OtherCurrency(Currency),
+}
+
+/// The result of a refund.
+pub(super) struct Refunded {
+    pub(super) answer: Responded,
+    /// True if the refund is new, and was sent under a type of its own such as `refund`. It is then also an occurrence of that type.
+    pub(super) is_occurrence: bool,
+}
+
+/// The result of a refund that has counted before.
+const REPEAT: Refunded = Refunded {
+    answer: Responded { duplicate: false, late: false, repeat: true, over_cap: false, exceeds_order: false },
+    is_occurrence: false,
+};
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Applies the refund that `order` reports. O(orders + the order's entries · metric series).
+    ///
+    /// # Errors
+    /// See [`RefundError`].
+    pub(super) fn refund(
+        &mut self,
+        history: &mut InteractionHistory,
+        order: &Order,
+        refund: &Refund,
+    ) -> Result<Refunded, RefundError> {
+        let now = self.now();
+        let record = history.orders.0.iter_mut().find(|record| record.hash == order.hash);
+        let record = record.ok_or(RefundError::UnknownOrder)?;
+        let asked = requested(record, order.amount)?;
+        if record.is_refunded() || record.refunds.iter().any(|known| known.id == refund.id) {
+            return Ok(REPEAT);
+        }
+        let (total, before) = (record.amount.unwrap_or_default(), record.left());
+        let value_before = record.net(total.value);
+        let is_known_way = record.entries.iter().any(|entry| entry.counter == Counter::Report(order.reporter));
+        let reporter = (refund.is_keyed && is_known_way).then_some(order.reporter);
+        record.refunds.push(RefundRecord { id: refund.id, at: now, amount: asked, reporter });
+        let after = record.left();
+        if after == before && !record.is_refunded() {
+            return Ok(REPEAT);
+        }
+        let answer = Responded { exceeds_order: record.balance() < 0, ..Responded::default() };
+        let value = Micros(record.net(total.value).0 - value_before.0);
+        let refunded = Amount { value, original: Micros(after.0 - before.0), ..total };
+
+        let has_order_type = record.entries.iter().any(
+            |entry| matches!(entry.counter, Counter::Report(known) if known.event_type == order.reporter.event_type),
+        );
+        let is_occurrence = !has_order_type && !refund.has_positive_type;
+        let feeds = || self.feeds.iter().filter(|feed| feed.trigger == Trigger::Itself);
+        for entry in &mut record.entries {
+            let rest = share(entry.value, after, before);
+            let change = Micros(rest.0 - std::mem::replace(&mut entry.value, rest).0);
+            if let (Counter::Experiment(experiment), Some(source)) = (entry.counter, entry.source) {
+                history.experiments.correct(experiment, source.offer, source.outcome, change);
+            } else if let Counter::Metric { metric, generation, group } = entry.counter {
+                // A metric of a property falls by the refund's own negative number for that property.
+                let own = feeds().find(|feed| !feed.is_value && feed.counter() == entry.counter);
+                let change = own.map_or(change, |feed| feed.number.min(Micros(0)));
+                history.metrics.correct((metric, generation, group), entry.at, change, now);
+            }
+        }
+        let has_counted_order = |feed: &Feed| {
+            let is_metric =
+                |entry: &Entry| matches!(entry.counter, Counter::Metric { metric, .. } if metric == feed.metric);
+            record.entries.iter().any(is_metric)
+        };
+        for feed in feeds().filter(|feed| is_occurrence && !has_counted_order(feed)) {
+            let number = if feed.is_value { refunded.value } else { feed.number };
+            history.metrics.feed(&Feed { number, ..feed.clone() }, now);
+        }
+
+        let source = record.entries.iter().find_map(|entry| entry.source);
+        let is_full = record.is_refunded();
+        let units: Vec<Entry> = record.entries.extract_if(.., |entry| is_full && is_unit(entry)).collect();
+        for unit in units {
+            self.return_unit(history, unit, refund);
+        }
+        if let Some(source) = source {
+            let outcome = OutcomeRecord::new(now, source.offer, source.outcome);
+            history.note_outcome(OutcomeRecord { value: Some(refunded), is_refund: true, ..outcome });
+        }
+        Ok(Refunded { answer, is_occurrence })
+    }
+
+    /// Returns one unit of a refunded order to its cap.
+    fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, refund: &Refund) {
+        let (Some(source), now) = (unit.source, self.now()) else { return };
+        // A later order may have been a repeat or past the cap. If it stands, the unit now pays for that order.
+        if let Some(heir) = history.orders.0.iter_mut().find(|order| order.lacks(&unit)) {
+            return heir.entries.push(unit);
+        }
+        match unit.counter {
+            Counter::History => history.mark_refunded(source, unit.at),
+            Counter::ProfileCap(cap) if !refund.kept_caps.contains(&cap) => history.uncount_use(cap, unit.at),
+            Counter::GlobalCap(account, amount) if !refund.kept_caps.contains(&account.cap) => {
+                if let Some(account) = self.account(account) {
+                    account.refund(amount, unit.at, now);
+                }
+            }
+            Counter::ProfileCap(_)
+            | Counter::GlobalCap(..)
+            | Counter::Report(_)
+            | Counter::Offer
+            | Counter::Experiment(_)
+            | Counter::Metric { .. } => {}
+        }
+    }
+}
+
+/// Returns the amount that a refund asks for, 0 or more, in the order's own currency.
+fn requested(record: &OrderRecord, refund: Option<Amount>) -> Result<Micros, RefundError> {
+    let Some(refund) = refund else { return Ok(record.left()) };
+    let order = record.amount.ok_or(RefundError::OrderWithoutValue)?;
+    match (order.currency, refund.currency) {
+        (Some(own), Some(other)) if own != other => Err(RefundError::OtherCurrency(own)),
+        // An order without a currency is in the reporting currency.
+        (None, _) => Ok(Micros(refund.value.0.saturating_abs())),
+        (Some(_), _) => Ok(Micros(refund.original.0.saturating_abs())),
+    }
+}
+
+/// Returns true if a full refund undoes the entry.
+fn is_unit(entry: &Entry) -> bool {
+    matches!(entry.counter, Counter::History | Counter::ProfileCap(_) | Counter::GlobalCap(..))
+}
+
+impl InteractionHistory {
+    /// Marks the outcome that was recorded `at` as refunded. A full history keeps similar outcomes under the time of the last.
+    fn mark_refunded(&mut self, source: Source, at: Timestamp) {
+        let record = self.outcomes.iter_mut().find(|record| {
+            (record.offer, record.outcome) == (source.offer, source.outcome)
+                && record.at >= at
+                && !record.repeat
+                && !record.is_refund
+                && record.refunded < record.times
+        });
+        if let Some(record) = record {
+            record.refunded += 1;
+        }
+    }
+}
