@@ -40,6 +40,13 @@ pub enum Call {
         /// Id of the operation that is repeated.
         of: u64,
     },
+    /// An order of the simulator's shop, or one of its refunds. Answered with [`Answer::Done`]. The simulator checks these itself.
+    Order {
+        /// The number of the order.
+        order: u64,
+        /// The number of the refund.
+        refund: Option<u64>,
+    },
     /// Sets the one number in a customer's profile. Answered with [`Answer::Done`].
     WriteProfile {
         /// The customer whose profile is written.

@@ -193,6 +193,7 @@ fn is_about_a_customer(call: &Call) -> bool {
         Call::Recommend { .. }
         | Call::Respond { .. }
         | Call::Repeat { .. }
+        | Call::Order { .. }
         | Call::WriteProfile { .. }
         | Call::ReadProfile { .. } => true,
         Call::Create { .. }

@@ -77,7 +77,7 @@ pub struct Report {
 }
 
 /// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
-pub const SOMETIMES: [&str; 12] = [
+pub const SOMETIMES: [&str; 13] = [
     "the catalogue's leader changed while units were in flight",
     "a shard's leader changed under load",
     "the last unit was sold while things went wrong",
@@ -86,6 +86,7 @@ pub const SOMETIMES: [&str; 12] = [
     "an exclusion was acknowledged by another leader than it was sent to",
     "a period ended",
     "pacing lowered a score",
+    "a refund returned a unit",
     "another's snapshot took the place of a replica's state",
     "a node lost what it had acknowledged, and the others went on",
     "a node joined while things went wrong",
@@ -427,6 +428,7 @@ impl Run {
         self.reach("a call was answered elsewhere after an attempt was lost", tally.answered_after_doubt > 0);
         self.reach("a repeated call was known", tally.duplicates > 0);
         self.reach("pacing lowered a score", tally.paced > 0);
+        self.reach("a refund returned a unit", tally.returned > 0);
         let leader = self.led.get(&Group::Meta).map_or(0, |(host, _)| *host);
         let is_paused = self.sim.hosts.iter().any(|host| host.is_paused(self.sim.now_ms));
         match (self.excluding, self.workload.excludes()) {

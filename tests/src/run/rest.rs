@@ -8,6 +8,7 @@ use super::{EXAMINE_MS, Run};
 use crate::check::at_rest::AtRest;
 use crate::tell;
 use crate::workload::answers::{budget, responded};
+use crate::workload::orders::{ORDERED, REVENUE};
 use crate::workload::{CUSTOMERS, LAPSE_S_MAX, Role};
 
 /// Clients go on for so long after everything was mended.
@@ -47,7 +48,11 @@ impl Run {
         while self.sim.now_ms < until {
             self.step();
         }
-        self.sell_out();
+        self.sell_out("last", "impression");
+        if self.check_orders().is_none() {
+            self.violated("the shop's orders cannot be checked: a call is not answered".to_owned());
+        }
+        self.sell_out(ORDERED, "conversion");
         let until = self.sim.now_ms + LAPSED_MS + RETURNED_MS;
         while self.sim.now_ms < until {
             self.step();
@@ -58,9 +63,42 @@ impl Run {
         self.compare_all();
     }
 
-    /// The last unit of the scarcest offer is sold.
-    fn sell_out(&mut self) {
-        let Some(offer) = self.workload.offers.iter().find(|offer| offer.name == "last").cloned() else { return };
+    /// Conservation under refunds: the cap has spent one unit for each order that took one and still stands, and each refund has counted once.
+    /// Calls without an answer are sent again first. Returns `None` if a call is not answered in time.
+    fn check_orders(&mut self) -> Option<()> {
+        let Some(offer) = self.workload.offers.iter().find(|offer| offer.role == Role::Ordered).cloned() else {
+            return Some(());
+        };
+        let mut standing = 0;
+        for order in self.workload.orders.clone() {
+            let until = self.sim.now_ms + SETTLED_MS_MAX;
+            let took_unit = match order.took_unit {
+                Some(took_unit) => took_unit,
+                None => self.insist("POST", "/respond", &order.body(), until)?.body["overCap"] == false,
+            };
+            for (number, _) in order.refunds.iter().filter(|(_, is_acknowledged)| !**is_acknowledged) {
+                let (path, body) = order.refund(*number, u64::MAX - number);
+                self.insist("POST", path, &body, until)?;
+            }
+            standing += i64::from(took_unit && order.revenue() > 0);
+            let profile = self.insist("GET", &format!("/profiles/{}", order.customer), &Value::Null, until)?;
+            let revenue = &profile.body["metrics"][REVENUE];
+            if *revenue != order.revenue() {
+                self.violated(format!("refunds count once: {order:?} has a revenue of {revenue}"));
+            }
+        }
+        let path = format!("/offers/{}/budget?consistency=linearizable", offer.id);
+        let budget = budget(&self.insist("GET", &path, &Value::Null, self.sim.now_ms + SETTLED_MS_MAX)?);
+        let total = budget.pool + budget.in_flight + budget.free + budget.reserved + budget.spent;
+        if budget.spent != standing || total != budget.limit || standing > budget.limit {
+            self.violated(format!("refunds conserve units: {standing} orders stand, and the cap has {budget:?}"));
+        }
+        Some(())
+    }
+
+    /// The last unit of an offer is sold.
+    fn sell_out(&mut self, name: &str, outcome: &str) {
+        let Some(offer) = self.workload.offers.iter().find(|offer| offer.name == name).cloned() else { return };
         let until = self.sim.now_ms + SOLD_MS_MAX;
         for turn in 0_u64.. {
             let path = format!("/offers/{}/budget?consistency=linearizable", offer.id);
@@ -70,8 +108,11 @@ impl Run {
             if budget.body["spent"] == budget.body["limit"] {
                 return;
             }
-            let customer = format!("late-{turn}");
-            let wish = json!({"customerId": customer, "channel": "web", "limit": 8});
+            let customer = format!("late-{name}-{turn}");
+            let others =
+                self.workload.offers.iter().filter(|other| offer.role == Role::Ordered && other.id != offer.id);
+            let others: Vec<&String> = others.map(|other| &other.id).collect();
+            let wish = json!({"customerId": customer, "channel": "web", "limit": 8, "excludeOffers": others});
             let Some(decided) = self.insist("POST", "/recommend", &wish, until) else { break };
             let entries = decided.body["decisions"].as_array().cloned().unwrap_or_default();
             let Some(entry) = entries.iter().find(|entry| entry["offerId"] == *offer.id) else {
@@ -81,16 +122,16 @@ impl Run {
                 }
                 continue;
             };
-            let key = format!("late-{turn}");
+            let key = customer.clone();
             let body = json!({"customerId": customer, "recommendationId": decided.body["recommendationId"],
-                "rank": entry["rank"], "outcome": "impression", "idempotencyKey": key});
+                "rank": entry["rank"], "outcome": outcome, "idempotencyKey": key});
             let began = self.sim.now_ms;
             if let Some(reply) = self.insist("POST", "/respond", &body, until) {
                 let call = Call::Respond { customer, offer: offer.id.clone(), key };
                 self.workload.note(began, call, Answer::Responded(responded(&reply)));
             }
         }
-        self.violated(format!("the last unit was not sold within {} s", SOLD_MS_MAX / 1_000));
+        self.violated(format!("the last unit of {name} was not sold within {} s", SOLD_MS_MAX / 1_000));
     }
 
     /// Everybody is answered, and the accounts are closed.

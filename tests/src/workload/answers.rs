@@ -83,6 +83,10 @@ impl Workload {
                 }
                 Answer::Responded(responded)
             }
+            &Call::Order { order, refund } => {
+                self.note_order(order, refund, body);
+                Answer::Done
+            }
             Call::WriteProfile { .. } => Answer::Done,
             Call::Exclude { .. } => {
                 // That of the write: the entity may be newer, by what somebody else wrote since.

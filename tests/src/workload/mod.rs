@@ -2,6 +2,7 @@
 //! they are not answered.
 
 pub(crate) mod answers;
+pub(crate) mod orders;
 mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +18,9 @@ use crate::sim::simulation::Simulation;
 use crate::tell;
 
 /// Clients; each makes one call at a time.
-const CLIENTS: u64 = 8;
+const CLIENTS: u64 = 9;
+/// The client that reports orders and refunds.
+const SHOP: usize = 8;
 /// After this without an answer a client asks another node.
 const PATIENCE_MS: u64 = 2_500;
 /// After this it gives a call up.
@@ -87,6 +90,8 @@ pub enum Role {
     },
     /// Its limit is raised and lowered, and its pacing is switched on and off.
     Changing,
+    /// Few conversions for all. Refunds return them.
+    Ordered,
     /// It is excluded at some time.
     Fleeting {
         /// It has a global cap until then.
@@ -161,6 +166,8 @@ pub struct Tally {
     pub duplicates: u64,
     /// Propositions of paced offers whose score was lowered.
     pub paced: u64,
+    /// Acknowledged refunds that completed the refund of an order with a unit.
+    pub returned: u64,
 }
 
 /// The clients of a simulated cluster, with the history of their calls.
@@ -171,6 +178,8 @@ pub struct Workload {
     pub history: Vec<Operation>,
     /// The catalogue.
     pub offers: Vec<Offer>,
+    /// The orders of the shop.
+    pub orders: Vec<orders::Order>,
     kept: Vec<Kept>,
     /// The counts of calls and responses.
     pub tally: Tally,
@@ -209,6 +218,7 @@ impl Workload {
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             history: Vec::new(),
             offers: Vec::new(),
+            orders: Vec::new(),
             kept: Vec::new(),
             tally: Tally::default(),
             violations: Vec::new(),
@@ -261,6 +271,8 @@ impl Workload {
         add("paced", PACED_PRIORITY, json!({"caps": paced("day", "value")}), Role::Paced { limit: None });
         let even = json!({"caps": paced("lifetime", "even"), "schedule": schedule});
         add("even", PACED_PRIORITY, even, Role::Paced { limit: Some(200) });
+        let ordered = json!([{"scope": "global", "limit": 4 * few + 4, "countOn": "conversion", "enforcement": "strict", "reservationSeconds": lapse}]);
+        add(orders::ORDERED, 5, json!({"caps": ordered}), Role::Ordered);
         for number in 0..FLEETING {
             let is_limited = number >= FLEETING / 2;
             let more = if is_limited { json!({"caps": global(FLEETING_LIMIT)}) } else { json!({}) };
@@ -269,6 +281,8 @@ impl Workload {
         let policy = json!({"name": "few", "ruleType": "frequency_cap", "scope": "offer", "scopeId": "policed",
             "config": {"maxTotal": few, "enforcement": "strict"}});
         wanted.push(("contact-policies", policy, None));
+        let revenue = json!({"name": orders::REVENUE, "aggregation": "sum", "outcomes": ["conversion"]});
+        wanted.push(("behavioral-metrics", revenue, None));
         wanted
     }
 
@@ -283,6 +297,7 @@ impl Workload {
             | Role::Daily
             | Role::Costly
             | Role::Changing
+            | Role::Ordered
             | Role::Fleeting { .. } => (None, None),
         };
         let at = now_ms * 1_000;

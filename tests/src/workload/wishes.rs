@@ -3,7 +3,7 @@
 use proffer_chaos::history::{Call, Operation, Outcome};
 use serde_json::json;
 
-use super::{CUSTOMERS, FEED, FLEETING, FLEETING_LIMIT, Offer, Role, Wish, Workload};
+use super::{CUSTOMERS, FEED, FLEETING, FLEETING_LIMIT, Offer, Role, SHOP, Wish, Workload};
 
 /// Offers made while things go wrong, at most.
 const MADE_MAX: usize = 40;
@@ -17,8 +17,9 @@ impl Workload {
     pub(super) fn wish(&mut self, now: u64, number: usize) -> Option<Wish> {
         self.numbers += 1;
         let unique = self.numbers;
-        let is_alarmed = std::mem::take(&mut self.is_alarmed);
-        let behind = if is_alarmed { None } else { self.behind.take_if(|behind| behind.at_ms <= now) };
+        let is_alarmed = number != SHOP && std::mem::take(&mut self.is_alarmed);
+        let behind =
+            if is_alarmed || number == SHOP { None } else { self.behind.take_if(|behind| behind.at_ms <= now) };
         let (customer, host, drawn) = match behind {
             Some(behind) => (behind.customer, Some(behind.host), ASKS_ONLY),
             None => {
@@ -43,6 +44,7 @@ impl Workload {
             began_ms: now,
         };
         match (proposed, drawn) {
+            (_, _) if number == SHOP => self.order_or_refund(&mut wish, unique),
             (Some((customer, recommendation, rank, offer)), 0..700) => {
                 let key = format!("r{unique}");
                 wish.body = Some(json!({"customerId": customer, "recommendationId": recommendation, "rank": rank,
