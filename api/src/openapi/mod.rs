@@ -49,6 +49,7 @@ const QUERY: &[(&str, &str)] = &[
     ("offerId", "Id or exact name of the offer."),
     ("outcome", "Key of the outcome that counts."),
     ("placement", "Key or id of the placement."),
+    ("publish", "Publish the flows that the import changes."),
     ("replace", "Replace the parts that a line gives. By default they are merged."),
     ("status", "Only those in this status."),
     ("tags", "Only those with one of these tags, separated by commas."),
@@ -279,7 +280,7 @@ fn named_by(parameter: &str) -> Value {
 /// Returns the schema of a query parameter.
 fn asked_for(name: &str) -> Value {
     match name {
-        "anonymous" | "debug" | "dryRun" | "explain" | "force" | "replace" | "trace" | "verbose" => {
+        "anonymous" | "debug" | "dryRun" | "explain" | "force" | "publish" | "replace" | "trace" | "verbose" => {
             json!({"type": "boolean"})
         }
         "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_MAX}),

@@ -15,9 +15,11 @@ use proffer_engine::value::Value;
 
 use crate::auth::access::{Access, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
+use crate::handlers::catalogue::activation::Activation;
 use crate::handlers::catalogue::matching::{Spellings, existing};
 use crate::handlers::catalogue::patch::patch_of;
 use crate::handlers::catalogue::rows;
+use crate::handlers::catalogue::writing::{part_written, write_entities, write_opt_outs, write_rows};
 use crate::handlers::customers::preferences;
 use crate::handlers::customers::profiles::{self, Replaces};
 use crate::handlers::pausing::run_with_pauses;
@@ -277,7 +279,32 @@ impl Plan {
             plan.batches.push((batch, writes));
         }
         bad.into_result()?;
+        plan.activate_last(ctx, scratch.tenant());
         Ok(plan)
+    }
+
+    /// Moves the writes that make offers live behind those that may restrict them. `after` is the catalog with all writes.
+    fn activate_last(&mut self, ctx: &RequestContext, after: &TenantCatalog) {
+        use EntityKind::{Flow, Guardrail, Policy, Rule};
+        let restricts = |batch: &Batch| match batch.kind {
+            Kind::Entity(kind) => matches!(kind, Rule | Policy | Guardrail | Flow),
+            Kind::Profiles | Kind::OptOuts | Kind::Rows(_) => true,
+        };
+        if !self.batches.iter().any(|(batch, _)| restricts(batch) && !batch.lines.is_empty()) {
+            return;
+        }
+        let (activation, mut last) = (Activation::new(ctx, after), Vec::new());
+        for (batch, writes) in &mut self.batches {
+            let Writes::Entities(commands) = writes else { continue };
+            let held = commands.iter_mut().zip(&batch.lines);
+            let held = held.filter_map(|(command, line)| Some((activation.hold(command)?, line.clone())));
+            let (commands, lines) = held.unzip();
+            last.push((
+                Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines },
+                Writes::Entities(commands),
+            ));
+        }
+        self.batches.append(&mut last);
     }
 
     /// Writes it, unless it was only to be tried.
@@ -298,7 +325,7 @@ impl Plan {
         if dry_run {
             return Ok((imported, revision));
         }
-        let asked_for = imported.iter().map(|of| of.lines - of.unchanged).sum();
+        let asked_for = batches.iter().map(|(batch, _)| batch.lines.len()).sum();
         let mut applied = 0;
         for (Batch { name, lines, .. }, writes) in batches {
             let kind = (naming == Naming::KindsAndLines).then_some(name.as_str());
@@ -325,82 +352,6 @@ impl Plan {
         }
         Ok((imported, revision))
     }
-}
-
-/// Writes what was tried. Somebody else may have written in between: then a line may be refused, and those after it are not.
-async fn write_entities(
-    ctx: &RequestContext,
-    commands: Vec<Command>,
-    kind: Option<&str>,
-    lines: &[Line],
-    revision: &mut Revision,
-) -> Result<usize, Problem> {
-    let asked_for = commands.len();
-    let mut applied = 0;
-    let (mut refused, mut cause) = (Vec::new(), None);
-    for (index, change) in ctx.handle().change_many(commands, ctx.deadline).await?.into_iter().enumerate() {
-        match change {
-            Ok(changed) => {
-                applied += 1;
-                *revision = (*revision).max(changed.revision);
-            }
-            Err(error) => {
-                let is_better = |known: &proffer_cluster::Error| !known.retryable() && error.retryable();
-                if cause.as_ref().is_none_or(is_better) {
-                    cause = Some(error.clone());
-                }
-                refused.push((index, error));
-            }
-        }
-    }
-    match cause {
-        None => Ok(applied),
-        Some(cause) => {
-            let error = proffer_cluster::Error::Partial { applied, asked: asked_for, refused, cause: Box::new(cause) };
-            Err(part_written(error, kind, lines))
-        }
-    }
-}
-
-async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
-    let mut bad = BadLines::default();
-    let mut patches = plan_opt_outs(ctx, &ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
-    bad.into_result()?;
-    let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
-    let mut written = write(patches.clone()).await;
-    // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
-    if let Err(proffer_cluster::Error::Partial { refused, .. }) = &written {
-        for (index, error) in refused {
-            if let proffer_cluster::Error::Moved { into } = error {
-                patches[*index].0 = into.clone();
-            }
-        }
-        written = write(patches).await;
-    }
-    written.map_err(|error| part_written(error, kind, lines))
-}
-
-async fn write_rows(ctx: &RequestContext, schema: &str, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
-    let view = ctx.handle().tenant(ctx.tenant());
-    let catalog = &view.as_ref().unwrap_or(&ctx.view).catalog;
-    let schema = rows::schema(ctx, catalog, schema)?;
-    let mut bad = BadLines::default();
-    let rows = rows::check(catalog, &schema, lines, ctx.query.flag("replace")?, &mut bad, &|| ())?;
-    bad.into_result()?;
-    rows::write(ctx, rows, kind, lines).await
-}
-
-/// Builds the problem for a failed bulk write, including the rejected lines.
-pub fn part_written(error: proffer_cluster::Error, kind: Option<&str>, lines: &[Line]) -> Problem {
-    let proffer_cluster::Error::Partial { applied, asked, refused, cause } = error else { return error.into() };
-    let mut bad = BadLines::default();
-    if let Some(kind) = kind {
-        bad.of_kind(kind);
-    }
-    for (index, error) in refused {
-        bad.add(lines.get(index).map_or(index + 1, |line| line.number), Problem::from(error).into_faults());
-    }
-    Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: bad.into_listed() }
 }
 
 /// A fault of a whole line.
@@ -446,7 +397,10 @@ impl<'a> DryRun<'a> {
     fn plan(&mut self, batch: &mut Batch, bad: &mut BadLines) -> Result<(Writes, Tried), Problem> {
         Ok(match &batch.kind {
             Kind::Entity(kind) => {
-                let (commands, tried) = self.plan_entities(*kind, &mut batch.lines, bad);
+                let (mut commands, mut tried) = self.plan_entities(*kind, &mut batch.lines, bad);
+                if *kind == EntityKind::Flow && self.ctx.query.flag("publish")? {
+                    commands.extend(self.plan_publishing(&mut batch.lines, &mut tried, bad));
+                }
                 (Writes::Entities(commands), tried)
             }
             Kind::Profiles => (
@@ -466,6 +420,23 @@ impl<'a> DryRun<'a> {
                 (Writes::Rows(schema.clone()), Tried::default())
             }
         })
+    }
+
+    /// Publishes the changed flows. Repeats their lines, so that each command has one.
+    fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Tried, bad: &mut BadLines) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for (id, line) in tried.ids.iter().zip(&*lines) {
+            if let Some(unpublished) = self.tenant().warning(EntityKind::Flow, id) {
+                tried.warnings.remove(&unpublished);
+            }
+            let op = Op::PublishFlow { id: id.clone() };
+            commands.push(self.ctx.command(op.clone()));
+            if let Err(refusal) = self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
+                bad.add(line.number, Problem::from(refusal).into_faults());
+            }
+        }
+        lines.extend_from_within(..);
+        commands
     }
 
     /// One command a line: an update of what has the line's id or name, else a create.
@@ -568,7 +539,7 @@ fn plan_profiles(
     lines.iter().inspect(|_| pace()).filter_map(|line| bad.check(line.number, |faults| read(line, faults))).collect()
 }
 
-fn plan_opt_outs(
+pub(super) fn plan_opt_outs(
     ctx: &RequestContext,
     catalog: &TenantCatalog,
     lines: &[Line],

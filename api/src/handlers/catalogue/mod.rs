@@ -1,5 +1,6 @@
 //! Reads and writes of the catalogue: entities, flows, rows, settings and imports.
 
+mod activation;
 mod entities;
 mod flow_diff;
 mod flows;
@@ -9,6 +10,7 @@ mod patch;
 mod rows;
 mod settings;
 mod sub_categories;
+mod writing;
 
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::record::Field;
@@ -119,7 +121,7 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
         .on(
             Route { writes_catalogue: true, ..bulk("POST", "/api/v1/import", LOAD) }
                 .says("Writes entities of several kinds, all or none")
-                .query(&["dryRun", "replace"])
+                .query(&["dryRun", "replace", "publish"])
                 .takes(Takes::Catalogue)
                 .tells::<import::ImportedCatalogue>(),
             import::import_catalogue,

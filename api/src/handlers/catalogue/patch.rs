@@ -10,7 +10,7 @@ use crate::wire::lines::Line;
 
 /// Returns the members that a line sets.
 ///
-/// The objects of an offer or a contact policy are merged: a new `schedule.endDate` keeps `schedule.startDate`.
+/// The objects of an offer, a creative or a contact policy are merged: a new `schedule.endDate` keeps `schedule.startDate`.
 /// An emergency exclusion is never lifted: the file may be older than the exclusion.
 pub(super) fn patch_of(
     tenant: &TenantCatalog,
@@ -26,6 +26,11 @@ pub(super) fn patch_of(
         kind == EntityKind::Policy && rule_type.is_none_or(|word| word == policy.body.rule_type.as_str())
     });
     let stored = offer.map(|offer| offer.body.write()).or_else(|| policy.map(|policy| policy.body.write()));
+    let creative = tenant.creatives().by_id(id).filter(|creative| {
+        let content_type = line.members().get("contentType").and_then(Value::as_text);
+        kind == EntityKind::Creative && content_type.is_none_or(|word| word == creative.body.content_type)
+    });
+    let stored = stored.or_else(|| creative.map(|creative| creative.body.write()));
     let stored = stored.as_ref().and_then(Value::as_map).filter(|_| !replace);
     let lifts = |name: &str, value: &Value| {
         offer.is_some() && name == "emergencyExcluded" && matches!(value, Value::Bool(false) | Value::Null)

@@ -3,6 +3,7 @@
 mod authoring;
 mod counting;
 mod explaining;
+mod importing;
 mod profiles;
 mod refunds;
 mod retries;

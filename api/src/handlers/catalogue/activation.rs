@@ -1,0 +1,100 @@
+//! Keeps an import's offers from going live before their rules are written.
+//!
+//! A rule can only be written after the offer that it names, and each write takes effect by itself. So the first write of such an
+//! offer leaves it inactive, and a second write activates it at the end. If the import fails in between, the offer stays inactive.
+
+use std::collections::BTreeSet;
+
+use proffer_engine::calendar::Calendar;
+use proffer_engine::catalog::{Command, CommandV1, EntityKind, Op, TenantCatalog};
+use proffer_engine::model::offer::{Offer, OfferKind};
+use proffer_engine::model::{Ref, Status};
+use proffer_engine::value::Value;
+
+use crate::context::request::RequestContext;
+
+/// Compares the catalog before an import with the one after it.
+pub(super) struct Activation<'a> {
+    ctx: &'a RequestContext,
+    after: &'a TenantCatalog,
+    /// The ids in the old and new scopes of the rules and policies that the import changes.
+    rescoped: BTreeSet<String>,
+}
+
+impl<'a> Activation<'a> {
+    /// `after` is the catalog as the whole import leaves it. O(rules + policies).
+    pub fn new(ctx: &'a RequestContext, after: &'a TenantCatalog) -> Self {
+        let mut rescoped = BTreeSet::new();
+        for (one, other) in [(&*ctx.view.catalog, after), (after, &*ctx.view.catalog)] {
+            let rules = one
+                .rules()
+                .iter()
+                .filter(|rule| other.rules().get(rule.key).is_none_or(|its| its.revision != rule.revision));
+            let policies = one
+                .policies()
+                .iter()
+                .filter(|policy| other.policies().get(policy.key).is_none_or(|its| its.revision != policy.revision));
+            let scopes = rules
+                .flat_map(|rule| rule.body.all_scopes())
+                .chain(policies.flat_map(|policy| policy.body.all_scopes()));
+            rescoped.extend(scopes.filter_map(|scope| Some(scope.scope_id?.0)));
+        }
+        Activation { ctx, after, rescoped }
+    }
+
+    /// If `command` makes an offer live, takes that effect out of it and returns a command that has only that effect.
+    pub fn hold(&self, command: &mut Command) -> Option<Command> {
+        let Command::V1(CommandV1 { op, .. }) = command;
+        let (Op::Create { kind, id, body } | Op::Update { kind, id, patch: body, .. }) = op else { return None };
+        let with_status = |status: &str| Value::map([("status", Value::text(status))]);
+        *body = body.merge_patch(&with_status(&self.interim_status(*kind, id)?));
+        let patch = with_status(Status::Active.as_str());
+        Some(self.ctx.command(Op::Update { kind: *kind, id: id.clone(), patch, expected: None }))
+    }
+
+    /// Returns the status that an entity has until the import ends, or `None` if it need not wait.
+    fn interim_status(&self, kind: EntityKind, id: &str) -> Option<String> {
+        use EntityKind::{Category, Channel, Creative, Placement, SubCategory};
+        let (before, active) = (&*self.ctx.view.catalog, Status::Active.as_str());
+        let status_in =
+            |catalog: &TenantCatalog| Some(catalog.get(kind, id)?.as_map()?.get("status")?.as_text()?.to_owned());
+        // No rule binds a fallback offer, and an activity needs it and its creatives to be active.
+        let competing = |id: &str| self.after.offers().by_id(id).filter(|offer| offer.body.kind == OfferKind::General);
+        let is_rebound = if kind == EntityKind::Offer {
+            let new = &competing(id)?.body;
+            self.rescoped.contains(id) || before.offers().by_id(id).is_some_and(|old| self.widens(&old.body, new))
+        } else if kind == Creative {
+            let offer = competing(&self.after.creatives().by_id(id)?.body.offer_id.0)?;
+            // The creatives of an offer that is not live yet wait with it.
+            before.offers().by_id(&offer.id).filter(|old| old.body.status == Status::Active)?;
+            self.rescoped.contains(id) || self.rescoped.contains(&offer.id)
+        } else if matches!(kind, Category | SubCategory | Channel | Placement) && status_in(before).is_some() {
+            false
+        } else {
+            return None;
+        };
+        status_in(self.after).filter(|status| status == active)?;
+        match status_in(before) {
+            None => Some(Status::Draft.as_str().to_owned()),
+            Some(stored) if stored == active => is_rebound.then(|| Status::Paused.as_str().to_owned()),
+            inactive => inactive,
+        }
+    }
+
+    /// Returns true if an offer's new dates open it, or if it moves to a category whose rules change.
+    fn widens(&self, old: &Offer, new: &Offer) -> bool {
+        let moves = |from: &Option<Ref>, to: &Option<Ref>| {
+            from != to && to.as_ref().is_some_and(|to| self.rescoped.contains(&to.0))
+        };
+        moves(&old.category_id, &new.category_id)
+            || moves(&old.sub_category_id, &new.sub_category_id)
+            || old.schedule != new.schedule && self.is_open(new) && !self.is_open(old)
+    }
+
+    /// Returns true if the present lies between the offer's start and end dates.
+    fn is_open(&self, offer: &Offer) -> bool {
+        let (calendar, now) = (Calendar::of(self.after.settings()), self.ctx.now());
+        offer.schedule.start_date.as_ref().is_none_or(|start| calendar.resolve(start) <= now)
+            && offer.schedule.end_date.as_ref().is_none_or(|end| now < calendar.resolve_end(end))
+    }
+}
