@@ -34,7 +34,7 @@ enum CatalogCommand {
         #[arg(long)]
         prune: bool,
     },
-    /// Apply a file atomically, and wait until it is in force on every node.
+    /// Check a whole file, apply it, and wait until it is in force on every node.
     Apply {
         /// File with the output of `export`, or a part of it.
         file: PathBuf,
@@ -63,30 +63,29 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
         }
         CatalogCommand::Diff { file, prune } => {
             let catalogue = read(&file)?;
-            let changes = changes(&client, &file, &catalogue).await?;
+            let changes = changes(&client, &file, &catalogue, false).await?;
             let gone = if prune { missing(&client, &catalogue).await? } else { Vec::new() };
             say(&changes, &gone)
         }
         CatalogCommand::Apply { file, publish, prune } => {
-            let catalogue = read(&file)?;
-            let changes = changes(&client, &file, &catalogue).await?;
+            let mut catalogue = read(&file)?;
+            let changes = changes(&client, &file, &catalogue, publish).await?;
             let gone = if prune { missing(&client, &catalogue).await? } else { Vec::new() };
             say(&changes, &gone)?;
+            // Rules must be deleted before the offers that they name, and an offer in use cannot be deleted at all.
+            for (kind, line) in gone.iter().filter_map(|missing| missing.pause.clone()) {
+                catalogue.entry(kind.as_str().to_owned()).or_default().push(line);
+            }
             client
-                .post("/import?replace=true&wait=all", &serde_json::to_value(&catalogue)?)
+                .post(&format!("/import?replace=true&wait=all&publish={publish}"), &serde_json::to_value(&catalogue)?)
                 .await
                 .map_err(|error| with_line_faults(&file, error))?;
-            let flows = changes.iter().filter(|change| publish && change.kind == EntityKind::Flow);
-            for Change { id, .. } in flows {
-                let published = client.post("/decision-flows/publish?wait=all", &json!({"id": id})).await;
-                published.with_context(|| format!("the flow {id} is written and not published"))?;
-            }
             for Change { id, .. } in changes.iter().filter(|change| !publish && change.kind == EntityKind::Flow) {
                 eprintln!(
                     "warning: the flow {id} is written and NOT LIVE: POST /api/v1/decision-flows/{id}/publish puts it in force"
                 );
             }
-            for Missing { path, name } in &gone {
+            for Missing { path, name, .. } in &gone {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
                 removed.with_context(|| format!("{name} is still there"))?;
@@ -146,8 +145,9 @@ struct Change {
 }
 
 /// Lets the node try the file.
-async fn changes(client: &Client, file: &Path, catalogue: &Catalogue) -> anyhow::Result<Vec<Change>> {
-    let tried = client.post("/import?replace=true&dryRun=true", &serde_json::to_value(catalogue)?).await;
+async fn changes(client: &Client, file: &Path, catalogue: &Catalogue, publish: bool) -> anyhow::Result<Vec<Change>> {
+    let path = format!("/import?replace=true&dryRun=true&publish={publish}");
+    let tried = client.post(&path, &serde_json::to_value(catalogue)?).await;
     let tried = tried.map_err(|error| with_line_faults(file, error))?;
     let mut changes = Vec::new();
     for of in tried["kinds"].as_array().into_iter().flatten() {
@@ -180,11 +180,16 @@ fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
 struct Missing {
     path: String,
     name: String,
+    /// The line that pauses it, if it is live and rules may bind it.
+    pause: Option<(EntityKind, Map<String, Value>)>,
 }
 
 /// Returns the authored entities that are not in the file. Each comes before the entities it refers to.
 async fn missing(client: &Client, catalogue: &Catalogue) -> anyhow::Result<Vec<Missing>> {
     let here = authored(client).await?;
+    let offers = here.get(EntityKind::Offer.as_str()).into_iter().flatten();
+    let competing: BTreeSet<_> =
+        offers.filter(|offer| offer["kind"] == "general").map(|offer| offer["id"].as_str()).collect();
     let mut missing = Vec::new();
     for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
         let (word, name) = (kind.as_str(), if kind == EntityKind::Flow { "key" } else { "name" });
@@ -205,7 +210,11 @@ async fn missing(client: &Client, catalogue: &Catalogue) -> anyhow::Result<Vec<M
                 String::new()
             };
             let path = format!("{above}/{word}/{id}");
-            missing.push(Missing { path, name: format!("{word} {:?}", text(name)) });
+            let offer = text(if kind == EntityKind::Creative { "offerId" } else { "id" });
+            let is_shown = matches!(kind, EntityKind::Offer | EntityKind::Creative) && competing.contains(&Some(offer));
+            let line = [("id", text("id")), ("status", "paused")].map(|(name, value)| (name.to_owned(), json!(value)));
+            let pause = (is_shown && text("status") == "active").then(|| (kind, Map::from_iter(line)));
+            missing.push(Missing { path, name: format!("{word} {:?}", text(name)), pause });
         }
     }
     Ok(missing)
@@ -226,7 +235,7 @@ fn say(changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
             writeln!(out, "    {name}: {before} -> {after}")?;
         }
     }
-    for Missing { name, path } in gone {
+    for Missing { name, path, .. } in gone {
         writeln!(out, "- {name}")?;
         if path.starts_with("/channels/") || path.starts_with("/categories/") {
             eprintln!("warning: customers' opt-outs of {name} go with it; pause it to keep them");
