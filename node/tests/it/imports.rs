@@ -1,5 +1,6 @@
 //! `proffer import` with files as people have them.
 
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -8,18 +9,18 @@ use tempfile::TempDir;
 use crate::process::{BINARY, Node};
 
 /// A node and a folder for files.
-struct Shop {
-    node: Node,
+pub struct Shop {
+    pub node: Node,
     folder: TempDir,
 }
 
 impl Shop {
-    fn start() -> Shop {
+    pub fn start() -> Shop {
         Shop { node: Node::start(None), folder: tempfile::tempdir().expect("a temporary directory") }
     }
 
     /// Starts with one offer for the customers who meet the condition.
-    async fn offering_if(attribute: &str, operator: &str, value: Value) -> Shop {
+    pub async fn offering_if(attribute: &str, operator: &str, value: Value) -> Shop {
         let shop = Shop::start();
         let config = json!({"attribute": attribute, "operator": operator, "value": value});
         let catalogue = json!({
@@ -32,26 +33,35 @@ impl Shop {
     }
 
     /// Writes a file and imports it. Both results hold all output.
-    fn import(&self, arguments: &str, text: &str) -> Result<String, String> {
-        let arguments: Vec<_> = arguments.split(' ').collect();
-        std::fs::write(self.folder.path().join(arguments[0]), text).expect("written");
-        let mut command = Command::new(BINARY);
-        command.arg("import").args(arguments).current_dir(&self.folder).env("PROFFER_URL", &self.node.url);
-        let output = command.output().expect("the binary runs");
+    pub fn import(&self, arguments: &str, text: &str) -> Result<String, String> {
+        self.write(arguments.split(' ').next().expect("a file"), text);
+        self.run(&format!("proffer import {arguments}"))
+    }
+
+    pub fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.folder.path().join(name), text).expect("written");
+    }
+
+    /// Runs a line of the shell in the folder. Both results hold all output.
+    pub fn run(&self, line: &str) -> Result<String, String> {
+        let binaries = Path::new(BINARY).parent().expect("the binary is in a folder");
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", line]).current_dir(&self.folder).env("PATH", binaries).env("PROFFER_URL", &self.node.url);
+        let output = command.output().expect("the shell runs");
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(said) } else { Err(said) }
     }
 
-    fn read(&self, name: &str) -> String {
+    pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.folder.path().join(name)).expect("the file exists")
     }
 
     /// Returns the profile, or null.
-    async fn profile(&self, customer: &str) -> Value {
+    pub async fn profile(&self, customer: &str) -> Value {
         self.node.client().get(&format!("/profiles/{customer}")).await.unwrap_or_default()
     }
 
-    async fn offers_to(&self, customer: &str) -> bool {
+    pub async fn offers_to(&self, customer: &str) -> bool {
         let request = json!({"customerId": customer, "channel": "web"});
         let answer = self.node.client().post("/recommend", &request).await.expect("a decision");
         !answer["decisions"].as_array().expect("a list of decisions").is_empty()

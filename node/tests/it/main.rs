@@ -9,6 +9,7 @@ mod commands;
 mod cross_sell;
 mod demo_cluster;
 mod exclusion;
+mod exports;
 mod first_steps;
 mod growth;
 mod imports;

@@ -6,6 +6,7 @@ use proffer_api::wire::value;
 
 use super::date::{DateOrder, WrittenDate};
 use super::number::{self, DIGITS_MAX, Decimal};
+use super::{guard, list};
 
 /// The cell that removes a value.
 pub(super) const NULL: &str = "null";
@@ -91,12 +92,19 @@ fn boolean(cell: &str, words: &[(&str, &str)]) -> Option<bool> {
     words.iter().find(|(yes, no)| is(yes) || is(no)).map(|(yes, _)| is(yes))
 }
 
+/// Reads a cell of a column that is known to hold booleans.
+pub(super) fn answer(cell: &str) -> Option<bool> {
+    boolean(cell, &BOOLEANS).or_else(|| boolean(cell, &ANSWERS))
+}
+
 /// The rules that turn the cells of one column into JSON.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Conversion {
     pub to: Type,
     /// The type of a list's items.
     pub items: Type,
+    /// The mark between a list's items.
+    pub mark: char,
     pub decimal: Decimal,
     pub order: DateOrder,
 }
@@ -115,29 +123,51 @@ impl Conversion {
                 out.extend_from_slice(json.as_bytes());
             }
             Type::Boolean => {
-                let is_true = boolean(cell, &BOOLEANS).or_else(|| boolean(cell, &ANSWERS)).ok_or_else(mismatch)?;
+                let is_true = answer(cell).ok_or_else(mismatch)?;
                 out.extend_from_slice(if is_true { b"true" } else { b"false" });
             }
             Type::Date => write_text(&WrittenDate::parse(cell).ok_or_else(mismatch)?.to_iso(self.order)?, out),
-            Type::List if !cell.starts_with(['[', '{']) => {
-                if self.items == Type::Text && !cell.contains('|') && cell.contains([',', ';']) {
-                    return Err("needs | between its items, or the form [\"a, b\"]".to_owned());
-                }
-                out.push(b'[');
-                for item in cell.split('|').map(str::trim).filter(|item| !item.is_empty()) {
-                    Conversion { to: self.items, items: Type::Text, ..self }.write(item, out)?;
-                    out.push(b',');
-                }
-                close(b']', out);
-            }
             Type::List | Type::Object if Type::of(cell) == self.to => write_json(cell, out),
-            Type::List | Type::Object => return Err(mismatch()),
+            Type::List => self.write_list(cell, out)?,
+            Type::Object => return Err(mismatch()),
             Type::Json if matches!(Type::of(cell), Type::Number | Type::Boolean | Type::Date) => {
                 Conversion { to: Type::of(cell), ..self }.write(cell, out)?
             }
             Type::Json if is_json(cell) => write_json(cell, out),
+            Type::Json if list::is_piped(cell) || list::parse_enclosed(cell).is_some_and(|items| items.len() > 1) => {
+                Conversion { items: Type::Json, mark: '|', ..self }.write_list(cell, out)?
+            }
             Type::Text | Type::Json => write_text(cell, out),
         }
+        Ok(())
+    }
+
+    fn write_list(self, cell: &str, out: &mut Vec<u8>) -> Result<(), String> {
+        let items = match list::parse_enclosed(cell) {
+            Some(items) => items,
+            None if cell.starts_with(['[', '{']) && !cell.contains('|') => {
+                return Err(format!("is {}", Type::of(cell)));
+            }
+            None if !cell.contains(self.mark) && cell.contains(list::MARKS) => {
+                return Err(format!("needs {} between its items, or the form [\"a, b\"]", self.mark));
+            }
+            None => cell
+                .split(self.mark)
+                .map(str::trim)
+                .map(|item| (guard::value(item).into_owned(), guard::strip(item).is_some()))
+                .collect(),
+        };
+        let items: Vec<_> = items.into_iter().filter(|(item, _)| !item.is_empty()).collect();
+        // The items of one list have one type: `10115|01067` are both text.
+        let mut types = items.iter().map(|(item, is_text)| if *is_text { Type::Text } else { Type::of(item) });
+        let shared = types.next().filter(|first| types.all(|other| other == *first)).unwrap_or(Type::Text);
+        let to = if self.items == Type::Json { shared } else { self.items };
+        out.push(b'[');
+        for (item, _) in &items {
+            Conversion { to, items: Type::Text, ..self }.write(item, out)?;
+            out.push(b',');
+        }
+        close(b']', out);
         Ok(())
     }
 }

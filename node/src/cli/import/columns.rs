@@ -1,15 +1,14 @@
 //! Chooses one type for each column: by `--type`, else the schema, else the tenant's attribute, else the cells.
 
-use anyhow::ensure;
-
-use super::cell::{Conversion, NULL, Type, is_formula_error};
+use super::advice::{Question, flag};
+use super::cell::{Conversion, NULL, Type, answer, is_formula_error};
 use super::date::DateOrder;
-use super::declared::{Declared, Tenant};
-use super::kind::Kind;
+use super::declared::Declared;
+use super::guard;
+use super::list::{Suspicion, names_list};
 use super::number::{self, Decimal};
-use super::options::{Options, flag, setting};
-use super::quoted;
-use super::records::Header;
+use super::options::{Options, setting};
+use super::plan::Mapped;
 use super::survey::{Survey, shorten};
 use crate::cli::table::new_table;
 
@@ -19,63 +18,40 @@ pub(super) struct Column {
     pub name: String,
     pub declared: Declared,
     pub warning: Option<String>,
-    conversion: Conversion,
+    pub conversion: Conversion,
+    is_renamed: bool,
+    has_guards: bool,
     reason: String,
     example: Option<String>,
 }
 
-/// Plans all named columns. The error lists every column that needs a decision.
-pub(super) fn plan(
-    header: &Header,
-    surveys: &[Survey],
-    kind: &Kind,
-    tenant: &Tenant,
-    options: &Options,
-) -> anyhow::Result<Vec<Column>> {
-    let (mut columns, mut faults) = (Vec::<Column>::new(), Vec::new());
-    let mut lacks_id = matches!(kind, Kind::Profiles | Kind::OptOuts);
-    for (index, name) in header.names.iter().enumerate().filter(|(_, name)| !name.is_empty()) {
-        let planned = tenant.declare(kind, name).and_then(|mut declared| {
-            // Beside `customerId`, a column `customer_id` is an attribute.
-            if *kind == Kind::Profiles
-                && matches!(&declared.path[..], [exact] if exact != name && header.names.contains(exact))
-            {
-                declared = tenant.attribute(name);
-            }
-            lacks_id &= !declared.is_key;
-            let overlaps = |other: &&Column| other.declared.path.iter().zip(&declared.path).all(|(a, b)| a == b);
-            match columns.iter().find(overlaps) {
-                Some(other) => Err(format!("sets the same value as {:?}; keep one of them", other.name)),
-                None => Column::new(index, name, declared, &surveys[index], options),
-            }
-        });
-        match planned {
-            Ok(column) => columns.push(column),
-            Err(fault) => faults.push(format!("column {name:?}: {fault}")),
-        }
-    }
-    if lacks_id {
-        faults.insert(0, format!("column \"customerId\" is missing; the header has {}", quoted(&header.names)));
-    }
-    ensure!(faults.is_empty(), "nothing of it was written; {}\n  {}", header.assumption(), faults.join("\n  "));
-    Ok(columns)
-}
-
-/// Asks about a new attribute that rules would miss: `Consent` beside `consent`, or `vip|excluded` as one text.
-fn check_new(name: &str, declared: &Declared, survey: &Survey, to: Type) -> Result<(), String> {
+/// Asks about a column that rules would miss: `Consent` beside `consent`, or `vip|excluded` as one text.
+/// Returns a warning if the column is less likely to hold lists, or cannot hold any.
+fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) -> Result<Option<String>, Question> {
+    let [_, name] = names;
     if let Some(twin) = &declared.twin {
-        return Err(format!(
-            "is new, but profiles have {twin:?}; rename the column, or give {} to have both",
-            flag("type", name, to)
-        ));
+        let (rename, keep) = (flag("column", name, twin), flag("type", name, to));
+        let message = format!("is new, but profiles have {twin:?}; give {rename}, or {keep} to have both");
+        return Err(Question { message, answer: vec![rename] });
     }
-    match &survey.piped {
-        Some(cell) if declared.claims.is_empty() && declared.path[0] == "attributes" => Err(format!(
-            "{cell} may be a list; give {} or {}",
-            flag("type", name, Type::List),
-            flag("type", name, Type::Text)
-        )),
-        _ => Ok(()),
+    let [list, text] = [Type::List, Type::Text].map(|to| flag("type", name, to));
+    let is_text = matches!(to, Type::Text | Type::Json) && !declared.is_key;
+    match survey.lists.suspicion(names, survey.filled()).filter(|_| is_text) {
+        // Such a column reads all notations as lists, except the one with commas.
+        Some(Suspicion::Likely(cell) | Suspicion::Possible(cell)) if to == Type::Json => {
+            let is_one_text = Type::of(&cell.cell) == Type::Text && !cell.cell.contains(['|', '"', '\'', '[', '{']);
+            Ok(is_one_text.then(|| format!("{cell} is one text; for a list, put | between its items")))
+        }
+        Some(Suspicion::Likely(cell)) if declared.is_fixed => {
+            Ok(Some(format!("{cell} is one text: the field holds no list")))
+        }
+        Some(Suspicion::Likely(cell)) => {
+            Err(Question { message: format!("{cell} may be a list; give {list} or {text}"), answer: vec![list] })
+        }
+        Some(Suspicion::Possible(cell)) if !declared.is_fixed => {
+            Ok(Some(format!("{cell} is one text; for a list give {list}, else {text}")))
+        }
+        Some(Suspicion::Possible(_)) | None => Ok(None),
     }
 }
 
@@ -85,33 +61,40 @@ pub(super) fn describe(columns: &[Column]) -> comfy_table::Table {
     for column in columns {
         let example = column.example.as_deref().map(|cell| {
             let mut json = Vec::new();
-            let written = column.write(cell, &mut json).map_or("refused".into(), |()| String::from_utf8_lossy(&json));
+            let written =
+                column.write(cell, false, &mut json).map_or("refused".into(), |()| String::from_utf8_lossy(&json));
             format!("{} → {}", shorten(cell), shorten(&written))
         });
-        table.add_row([&column.name, &column.conversion.to.to_string(), &column.reason, &example.unwrap_or_default()]);
+        let field = column.declared.path.join(".");
+        let name = if column.is_renamed { format!("{} → {field}", column.name) } else { column.name.clone() };
+        table.add_row([&name, &column.conversion.to.to_string(), &column.reason, &example.unwrap_or_default()]);
     }
     table
 }
 
 impl Column {
-    fn new(index: usize, name: &str, declared: Declared, survey: &Survey, options: &Options) -> Result<Column, String> {
-        let given = setting(&options.types, name);
+    pub fn new(mapped: &Mapped, declared: Declared, survey: &Survey, options: &Options) -> Result<Column, Question> {
+        let (name, names) = (mapped.name, [mapped.target, mapped.name]);
+        let given = setting(&options.types, names);
         let (to, reason) = match given {
             Some(to) => (to, format!("--type says {to}")),
             None => declared.claims.first().cloned().unwrap_or_else(|| survey.infer()),
         };
-        if given.is_none() {
-            check_new(name, &declared, survey, to)?;
-        }
+        let list_warning = if given.is_none() { check_text(names, &declared, survey, to)? } else { None };
+        let mark = if to == Type::List { survey.lists.mark() } else { '|' };
         // A column of empty cells and nulls writes no value, so it conflicts with nothing.
         let conflict = declared.claims.iter().find(|(other, _)| !other.agrees_with(to) && !survey.types.is_empty());
         let warning = match (conflict, given) {
             (Some((_, other)), _) if declared.is_fixed => {
-                return Err(format!("{reason}, but {other}; leave out --type"));
+                return Err(Question {
+                    message: format!("{reason}, but {other}; leave out --type"),
+                    answer: Vec::new(),
+                });
             }
             (Some((second, other)), None) => {
-                let flags = [to, *second].map(|choice| flag("type", name, choice));
-                return Err(format!("{reason}, but {other}; choose with {}", flags.join(" or ")));
+                let [first, second] = [to, *second].map(|choice| flag("type", name, choice));
+                let message = format!("{reason}, but {other}; choose with {first} or {second}");
+                return Err(Question { message, answer: vec![first] });
             }
             (Some((_, other)), Some(_)) => {
                 Some(format!("{reason}, but {other}; profiles outside this file keep their type"))
@@ -121,32 +104,32 @@ impl Column {
                 let is_odd = |most: &Type| *most != to && (*most != Type::Number || declared.claims.is_empty());
                 let warn =
                     |most| format!("is text, because {reason}; if that is wrong, give {}", flag("type", name, most));
-                let piped = || {
-                    survey
-                        .piped
-                        .as_ref()
-                        .map(|cell| format!("{cell} is one text; for a list give {}", flag("type", name, Type::List)))
-                };
                 let amount = || {
                     survey
                         .amount
                         .as_ref()
                         .map(|cell| format!("{cell} is text; for a number, save the column without the sign"))
                 };
-                survey.commonest().filter(is_odd).map(warn).or_else(piped).or_else(amount)
+                survey.commonest().filter(is_odd).map(warn).or_else(amount)
+            }
+            (None, None) if mark != '|' && !names_list(names) && !declared.is_fixed => {
+                Some(format!("its items are split at {mark:?}; if they may contain that, put | between them"))
             }
             (None, _) => survey
                 .repeated
                 .as_ref()
+                .filter(|_| options.group_by.is_none())
                 .map(|id| format!("{id} has an earlier row; where they disagree, the later one wins")),
         };
-        let ask = |doubt: String, option: &str, choices: [(&str, &str); 2]| {
+        let warning = list_warning.or(warning);
+        let ask = |doubt: String, option: &'static str, choices: [(&str, &str); 2]| {
             let flags = choices.map(|(value, meaning)| format!("{} ({meaning})", flag(option, name, value)));
             let or_text =
                 if declared.is_fixed { String::new() } else { format!(" or {}", flag("type", name, Type::Text)) };
-            format!("{doubt}; give {}{or_text}", flags.join(" or "))
+            let answer = vec![flag(option, name, choices[0].0)];
+            Question { message: format!("{doubt}; give {}{or_text}", flags.join(" or ")), answer }
         };
-        let (mut decimal, mut order) = (setting(&options.decimal, name), setting(&options.dates, name));
+        let (mut decimal, mut order) = (setting(&options.decimal, names), setting(&options.dates, names));
         if matches!(to, Type::Number | Type::Json) && decimal.is_none() {
             let choices = [("point", "as in 1,234.5"), ("comma", "as in 1.234,5")];
             decimal = survey.decimal.notation().map_err(|doubt| ask(doubt, "decimal", choices))?;
@@ -156,17 +139,42 @@ impl Column {
             order = survey.order.notation().map_err(|doubt| ask(doubt, "dates", choices))?;
         }
         let (decimal, order) = (decimal.unwrap_or(Decimal::Point), order.unwrap_or(DateOrder::Dmy));
-        let conversion = Conversion { to, items: declared.items.unwrap_or(Type::Text), decimal, order };
+        let conversion = Conversion { to, items: declared.items.unwrap_or(Type::Text), mark, decimal, order };
         let example = survey.example().map(str::to_owned);
-        Ok(Column { index, name: name.to_owned(), declared, warning, conversion, reason, example })
+        let (index, is_renamed, has_guards) = (mapped.index, mapped.target != name, survey.has_guards);
+        Ok(Column {
+            index,
+            name: name.to_owned(),
+            declared,
+            warning,
+            conversion,
+            is_renamed,
+            has_guards,
+            reason,
+            example,
+        })
     }
 
-    /// Appends the JSON of a cell, or returns its fault. An empty cell appends nothing.
-    pub fn write(&self, cell: &str, out: &mut Vec<u8>) -> Result<(), String> {
+    /// Appends the JSON of a cell, or returns its fault. An empty cell appends nothing. With `is_list`, one value is a list too.
+    pub fn write(&self, cell: &str, is_list: bool, out: &mut Vec<u8>) -> Result<(), String> {
         let Column { name, declared, reason, .. } = self;
+        let mut conversion = self.conversion;
+        let (value, is_guarded) = match guard::strip(cell) {
+            Some(value) => (value, true),
+            None => (if declared.is_key || self.has_guards { guard::code(cell) } else { cell.into() }, false),
+        };
+        if is_guarded && conversion.to == Type::Json {
+            conversion.to = Type::Text;
+        }
+        if is_list && conversion.to != Type::List {
+            conversion = Conversion { to: Type::List, items: conversion.to, ..conversion };
+        }
+        let is_active = if declared.is_status { answer(&value) } else { None };
+        let cell = is_active.map_or(&*value, |is_active| if is_active { "active" } else { "paused" });
         match cell {
             "" | NULL if declared.is_required => Err(format!("column {name:?}: needs a value")),
-            "" | NULL => {
+            "" => Ok(()),
+            NULL if !is_guarded => {
                 out.extend_from_slice(cell.as_bytes());
                 Ok(())
             }
@@ -176,8 +184,8 @@ impl Column {
             _ if declared.is_key && number::is_rounded(cell) => Err(format!(
                 "column {name:?}: a spreadsheet has rounded the id to {cell}; load the original ids there as text, and save again"
             )),
-            _ => self.conversion.write(cell, out).map_err(|fault| {
-                let or_text = if declared.is_fixed {
+            _ => conversion.write(cell, out).map_err(|fault| {
+                let or_text = if declared.is_fixed || is_list {
                     String::new()
                 } else {
                     format!(", or give {}", flag("type", name, Type::Text))

@@ -7,12 +7,11 @@ use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::call::list;
 use super::cell::Type;
 use super::kind::Kind;
-use super::quoted;
 use crate::client::{Client, Problem};
 
 /// The tenant's declarations that bear on one kind.
@@ -24,7 +23,7 @@ pub(super) struct Tenant {
 }
 
 /// The meaning of a column.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Declared {
     /// The members that lead to its value in a line.
     pub path: Vec<String>,
@@ -38,6 +37,8 @@ pub(super) struct Declared {
     pub is_key: bool,
     /// True if an empty cell is a fault.
     pub is_required: bool,
+    /// True for an entity's status, which a column such as `Published` gives as a boolean.
+    pub is_status: bool,
     /// The attribute that the tenant has in another spelling, if this one is new.
     pub twin: Option<String>,
 }
@@ -54,17 +55,19 @@ impl Declared {
 }
 
 impl Tenant {
-    pub async fn fetch(client: &Client, kind: &Kind) -> anyhow::Result<Tenant> {
+    /// Asks the node, and adds what the `earlier` files of the command will have written.
+    pub async fn fetch(client: &Client, kind: &Kind, earlier: &Tenant) -> anyhow::Result<Tenant> {
         let mut tenant = Tenant::default();
         match kind {
             Kind::Entity(_) | Kind::OptOuts => {}
             Kind::Profiles => {
-                tenant.schemas = fetch_schemas(client).await?.unwrap_or_default();
+                tenant.schemas = fetch_schemas(client, earlier).await?.unwrap_or_default();
                 tenant.schemas.retain(|schema| schema["entityType"] == "customer" && schema["status"] != "archived");
                 tenant.attributes = list(client, "/attributes").await?;
+                tenant.attributes.extend(earlier.attributes.iter().cloned());
             }
             Kind::Rows(name) => {
-                let Some(all) = fetch_schemas(client).await? else { return Ok(tenant) };
+                let Some(all) = fetch_schemas(client, earlier).await? else { return Ok(tenant) };
                 let find = |member: &str| all.iter().find(|schema| schema[member] == **name);
                 tenant.schemas.extend(find("id").or_else(|| find("name")).cloned());
                 ensure!(!tenant.schemas.is_empty(), "there is no schema {name:?}; the tenant has [{}]", names(&all));
@@ -73,7 +76,7 @@ impl Tenant {
         Ok(tenant)
     }
 
-    /// Returns the meaning of a column, or the reason why the kind has no such column.
+    /// Returns the meaning of a column, or a hint if the kind has no such field.
     pub fn declare(&self, kind: &Kind, column: &str) -> Result<Declared, String> {
         let plain = plain(column);
         Ok(match (kind, plain.as_str()) {
@@ -88,7 +91,7 @@ impl Tenant {
             (Kind::OptOuts, "optedout") => {
                 Declared { is_required: true, ..Declared::fixed(&["optedOut"], Type::Boolean) }
             }
-            (Kind::OptOuts, _) => return Err(unknown(&quoted(["customerId", "scope", "id", "optedOut"]))),
+            (Kind::OptOuts, _) => return Err(unknown("customerId, scope, id, optedOut")),
             (Kind::Rows(_), _) => self.row_column(column)?,
             (Kind::Entity(kind), _) => entity_member(*kind, column)?,
         })
@@ -118,12 +121,24 @@ impl Tenant {
 }
 
 /// Returns all schemas, or `None` if the key may not read them.
-async fn fetch_schemas(client: &Client) -> anyhow::Result<Option<Vec<Value>>> {
+async fn fetch_schemas(client: &Client, earlier: &Tenant) -> anyhow::Result<Option<Vec<Value>>> {
     match list(client, "/schemas").await {
         Err(error) if error.downcast_ref().is_some_and(|problem: &Problem| problem.status == StatusCode::FORBIDDEN) => {
             Ok(None)
         }
-        listed => listed.map(Some),
+        listed => {
+            let mut all = listed?;
+            for line in &earlier.schemas {
+                let is_same = |schema: &Value| {
+                    ["id", "name"].iter().any(|member| schema.get(member).is_some_and(|word| *word == line[member]))
+                };
+                let stored = all.iter().position(is_same).map(|place| all.remove(place));
+                let mut schema = stored.unwrap_or_else(|| json!({"entityType": "customer"}));
+                line.as_object().into_iter().flatten().for_each(|(name, value)| schema[name] = value.clone());
+                all.push(schema);
+            }
+            Ok(Some(all))
+        }
     }
 }
 
@@ -137,11 +152,11 @@ fn fields(schema: &Value) -> &[Value] {
 }
 
 fn names(items: &[Value]) -> String {
-    quoted(items.iter().filter_map(|item| item["name"].as_str()))
+    items.iter().filter_map(|item| item["name"].as_str()).collect::<Vec<_>>().join(", ")
 }
 
 fn unknown(known: &str) -> String {
-    format!("is unknown; the known columns are {known}")
+    format!("the fields are {known}")
 }
 
 fn schema_claim(schema: &Value, column: &str) -> Option<(Type, String)> {
@@ -168,6 +183,9 @@ fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
                 ..Declared::open(&path)
             });
         }
+        "config.requiredSegments" | "config.excludeSegments" | "config.outcomes" | "config.offerIds" => {
+            return Ok(Declared::fixed(&path, Type::List));
+        }
         _ => {}
     }
     let mut shape = kind.shape();
@@ -179,20 +197,20 @@ fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
                 let member = members
                     .iter()
                     .find(|member| plain(member.name) == plain(step))
-                    .ok_or_else(|| unknown(&quoted(known)))?;
+                    .ok_or_else(|| unknown(&known.collect::<Vec<_>>().join(", ")))?;
                 path[depth] = member.name;
                 member.shape.clone()
             }
             Shape::Map(values) => *values,
             Shape::Any | Shape::Either(_) | Shape::Nullable(_) => Shape::Any,
             Shape::Boolean | Shape::Number { .. } | Shape::Text { .. } | Shape::Words(_) | Shape::List(_) => {
-                return Err(format!("is unknown; {:?} has no members", path[..depth].join(".")));
+                return Err(format!("{:?} has no members", path[..depth].join(".")));
             }
         };
     }
     let Some(to) = type_of(&shape) else { return Ok(Declared::open(&path)) };
     let items = if let Shape::List(items) = without_null(shape) { type_of(&items) } else { None };
-    Ok(Declared { items, ..Declared::fixed(&path, to) })
+    Ok(Declared { items, is_status: path == ["status"], ..Declared::fixed(&path, to) })
 }
 
 fn without_null(shape: Shape) -> Shape {

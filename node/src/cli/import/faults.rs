@@ -1,9 +1,9 @@
-//! The bad lines of a file.
+//! The bad lines of the files.
 
 use std::fmt;
 use std::io::IsTerminal;
 
-use super::input::Input;
+use super::input::Part;
 
 /// Most faults printed for a file that is refused whole.
 const PRINTED_MAX: usize = 50;
@@ -42,14 +42,16 @@ impl Faults {
     }
 
     /// Prints the new faults in the order of the file.
-    pub fn print(&mut self, input: &Input) {
+    pub fn print(&mut self, parts: &[Part]) {
         self.pending.sort_by_key(|(part, line, _)| (*part, *line));
         let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
         for (part, line, message) in self.pending.drain(..) {
             self.count += 1;
             if self.is_exhaustive || self.count <= PRINTED_MAX {
-                let kind = if input.parts.len() > 1 { format!("{}/", input.parts[part].kind) } else { String::new() };
-                eprintln!("{erase_bar}{}:{kind}{line}: {message}", input.source);
+                let Part { source, kind, .. } = &parts[part];
+                let has_kinds = parts.iter().filter(|other| std::ptr::eq(other.source, *source)).count() > 1;
+                let kind = if has_kinds { format!("{kind}/") } else { String::new() };
+                eprintln!("{erase_bar}{source}:{kind}{line}: {message}");
             }
         }
     }

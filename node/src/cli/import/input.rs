@@ -1,20 +1,23 @@
-//! A file of any format as numbered lines of JSON, by kind.
+//! Files of any format as numbered lines of JSON, by kind.
 
 use std::io::{BufRead, Read, Write};
 
 use anyhow::{anyhow, bail, ensure};
 use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOGUE_DEPTH_MAX};
 use proffer_api::wire::value;
-use serde_json::Value;
+use proffer_engine::catalog::EntityKind;
+use serde_json::{Value, json};
 
-use super::columns;
+use super::columns::{self, Column};
 use super::declared::Tenant;
 use super::kind::Kind;
 use super::options::Options;
-use super::records::Header;
+use super::plan::{Plan, Table};
+use super::records::{Header, Records};
 use super::render::Template;
 use super::source::{Format, Reader, Source};
 use super::survey::Survey;
+use super::{quoted, quoted_few};
 use crate::client::Client;
 
 pub(super) struct Line {
@@ -26,14 +29,20 @@ pub(super) struct Line {
 
 pub(super) type Lines<'a> = Box<dyn Iterator<Item = anyhow::Result<Line>> + 'a>;
 
+/// The files of one command.
 pub(super) struct Input<'a> {
-    pub source: &'a Source,
-    /// The parts in the order of writing. Only a JSON file has several.
+    pub client: &'a Client,
+    pub options: &'a Options,
+    pub prints_columns: bool,
+    pub has_one_file: bool,
     pub parts: Vec<Part<'a>>,
+    /// The schemas and attributes that those parts will write.
+    pub earlier: Tenant,
 }
 
-/// The lines of one kind.
+/// The lines of one kind in one file. Only a JSON file has several parts.
 pub(super) struct Part<'a> {
+    pub source: &'a Source,
     pub kind: Kind,
     pub content: Content<'a>,
     /// True if a line's validity may depend on other lines of the file.
@@ -43,26 +52,38 @@ pub(super) struct Part<'a> {
 }
 
 pub(super) enum Content<'a> {
-    Table(&'a Header, Template),
+    /// The last member is the column of `--group-by`.
+    Table(&'a Header, Template, Option<usize>),
     Ndjson,
     Items(Vec<Value>),
 }
 
 impl<'a> Input<'a> {
-    /// Loads a JSON file, or plans the columns of a table.
-    pub async fn read(
-        client: &Client,
-        source: &'a Source,
-        options: &Options,
-        prints_columns: bool,
-    ) -> anyhow::Result<Input<'a>> {
-        if source.format == Format::Json {
-            return Ok(Input { source, parts: read_json(source, options)? });
+    /// Adds the parts of a file.
+    pub async fn add(&mut self, source: &'a Source) -> anyhow::Result<()> {
+        let parts = if source.format == Format::Json {
+            read_json(source, self.options)?
+        } else {
+            vec![self.read(source).await?]
+        };
+        for part in parts.iter().filter(|part| part.kind == Kind::Entity(EntityKind::Schema)) {
+            for line in part.content.lines(source, "reading")? {
+                self.earlier
+                    .schemas
+                    .extend(line?.json.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok()));
+            }
         }
+        self.parts.extend(parts);
+        Ok(())
+    }
+
+    /// Plans a file that has one kind.
+    async fn read(&mut self, source: &'a Source) -> anyhow::Result<Part<'a>> {
+        let options = self.options;
         let kind = source.kind(options)?;
         let is_rows = matches!(kind, Kind::Rows(_));
         let tenant = if is_rows || source.format == Format::Csv {
-            Tenant::fetch(client, &kind).await?
+            Tenant::fetch(self.client, &kind, &self.earlier).await?
         } else {
             Tenant::default()
         };
@@ -73,11 +94,12 @@ impl<'a> Input<'a> {
                     "{source}: warning: this key may not read the schema, so types come from --type and the cells"
                 );
             }
-            let surveys = Survey::of_table(header, source.open("reading")?)?;
-            let columns = columns::plan(header, &surveys, &kind, &tenant, options)?;
+            let surveys = Survey::of_table(header, source.open("reading")?, options)?;
+            let table = Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, is_alone: self.has_one_file };
+            let Plan { columns, skipped } = table.plan(options)?;
             has_distinct_customers = kind == Kind::Profiles
                 && columns.iter().any(|column| column.declared.is_key && surveys[column.index].is_distinct);
-            if prints_columns {
+            if self.prints_columns {
                 writeln!(
                     std::io::stdout(),
                     "{source}: {kind}; {}\n{}",
@@ -85,30 +107,49 @@ impl<'a> Input<'a> {
                     columns::describe(&columns)
                 )?;
             }
+            if !skipped.is_empty() {
+                let names = if self.prints_columns { quoted(&skipped) } else { quoted_few(&skipped) };
+                eprintln!("{source}: skipped columns: {names}");
+            }
             for column in &columns {
+                if let ([_, name], Kind::Profiles, filled @ 1..) =
+                    (&column.declared.path[..], &kind, surveys[column.index].filled())
+                {
+                    self.earlier
+                        .attributes
+                        .push(json!({"name": name, "types": {column.conversion.to.to_string(): filled}}));
+                }
                 if let Some(warning) = &column.warning {
                     eprintln!("{source}: warning: column {:?}: {warning}", column.name);
                 }
             }
-            content = Content::Table(header, Template::new(columns, options.replace && kind == Kind::Profiles));
+            content = Content::table(header, columns, &kind, options);
         }
         // Reference rows share a limit on their number.
         let is_linked =
             matches!(kind, Kind::Entity(_)) || tenant.schemas.iter().any(|schema| schema["entityType"] == "reference");
-        Ok(Input { source, parts: vec![Part { kind, content, is_linked, has_distinct_customers }] })
+        Ok(Part { source, kind, content, is_linked, has_distinct_customers })
     }
 }
 
-impl Content<'_> {
+impl<'a> Content<'a> {
+    pub fn table(header: &'a Header, columns: Vec<Column>, kind: &Kind, options: &Options) -> Self {
+        let group = header.names.iter().position(|name| Some(name) == options.group_by.as_ref());
+        Content::Table(header, Template::new(columns, options.replace && *kind == Kind::Profiles), group)
+    }
+
     /// Reads the lines from the start.
     pub fn lines(&self, source: &Source, activity: &str) -> anyhow::Result<Lines<'_>> {
         Ok(match self {
-            Content::Table(header, template) => {
+            Content::Table(header, template, group @ Some(_)) => {
+                read_groups(header, template, *group, header.records(source.open(activity)?)?)?
+            }
+            Content::Table(header, template, None) => {
                 let mut records = header.records(source.open(activity)?)?;
                 lines_from(move || {
                     Ok(records.advance()?.then(|| {
                         let cells = header.cells(&records).map_err(|fault| vec![fault]);
-                        Line { number: records.line, json: cells.and_then(|cells| template.render(&cells)) }
+                        Line { number: records.line, json: cells.and_then(|cells| template.render(&cells, &[])) }
                     }))
                 })
             }
@@ -122,6 +163,32 @@ impl Content<'_> {
 
 fn lines_from<'a>(mut next: impl FnMut() -> anyhow::Result<Option<Line>> + 'a) -> Lines<'a> {
     Box::new(std::iter::from_fn(move || next().transpose()).fuse())
+}
+
+/// Makes one line of the consecutive records that have the same value in the column `group`.
+fn read_groups<'a>(
+    header: &'a Header,
+    template: &'a Template,
+    group: Option<usize>,
+    mut records: Records,
+) -> anyhow::Result<Lines<'a>> {
+    let mut has_record = records.advance()?;
+    Ok(lines_from(move || {
+        if !has_record {
+            return Ok(None);
+        }
+        let (number, value, mut rows) = (records.line, header.group_of(&records, group), Vec::new());
+        while rows.is_empty() || has_record && value.is_some() && header.group_of(&records, group) == value {
+            rows.push(header.cells(&records).map(|cells| cells.into_iter().map(str::to_owned).collect::<Vec<_>>()));
+            has_record = records.advance()?;
+        }
+        let rows = rows.into_iter().collect::<Result<Vec<_>, _>>().map_err(|fault| vec![fault]);
+        let json = rows.and_then(|rows| {
+            let rows: Vec<Vec<&str>> = rows.iter().map(|row| row.iter().map(String::as_str).collect()).collect();
+            template.render(&rows[0], &rows[1..])
+        });
+        Ok(Some(Line { number, json }))
+    }))
 }
 
 /// Passes lines on as they are written. The node parses them.
@@ -143,13 +210,18 @@ fn read_ndjson(mut reader: Reader) -> Lines<'static> {
     })
 }
 
-fn read_json(source: &Source, options: &Options) -> anyhow::Result<Vec<Part<'static>>> {
+fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Part<'a>>> {
     let mut text = Vec::new();
     source.open("reading")?.read_to_end(&mut text)?;
     // The node's parser refuses a member that appears twice; `serde_json` would drop one.
     value::read_nested(&text, CATALOGUE_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
-    let part =
-        |kind, items| Part { kind, content: Content::Items(items), is_linked: true, has_distinct_customers: false };
+    let part = |kind, items| Part {
+        source,
+        kind,
+        content: Content::Items(items),
+        is_linked: true,
+        has_distinct_customers: false,
+    };
     match serde_json::from_slice(&text)? {
         Value::Array(items) => Ok(vec![part(source.kind(options)?, items)]),
         Value::Object(kinds) => {
@@ -158,7 +230,6 @@ fn read_json(source: &Source, options: &Options) -> anyhow::Result<Vec<Part<'sta
                 let Value::Array(items) = items else { bail!("member {kind:?} must be a list") };
                 parts.push(part(Kind::parse(&kind)?, items));
             }
-            parts.sort_by_key(|part| part.kind.place());
             Ok(parts)
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {

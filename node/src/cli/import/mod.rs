@@ -1,18 +1,22 @@
 //! `proffer import FILE…`: entities, profiles, opt-outs and rows from CSV, NDJSON or JSON. `docs/guide/import.md` is the guide.
 //!
 //! A table is read three times, so memory stays bounded: to choose the types of its columns, to let the node check every line,
-//! and to write. A line that names an existing thing updates it, so a rerun is harmless.
+//! and to write. All files are checked before the first is written. A line that names an existing thing updates it, so a rerun is harmless.
 
+mod advice;
 mod call;
 mod cell;
 mod columns;
 mod date;
 mod declared;
 mod faults;
+mod guard;
 mod input;
 mod kind;
+mod list;
 mod number;
 mod options;
+mod plan;
 mod records;
 mod rejected;
 mod render;
@@ -24,9 +28,11 @@ mod upload;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 
-use self::input::Input;
+use self::advice::{Unclear, command_with};
+use self::declared::Tenant;
+use self::input::{Input, Part};
 use self::options::Options;
 use self::source::Source;
 use self::upload::Upload;
@@ -35,16 +41,19 @@ use crate::client::{Client, Target};
 /// Arguments of `proffer import`.
 #[derive(Debug, clap::Args)]
 pub struct ImportArgs {
-    /// Files, imported in this order: .csv, .tsv, .txt, .ndjson, .jsonl or .json, each also as .gz. An empty cell changes
-    /// nothing, the cell `null` removes a value, and `|` separates the items of a list.
+    /// Files: .csv, .tsv, .txt, .ndjson, .jsonl or .json, each also as .gz. All are checked before any is written. An empty
+    /// cell changes nothing, the cell `null` removes a value, and `|` separates the items of a list.
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// Check the files and print the type of each column. Write nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Write the good lines and keep the others in FILE. By default one bad line stops the whole file.
+    /// Write the good lines and keep the others in FILE. By default one bad line stops the whole import.
     #[arg(long, value_name = "FILE")]
     rejected: Option<PathBuf>,
+    /// TOML file with the options that describe the files, from --kind to --encoding. The command line overrides it.
+    #[arg(long, value_name = "FILE")]
+    mapping: Option<PathBuf>,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
@@ -57,47 +66,74 @@ pub struct ImportArgs {
 /// When a file cannot be read, the node refuses a line, or cannot be reached. The error says if a part of the file was written.
 pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target.clone())?;
-    let open =
-        |file: &PathBuf| Source::new(file, &args.options).with_context(|| format!("cannot read {}", file.display()));
+    let options = match &args.mapping {
+        Some(path) => {
+            args.options.clone().over(Options::read(path).with_context(|| format!("cannot read {}", path.display()))?)
+        }
+        None => args.options.clone(),
+    };
+    let open = |file: &PathBuf| Source::new(file, &options).with_context(|| format!("cannot read {}", file.display()));
     let sources = args.files.iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
-    args.options.check_columns(sources.iter().filter_map(Source::header).flat_map(|header| &header.names))?;
+    options.check_columns(sources.iter().filter_map(Source::header).flat_map(|header| &header.names))?;
     if let Some(path) = &args.rejected {
         rejected::check_path(path, &sources)?;
     }
-    for source in &sources {
-        import(&client, source, &args).await.with_context(|| format!("cannot import {source}"))?;
-    }
-    Ok(())
-}
-
-async fn import(client: &Client, source: &Source, args: &ImportArgs) -> anyhow::Result<()> {
-    let input = Input::read(client, source, &args.options, args.dry_run).await?;
+    let parts = read(&client, &sources, &options, args.dry_run).await?;
     let rejected = args.rejected.as_ref().filter(|_| !args.dry_run);
-    let mut upload = Upload::new(client, &input, args.options.replace, rejected.is_some());
-    upload.validate().await?;
+    let mut upload = Upload::new(&client, &parts, options.replace, rejected.is_some());
+    upload.validate().await.context("nothing was written")?;
     if let Some(path) = rejected {
-        keep_rejected(path, &input, &upload)?;
+        keep_rejected(path, &sources[0], &parts, &upload)?;
     } else {
-        let faults = &upload.faults;
-        ensure!(faults.lines() == 0, "{faults}; nothing of it was written (--rejected FILE writes the good lines)");
+        let hint = if sources.len() == 1 { " (--rejected FILE writes the good lines)" } else { "" };
+        ensure!(upload.faults.lines() == 0, "{}; nothing was written{hint}", upload.faults);
     }
     upload.print_valid();
+    let known = upload.faults.lines();
     if !args.dry_run {
-        let known = upload.faults.lines();
-        source.check_unchanged()?;
-        upload.write().await.context("a part may have been written, and it is safe to import the file again")?;
-        if upload.faults.lines() > known {
-            let path = rejected.with_context(|| format!("{}; all other lines were written", upload.faults))?;
-            keep_rejected(path, &input, &upload)?;
-        }
+        sources.iter().try_for_each(Source::check_unchanged)?;
     }
+    let written = if args.dry_run { Ok(()) } else { upload.write().await };
     upload.print_warnings();
+    written.context("a part may have been written, and it is safe to run the command again")?;
+    if upload.faults.lines() > known {
+        let path = rejected.with_context(|| format!("{}; all other lines were written", upload.faults))?;
+        keep_rejected(path, &sources[0], &parts, &upload)?;
+    }
     Ok(())
 }
 
-fn keep_rejected(path: &Path, input: &Input, upload: &Upload) -> anyhow::Result<()> {
-    rejected::write(path, input, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
-    eprintln!("{}: {} lines rejected and kept in {}", input.source, upload.faults.lines(), path.display());
+/// Returns the parts of all files, each kind after those that it may refer to. Asks about all unclear tables at once.
+async fn read<'a>(
+    client: &'a Client,
+    sources: &'a [Source],
+    options: &'a Options,
+    prints_columns: bool,
+) -> anyhow::Result<Vec<Part<'a>>> {
+    let has_one_file = sources.len() == 1;
+    let mut input =
+        Input { client, options, prints_columns, has_one_file, parts: Vec::new(), earlier: Tenant::default() };
+    let (mut refusal, mut all) = (String::new(), Unclear::default());
+    for source in sources {
+        if let Err(error) = input.add(source).await {
+            let unclear: Unclear = error.downcast().with_context(|| format!("cannot import {source}"))?;
+            let assumption = source.header().map(|header| header.assumption()).unwrap_or_default();
+            refusal.push_str(&format!("\n{source} ({assumption}):{unclear}"));
+            all.0.extend(unclear.0);
+        }
+    }
+    if !refusal.is_empty() {
+        let advice =
+            all.answers().map(|flags| format!("\nIf each first choice is right, run:\n  {}", command_with(&flags)));
+        bail!("nothing was written{refusal}{}", advice.unwrap_or_default());
+    }
+    input.parts.sort_by_key(|part| part.kind.place());
+    Ok(input.parts)
+}
+
+fn keep_rejected(path: &Path, source: &Source, parts: &[Part], upload: &Upload) -> anyhow::Result<()> {
+    rejected::write(path, source, parts, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
+    eprintln!("{source}: {} lines rejected and kept in {}", upload.faults.lines(), path.display());
     Ok(())
 }
 
@@ -112,4 +148,13 @@ pub(crate) fn segment(text: &str) -> String {
 /// Lists names in quotes, for a message.
 fn quoted(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     names.into_iter().map(|name| format!("{:?}", name.as_ref())).collect::<Vec<_>>().join(", ")
+}
+
+/// Lists the first few names in quotes, and counts the others.
+fn quoted_few(names: &[impl AsRef<str>]) -> String {
+    const LISTED_MAX: usize = 5;
+    match names.split_at_checked(LISTED_MAX) {
+        Some((first, others)) if !others.is_empty() => format!("{} and {} more", quoted(first), others.len()),
+        Some(_) | None => quoted(names),
+    }
 }

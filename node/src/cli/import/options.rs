@@ -1,33 +1,48 @@
-//! The flags that describe a file.
+//! The flags that describe a file, from the command line and from a mapping file.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use anyhow::ensure;
-use clap::ValueEnum;
+use anyhow::{anyhow, bail, ensure};
+use clap::{Args, FromArgMatches, ValueEnum};
 use encoding_rs::Encoding;
 
+use super::advice::Flag;
 use super::cell::Type;
 use super::date::DateOrder;
+use super::declared::plain;
 use super::number::Decimal;
-use super::quoted;
+use super::{quoted, quoted_few};
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct Options {
     /// Kind of the lines: profiles, opt-outs, rows:SCHEMA, offers, creatives, channels or another kind of the catalogue.
     /// Default: the file's name up to its first dot.
     #[arg(long)]
     pub kind: Option<String>,
+    /// Import a column as this field, as in "Email Address=customerId". Without a field, skip the column. May be repeated.
+    #[arg(long = "column", value_name = "COLUMN=FIELD", value_parser = parse_column, allow_hyphen_values = true)]
+    pub columns: Vec<(String, String)>,
+    /// Skip the columns that are no field of the kind. For profiles, skip new attributes unless another option names them.
+    #[arg(long)]
+    pub skip_unknown: bool,
+    /// Give a field the same value in every row, as in status=active. May be repeated.
+    #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_constant)]
+    pub set: Vec<(String, String)>,
+    /// Join consecutive rows that have the same value in this column. The first row gives the values, and the others add to lists.
+    #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
+    pub group_by: Option<String>,
     /// Replace the parts that the file gives: attributes, segments or rows. By default an import adds and changes.
     #[arg(long)]
     pub replace: bool,
     /// Type of a column: text, number, boolean, date, list, object or json. May be repeated.
-    #[arg(long = "type", value_name = "COLUMN=TYPE", value_parser = parse_type)]
+    #[arg(long = "type", value_name = "COLUMN=TYPE", value_parser = parse_type, allow_hyphen_values = true)]
     pub types: Vec<Setting<Type>>,
     /// Decimal mark of all columns or of one: point or comma. Needed only if the cells are ambiguous.
-    #[arg(long, value_name = "[COLUMN=]MARK", value_parser = parse_setting::<Decimal>)]
+    #[arg(long, value_name = "[COLUMN=]MARK", value_parser = parse_setting::<Decimal>, allow_hyphen_values = true)]
     pub decimal: Vec<Setting<Decimal>>,
     /// Order of day and month in all columns or in one: dmy or mdy. Needed only if the cells are ambiguous.
-    #[arg(long, value_name = "[COLUMN=]ORDER", value_parser = parse_setting::<DateOrder>)]
+    #[arg(long, value_name = "[COLUMN=]ORDER", value_parser = parse_setting::<DateOrder>, allow_hyphen_values = true)]
     pub dates: Vec<Setting<DateOrder>>,
     /// Character between the columns, or `tab`. Default: found from the header.
     #[arg(long, value_name = "CHARACTER", value_parser = parse_separator)]
@@ -44,34 +59,125 @@ pub(super) struct Setting<T> {
     value: T,
 }
 
-/// Returns the value for this column, else the one for all.
-pub(super) fn setting<T: Copy>(settings: &[Setting<T>], column: &str) -> Option<T> {
+/// Returns the value for the first of a column's names that has one, else the one for all columns.
+pub(super) fn setting<T: Copy>(settings: &[Setting<T>], names: [&str; 2]) -> Option<T> {
     let find = |column| settings.iter().rfind(|setting| setting.column.as_deref() == column);
-    find(Some(column)).or_else(|| find(None)).map(|setting| setting.value)
+    names.into_iter().map(Some).chain([None]).find_map(find).map(|setting| setting.value)
 }
 
 impl Options {
-    /// Refuses flags that name a column which no file has.
-    pub fn check_columns<'a>(&self, columns: impl Iterator<Item = &'a String>) -> anyhow::Result<()> {
+    /// Reads a mapping file: TOML whose keys are the names of these options.
+    pub fn read(path: &Path) -> anyhow::Result<Options> {
+        let table: toml::Table = std::fs::read_to_string(path)?.parse()?;
+        let mut arguments = Vec::new();
+        for (name, value) in table {
+            let name = name.replace('_', "-");
+            let word =
+                |value: &toml::Value| value.as_str().map_or_else(|| scalar(&name, value), |text| Ok(text.to_owned()));
+            let values = if let Some(is_on) = value.as_bool() {
+                arguments.extend(is_on.then(|| format!("--{name}")));
+                Vec::new()
+            } else if let Some(pairs) = value.as_table() {
+                pairs.iter().map(|(key, value)| Ok(format!("{key}={}", word(value)?))).collect()
+            } else {
+                value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice).iter().map(word).collect()
+            };
+            for value in values {
+                arguments.push(format!("--{name}={}", value?));
+            }
+        }
+        Options::from_arguments(arguments)
+    }
+
+    /// Returns the options that these flags give.
+    pub fn parse(flags: &[Flag]) -> anyhow::Result<Options> {
+        let word = |Flag(name, value): &Flag| {
+            value.as_ref().map_or_else(|| format!("--{name}"), |value| format!("--{name}={value}"))
+        };
+        Options::from_arguments(flags.iter().map(word).collect())
+    }
+
+    fn from_arguments(arguments: Vec<String>) -> anyhow::Result<Options> {
+        let command = Options::augment_args(clap::Command::new("import").no_binary_name(true).disable_help_flag(true));
+        let options = command.try_get_matches_from(arguments).and_then(|matches| Options::from_arg_matches(&matches));
+        options.map_err(|error| {
+            anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
+        })
+    }
+
+    /// Adds these options to `base`. Where both name the same thing, these win.
+    pub fn over(self, mut base: Options) -> Options {
+        let is_target = |field: &String| {
+            self.columns.iter().any(|(_, target)| !field.is_empty() && target == field)
+                || self.set.iter().any(|(name, _)| name == field)
+        };
+        base.columns
+            .retain(|(column, field)| !is_target(field) && self.columns.iter().all(|(other, _)| other != column));
+        base.set.retain(|(field, _)| !is_target(field));
+        Options {
+            kind: self.kind.or(base.kind),
+            columns: [base.columns, self.columns].concat(),
+            skip_unknown: self.skip_unknown || base.skip_unknown,
+            set: [base.set, self.set].concat(),
+            group_by: self.group_by.or(base.group_by),
+            replace: self.replace || base.replace,
+            types: [base.types, self.types].concat(),
+            decimal: [base.decimal, self.decimal].concat(),
+            dates: [base.dates, self.dates].concat(),
+            separator: self.separator.or(base.separator),
+            encoding: self.encoding.or(base.encoding),
+        }
+    }
+
+    /// Returns the columns that `--type`, `--decimal` and `--dates` name.
+    fn described(&self) -> impl Iterator<Item = &String> {
         fn named<T>(settings: &[Setting<T>]) -> impl Iterator<Item = &String> {
             settings.iter().filter_map(|setting| setting.column.as_ref())
         }
+        named(&self.types).chain(named(&self.decimal)).chain(named(&self.dates))
+    }
+
+    /// Returns true if `--type`, `--decimal` or `--dates` names the column.
+    pub fn names(&self, column: &str) -> bool {
+        self.described().any(|name| name == column)
+    }
+
+    /// Refuses flags that name a column which no file has.
+    pub fn check_columns<'a>(&self, columns: impl Iterator<Item = &'a String>) -> anyhow::Result<()> {
         let columns: BTreeSet<_> = columns.filter(|name| !name.is_empty()).collect();
-        for name in named(&self.types).chain(named(&self.decimal)).chain(named(&self.dates)) {
+        ensure!(!columns.is_empty() || self.set.is_empty(), "--set is only for CSV files");
+        let fields: BTreeSet<_> =
+            self.columns.iter().map(|(_, field)| field).chain(self.set.iter().map(|(field, _)| field)).collect();
+        let sources = self.columns.iter().map(|(column, _)| column).chain(&self.group_by);
+        for name in sources.chain(self.described().filter(|name| !fields.contains(name))) {
             ensure!(!columns.is_empty(), "there is no column {name:?}: only CSV files have columns");
-            ensure!(columns.contains(name), "there is no column {name:?}; the columns are {}", quoted(&columns));
+            if !columns.contains(name) {
+                let mut nearest: Vec<_> = columns.iter().collect();
+                nearest.sort_by_key(|column| !plain(column).contains(&plain(name)));
+                bail!("there is no column {name:?}; the columns are {}", quoted_few(&nearest));
+            }
         }
         Ok(())
     }
 }
 
-/// Writes a flag for a column so that it can be pasted into a shell.
-pub(super) fn flag(name: &str, column: &str, value: impl std::fmt::Display) -> String {
-    if column.chars().all(|letter| letter.is_alphanumeric() || "._-".contains(letter)) {
-        format!("--{name} {column}={value}")
-    } else {
-        format!("--{name} '{}={value}'", column.replace('\'', r"'\''"))
-    }
+/// Writes a number or a boolean of a mapping file as on the command line.
+fn scalar(option: &str, value: &toml::Value) -> anyhow::Result<String> {
+    let number = value.as_integer().map(|whole| whole.to_string()).or(value.as_float().map(|real| real.to_string()));
+    number
+        .or(value.as_bool().map(|is_true| is_true.to_string()))
+        .ok_or_else(|| anyhow!("{option}: put the value in quotes"))
+}
+
+fn parse_column(text: &str) -> Result<(String, String), &'static str> {
+    let (column, field) = text.rsplit_once('=').ok_or("name column and field, as in \"Email Address=customerId\"")?;
+    Ok((column.trim().to_owned(), field.trim().to_owned()))
+}
+
+fn parse_constant(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(field, _)| !field.trim().is_empty());
+    let (field, value) = pair.ok_or("name field and value, as in status=active")?;
+    Ok((field.trim().to_owned(), value.trim().to_owned()))
 }
 
 fn parse_setting<T: ValueEnum>(text: &str) -> Result<Setting<T>, String> {

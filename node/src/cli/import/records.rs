@@ -9,8 +9,8 @@ use std::io::BufRead;
 use anyhow::{anyhow, bail, ensure};
 
 use super::options::parse_separator;
-use super::quoted;
 use super::source::Reader;
+use super::{guard, quoted};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Most bytes of a record. It bounds the memory that an unclosed quote takes.
@@ -21,6 +21,8 @@ pub(super) struct Header {
     pub separator: u8,
     /// The names of the columns. A name may be empty.
     pub names: Vec<String>,
+    /// The values of `--set`. They follow the cells of every record.
+    pub constants: Vec<String>,
     /// The header as written, with the line `sep=` before it.
     pub raw: Vec<u8>,
     line: usize,
@@ -64,8 +66,9 @@ impl Header {
             }
         }
         let names = records.cells().map_err(|fault| anyhow!("the header {fault}"))?;
-        let names = names.into_iter().map(str::to_owned).collect();
-        Ok(Header { separator: records.separator, names, raw: [preamble, &records.raw].concat(), line: records.lines })
+        let names = names.into_iter().map(|name| guard::value(name).into_owned()).collect();
+        let raw = [preamble, &records.raw].concat();
+        Ok(Header { separator: records.separator, names, constants: Vec::new(), raw, line: records.lines })
     }
 
     /// Ranks a separator: first by a well-known column that it sets apart, then by the number of columns.
@@ -85,17 +88,26 @@ impl Header {
         Ok(records)
     }
 
-    /// Returns the cells of the current record, one for each named column at least.
-    pub fn cells<'a>(&self, records: &'a Records) -> Result<Vec<&'a str>, String> {
-        let cells = records.cells()?;
+    /// Returns the cells of the current record, one for each column, and then the constants.
+    pub fn cells<'a>(&'a self, records: &'a Records) -> Result<Vec<&'a str>, String> {
+        let mut cells = records.cells()?;
         if !self.names.get(cells.len()..).is_some_and(|missing| missing.iter().all(String::is_empty)) {
             let (found, wanted) = (cells.len(), self.names.len());
             return Err(format!("has {found} cells, the header names {wanted} columns; {}", self.assumption()));
         }
-        match self.names.iter().zip(&cells).position(|(name, cell)| name.is_empty() && !cell.is_empty()) {
-            Some(index) => Err(format!("column {} is without a name, but holds {:?}", index + 1, cells[index])),
-            None => Ok(cells),
+        if let Some(index) = self.names.iter().zip(&cells).position(|(name, cell)| name.is_empty() && !cell.is_empty())
+        {
+            return Err(format!("column {} is without a name, but holds {:?}", index + 1, cells[index]));
         }
+        cells.resize(self.names.len(), "");
+        cells.extend(self.constants.iter().map(String::as_str));
+        Ok(cells)
+    }
+
+    /// Returns the current record's value in the column of `--group-by`, if it has one.
+    pub fn group_of(&self, records: &Records, column: Option<usize>) -> Option<String> {
+        let column = column?;
+        Some(guard::value(self.cells(records).ok()?[column]).into_owned()).filter(|value| !value.is_empty())
     }
 }
 
@@ -176,7 +188,11 @@ impl Records {
                     State::Start
                 }
                 (State::Start, b'"') => State::Quoted,
-                (State::Start, b' ' | b'\t') => State::Start,
+                (State::Start, b' ') => State::Start,
+                (State::Start, b'\t') => {
+                    self.text.push(byte);
+                    State::Start
+                }
                 (State::Quote | State::Closed, b' ' | b'\t' | b'\r' | b'\n') => State::Closed,
                 (State::Quote | State::Closed, _) => {
                     self.has_stray_quote = true;
@@ -223,7 +239,12 @@ impl Records {
         let mut cells = Vec::with_capacity(self.ends.len());
         let mut start = 0;
         for &end in &self.ends {
-            cells.push(text.get(start..end).ok_or(fault)?.trim());
+            // A tab beside a value stays, because it is a text guard.
+            let cell = text
+                .get(start..end)
+                .ok_or(fault)?
+                .trim_matches(|letter: char| letter.is_whitespace() && letter != '\t');
+            cells.push(if cell.trim_start().is_empty() { "" } else { cell });
             start = end;
         }
         Ok(cells)

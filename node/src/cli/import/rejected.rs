@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use super::faults::Faults;
-use super::input::{Content, Input};
+use super::input::{Content, Part};
 use super::source::{Format, Source};
 
 const ACTIVITY: &str = "copying the bad lines of";
@@ -24,37 +24,41 @@ pub(super) fn check_path(path: &Path, sources: &[Source]) -> anyhow::Result<()> 
 }
 
 /// Writes the file, also without bad lines: those of an earlier run must not stay in it.
-pub(super) fn write(path: &Path, input: &Input, faults: &Faults) -> anyhow::Result<()> {
+pub(super) fn write(path: &Path, source: &Source, parts: &[Part], faults: &Faults) -> anyhow::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz")) {
         let mut packed = GzEncoder::new(&mut file, Compression::default());
-        copy(input, faults, &mut packed)?;
+        copy(source, parts, faults, &mut packed)?;
         packed.finish()?;
     } else {
-        copy(input, faults, &mut file)?;
+        copy(source, parts, faults, &mut file)?;
     }
     Ok(file.flush()?)
 }
 
-fn copy(input: &Input, faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
-    if input.source.encoding.is_some() {
+fn copy(source: &Source, parts: &[Part], faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
+    if source.encoding.is_some() {
         // The copy is UTF-8. The mark tells that to spreadsheets, and overrules `--encoding`.
         out.write_all("\u{feff}".as_bytes())?;
     }
     let mut by_kind = BTreeMap::new();
-    for (index, part) in input.parts.iter().enumerate() {
+    for (index, part) in parts.iter().enumerate() {
         match &part.content {
-            Content::Table(header, _) => {
+            Content::Table(header, _, group) => {
                 out.write_all(&header.raw)?;
-                let mut records = header.records(input.source.open(ACTIVITY)?)?;
+                let mut records = header.records(source.open(ACTIVITY)?)?;
+                let (mut above, mut is_bad) = (None, false);
                 while records.advance()? {
-                    if faults.is_bad(index, records.line) {
+                    let value = header.group_of(&records, *group);
+                    is_bad = faults.is_bad(index, records.line) || is_bad && value.is_some() && value == above;
+                    above = value;
+                    if is_bad {
                         out.write_all(&records.raw)?;
                     }
                 }
             }
             Content::Ndjson => {
-                for line in part.content.lines(input.source, ACTIVITY)? {
+                for line in part.content.lines(source, ACTIVITY)? {
                     let line = line?;
                     if faults.is_bad(index, line.number)
                         && let Ok(json) = line.json
@@ -70,7 +74,7 @@ fn copy(input: &Input, faults: &Faults, out: &mut dyn Write) -> anyhow::Result<(
             }
         }
     }
-    if input.source.format == Format::Json {
+    if source.format == Format::Json {
         writeln!(out, "{}", serde_json::to_string_pretty(&by_kind)?)?;
     }
     Ok(())

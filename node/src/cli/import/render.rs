@@ -1,7 +1,12 @@
 //! Writes the cells of a record as one JSON object.
 
-use super::cell::{NULL, close, write_text};
+use serde_json::Value;
+
+use super::cell::{NULL, Type, close, write_text};
 use super::columns::Column;
+
+/// The operators of a condition whose value is a list.
+const LIST_OPERATORS: [&str; 5] = ["in", "not_in", "any_of", "all_of", "between"];
 
 /// An object whose members come from columns.
 pub(super) struct Template {
@@ -41,14 +46,22 @@ impl Template {
         Template { members, replaces }
     }
 
-    /// Returns the JSON of a record, or all of its faults.
-    pub fn render(&self, cells: &[&str]) -> Result<Vec<u8>, Vec<String>> {
+    /// Returns the JSON of a record, or all of its faults. The `following` rows continue the record: they add to its lists.
+    pub fn render(&self, cells: &[&str], following: &[Vec<&str>]) -> Result<Vec<u8>, Vec<String>> {
         let (mut out, mut faults) = (Vec::with_capacity(256), Vec::new());
-        self.write(cells, &mut out, &mut faults);
+        self.write(cells, following, &mut out, &mut faults);
         if faults.is_empty() { Ok(out) } else { Err(faults) }
     }
 
-    fn write(&self, cells: &[&str], out: &mut Vec<u8>, faults: &mut Vec<String>) {
+    /// Returns true if this object is a condition whose operator takes a list.
+    fn compares_with_list(&self, cells: &[&str]) -> bool {
+        self.members.iter().any(|member| {
+            matches!(&member.content, Content::Cell(column)
+                if column.declared.path == ["config", "operator"] && LIST_OPERATORS.contains(&cells[column.index].trim()))
+        })
+    }
+
+    fn write(&self, cells: &[&str], following: &[Vec<&str>], out: &mut Vec<u8>, faults: &mut Vec<String>) {
         out.push(b'{');
         for member in &self.members {
             let member_start = out.len();
@@ -62,10 +75,19 @@ impl Template {
                         NULL if self.replaces => "",
                         cell => cell,
                     };
-                    faults.extend(column.write(cell, out).err());
+                    let is_list = member.name == "value" && self.compares_with_list(cells);
+                    faults.extend(column.write(cell, is_list, out).err());
+                    if column.conversion.to == Type::List && !following.is_empty() {
+                        let mut items: Vec<Value> = serde_json::from_slice(&out[value_start..]).unwrap_or_default();
+                        following.iter().for_each(|row| faults.extend(add_items(column, row, &mut items).err()));
+                        if !items.is_empty() {
+                            out.truncate(value_start);
+                            out.extend_from_slice(Value::Array(items).to_string().as_bytes());
+                        }
+                    }
                 }
                 Content::Object(inner) => {
-                    inner.write(cells, out, faults);
+                    inner.write(cells, following, out, faults);
                     if !self.replaces && &out[value_start..] == b"{}" {
                         out.truncate(value_start);
                     }
@@ -75,4 +97,16 @@ impl Template {
         }
         close(b'}', out);
     }
+}
+
+/// Adds the new items of a row's cell to a list.
+fn add_items(column: &Column, row: &[&str], items: &mut Vec<Value>) -> Result<(), String> {
+    let mut json = Vec::new();
+    column.write(row[column.index], false, &mut json)?;
+    for item in serde_json::from_slice::<Vec<Value>>(&json).unwrap_or_default() {
+        if !items.contains(&item) {
+            items.push(item);
+        }
+    }
+    Ok(())
 }

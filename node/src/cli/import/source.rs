@@ -6,12 +6,13 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::bufread::MultiGzDecoder;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::advice::{Flag, command_with};
 use super::kind::Kind;
 use super::options::Options;
 use super::records::Header;
@@ -66,7 +67,9 @@ impl Source {
         ensure!(encoding.is_some() || !start.contains(&0), "it is not UTF-8: try --encoding utf-16le");
         let mut source = Source { path: path.to_owned(), metadata, format: Format::of(path)?, encoding, header: None };
         if source.format == Format::Csv {
-            source.header = Some(Header::find(|| source.decode(File::open(path)?), options.separator)?);
+            let mut header = Header::find(|| source.decode(File::open(path)?), options.separator)?;
+            header.constants = options.set.iter().map(|(_, value)| value.clone()).collect();
+            source.header = Some(header);
         }
         if source.format != Format::Json {
             source.kind(options)?;
@@ -86,7 +89,11 @@ impl Source {
         }
         let stem = file_name(&self.path).split('.').next().unwrap_or_default();
         let kind = Kind::parse(stem).or_else(|_| Kind::parse(&stem.to_lowercase()));
-        kind.context("its name does not say what it holds, so give --kind, as in --kind profiles")
+        kind.map_err(|_| {
+            let command = |kind: &str| command_with(&[Flag("kind", Some(kind.to_owned()))]);
+            let commands = ["profiles", "opt-outs", "offers"].map(command).join("\n  ");
+            anyhow!("its name does not say what it holds, so give --kind. For example, run one of these:\n  {commands}")
+        })
     }
 
     /// Opens the file at its start. A progress bar shows on a terminal until the reader is dropped.
@@ -114,7 +121,7 @@ impl Source {
     pub fn check_unchanged(&self) -> anyhow::Result<()> {
         let version = |metadata: &Metadata| (metadata.len(), metadata.modified().ok());
         let is_same = version(&self.path.metadata()?) == version(&self.metadata);
-        ensure!(is_same, "it changed while it was checked; nothing of it was written");
+        ensure!(is_same, "{self} changed while it was checked; nothing was written");
         Ok(())
     }
 }

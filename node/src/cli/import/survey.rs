@@ -7,7 +7,10 @@ use std::hash::{BuildHasher, RandomState};
 use super::cell::{NULL, Type, is_formula_error};
 use super::date::{DateOrder, WrittenDate};
 use super::declared::plain;
+use super::guard;
+use super::list::{self, Signs};
 use super::number::{self, Decimal};
+use super::options::Options;
 use super::records::Header;
 use super::source::Reader;
 
@@ -63,40 +66,55 @@ pub(super) struct Survey {
     pub repeated: Option<Sample>,
     /// True if this is the column of ids, and all are known to differ.
     pub is_distinct: bool,
-    /// The first text with a `|`. It may be a list.
-    pub piped: Option<Sample>,
+    /// The number of runs of equal cells, if this is the first column.
+    pub runs: usize,
+    pub lists: Signs,
+    /// True if an apostrophe guards a cell.
+    pub has_guards: bool,
     /// The first text that is a number beside a currency or percent sign.
     pub amount: Option<Sample>,
 }
 
 impl Survey {
     /// Surveys all columns. Records that cannot be read are skipped: the next pass reports them.
-    pub fn of_table(header: &Header, reader: Reader) -> anyhow::Result<Vec<Survey>> {
+    pub fn of_table(header: &Header, reader: Reader, options: &Options) -> anyhow::Result<Vec<Survey>> {
         let new = |_| Survey {
             types: BTreeMap::new(),
             decimal: Evidence(Vec::new()),
             order: Evidence(Vec::new()),
             repeated: None,
             is_distinct: false,
-            piped: None,
+            runs: 0,
+            lists: Signs::default(),
+            has_guards: false,
             amount: None,
         };
-        let mut surveys: Vec<Survey> = header.names.iter().map(new).collect();
+        let mut surveys: Vec<Survey> = header.names.iter().chain(&header.constants).map(new).collect();
         let mut records = header.records(reader)?;
-        let ids = header.names.iter().position(|name| plain(name) == "customerid");
-        let (hasher, mut seen) = (RandomState::new(), BTreeSet::new());
+        let is_id = |name: &String| plain(name) == "customerid";
+        let is_mapped_to_id =
+            |name: &String| options.columns.iter().any(|(column, field)| column == name && is_id(field));
+        let ids = header.names.iter().position(is_mapped_to_id).or_else(|| header.names.iter().position(is_id));
+        let (hasher, mut seen, mut above) = (RandomState::new(), BTreeSet::new(), String::new());
         while records.advance()? {
             let cells = header.cells(&records).unwrap_or_default();
             if let Some(index) = ids
                 && let Some(id) = cells.get(index)
                 && seen.len() <= IDS_MAX
-                && !seen.insert(hasher.hash_one(id))
+                && !seen.insert(hasher.hash_one(guard::code(id)))
             {
                 surveys[index].repeated.get_or_insert_with(|| Sample { line: records.line, cell: (*id).to_owned() });
             }
+            if let Some(first) = cells.first().filter(|first| **first != above) {
+                surveys[0].runs += 1;
+                (*first).clone_into(&mut above);
+            }
             for (survey, cell) in surveys.iter_mut().zip(cells) {
-                if !cell.is_empty() && cell != NULL && !is_formula_error(cell) {
-                    survey.add(cell, records.line, header.separator);
+                let guarded = guard::strip(cell);
+                survey.has_guards |= guarded.is_some() && cell.starts_with('\'');
+                let value = guarded.as_deref().unwrap_or(cell);
+                if !value.is_empty() && cell != NULL && !is_formula_error(cell) {
+                    survey.add(value, guarded.is_some(), records.line, header.separator);
                 }
             }
         }
@@ -106,19 +124,26 @@ impl Survey {
         Ok(surveys)
     }
 
-    fn add(&mut self, cell: &str, line: usize, separator: u8) {
+    fn add(&mut self, cell: &str, is_guarded: bool, line: usize, separator: u8) {
         let sample = || Sample { line, cell: cell.to_owned() };
         let found = Type::of(cell);
-        self.types.entry(found).or_insert_with(|| (0, sample())).0 += 1;
-        if found == Type::Text {
-            let bare = cell.trim_matches(['€', '$', '£', '¥', '%']);
-            // In a placeholder, `|` precedes the default.
-            if cell.contains('|') && !cell.contains("{{") {
-                self.piped.get_or_insert_with(sample);
-            } else if bare.len() < cell.len() && Type::of(bare.trim()) == Type::Number {
-                self.amount.get_or_insert_with(sample);
-            }
+        self.types.entry(if is_guarded { Type::Text } else { found }).or_insert_with(|| (0, sample())).0 += 1;
+        self.lists.add(cell, matches!(found, Type::Number | Type::Date), sample);
+        if list::is_piped(cell) {
+            return cell
+                .split('|')
+                .map(str::trim)
+                .for_each(|item| self.add_notation(item, Type::of(item), line, separator));
         }
+        let bare = cell.trim_matches(['€', '$', '£', '¥', '%']);
+        if bare.len() < cell.len() && Type::of(bare.trim()) == Type::Number {
+            self.amount.get_or_insert_with(sample);
+        }
+        self.add_notation(cell, found, line, separator);
+    }
+
+    fn add_notation(&mut self, cell: &str, found: Type, line: usize, separator: u8) {
+        let sample = || Sample { line, cell: cell.to_owned() };
         if found == Type::Date {
             if let Some(date) = WrittenDate::parse(cell).filter(WrittenDate::needs_order) {
                 self.order.add(date.order(), sample);
@@ -145,6 +170,11 @@ impl Survey {
                 (Type::Text, format!("{first} is {one}, {second} is {other}"))
             }
         }
+    }
+
+    /// Counts the cells that have a value.
+    pub fn filled(&self) -> usize {
+        self.types.values().map(|(count, _)| count).sum()
     }
 
     /// Returns the type of most cells.

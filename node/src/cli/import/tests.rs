@@ -5,9 +5,8 @@ use std::io::Write;
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::declared::Tenant;
 use super::input::Content;
-use super::render::Template;
+use super::plan::Table;
 use super::survey::Survey;
 use super::*;
 
@@ -26,9 +25,9 @@ fn read_for(tenant: &Tenant, bytes: impl AsRef<[u8]>, flags: &str) -> anyhow::Re
     let source = Source::new(&path, &options)?;
     let header = source.header().context("a table has a header")?;
     options.check_columns(header.names.iter())?;
-    let surveys = Survey::of_table(header, source.open("reading")?)?;
-    let columns = columns::plan(header, &surveys, &source.kind(&options)?, tenant, &options)?;
-    let content = Content::Table(header, Template::new(columns, options.replace));
+    let (surveys, kind) = (Survey::of_table(header, source.open("reading")?, &options)?, source.kind(&options)?);
+    let columns = Table { header, surveys: &surveys, kind: &kind, tenant, is_alone: true }.plan(&options)?.columns;
+    let content = Content::table(header, columns, &kind, &options);
     let lines = content.lines(&source, "reading")?.map(|line| {
         let line = line?;
         Ok(match line.json {
@@ -100,7 +99,7 @@ fn the_default_of_a_placeholder_is_no_list() {
 fn an_unclear_separator_is_named_or_asked_for() {
     assert_eq!(read("customerId;a, b, c\nann;1", "").unwrap()[0]["attributes"], json!({"a, b, c": 1}));
     assert_refused(read("a;b,c\n", ""), &["--separator"]);
-    assert_refused(read("customerId:age\nann:1", ""), &["\"customerId\" is missing", "separator ','"]);
+    assert_refused(read("customerId:age\nann:1", ""), &["\"customerId\" is missing"]);
     assert_eq!(read("customerId:age\nann:1", "--separator :").unwrap()[0]["customerId"], "ann");
 }
 
@@ -124,7 +123,7 @@ fn encodings_and_gzip_keep_every_letter() {
 
 #[test]
 fn an_unclosed_quote_swallows_no_rows() {
-    assert_eq!(column(&["\"a;\n\"\"b\"\"\"", "5\" disk"], "").unwrap(), json!(["a;\n\"b\"", "5\" disk"]));
+    assert_eq!(column(&["\"a;\n\"\"b\"\"\"", "5\" disk"], "--type x=text").unwrap(), json!(["a;\n\"b\"", "5\" disk"]));
     assert_refused(column(&["a", "\"b", "c"], ""), &["line 3: a quote is not closed"]);
     assert_refused(column(&["\"a", "b", "\"c\""], ""), &["line 2: a quote is not closed"]);
     assert_refused(column(&["\"a\nb\"", "\"c\" d"], ""), &["4: has text after"]);
@@ -155,7 +154,7 @@ fn a_column_has_the_type_that_all_its_cells_have() {
     assert_eq!(column(&["Yes", "no", "1", "0"], "--type x=boolean").unwrap(), json!([true, false, true, false]));
     assert_eq!(column(&["[\"a\"]", "\"[1,\n2]\""], "").unwrap(), json!([["a"], [1, 2]]));
     assert_eq!(column(&["10115", "01067"], "").unwrap(), json!(["10115", "01067"]));
-    for text in "NO sand 12E5 0123 4111111111111111 1. .5 +1 1e NaN 0x10 - 1_000 ٣ 1.2.10 1234-56-78 [a]".split(' ') {
+    for text in "NO sand 12E5 0123 4111111111111111 1. .5 +1 1e NaN 0x10 - 1_000 ٣ 1.2.10 1234-56-78 [a".split(' ') {
         assert_eq!(column(&[text], "").unwrap(), json!([text]));
     }
 }
@@ -255,7 +254,7 @@ fn columns_of_an_entity_have_the_types_of_its_members() {
     let schedule = json!({"endDate": "2026-12-24", "daysOfWeek": [1, 2]});
     let expected = json!([{"name": "2024", "tags": ["1", "b"], "schedule": schedule, "customFields": {"price": 9.5}}]);
     assert_eq!(offers(text).unwrap(), expected);
-    assert_refused(offers("name,prio,schedule.end"), &["\"prio\"", "\"priority\"", "\"schedule.endDate\""]);
+    assert_refused(offers("name,prio,schedule.end"), &["\"prio\"", " priority,", " schedule.endDate,"]);
     assert_refused(offers("name,schedule,schedule.endDate"), &["same value"]);
 }
 
@@ -268,7 +267,7 @@ fn a_segment_of_a_path_is_never_more_than_one() {
 fn cells_that_an_exclusion_would_miss_are_asked_about() {
     assert_refused(column(&["vip", "vip|excluded"], ""), &["line 3", "--type x=list"]);
     assert_eq!(column(&["a|b"], "--type x=text").unwrap(), json!(["a|b"]));
-    assert_refused(read("customerId;segments\nben;minor, new", ""), &["needs |"]);
+    assert_refused(read("customerId;segments\nann;a|b\nben;minor, new", ""), &["3: ", "needs |"]);
     assert_refused(column(&["7", "#N/A"], ""), &["3: ", "formula"]);
     let tenant = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "X", "types": {"boolean": 1}})] };
     assert_refused(column_for(&tenant, &["FALSE"], ""), &["profiles have \"X\""]);
@@ -278,4 +277,149 @@ fn cells_that_an_exclusion_would_miss_are_asked_about() {
 fn each_rule_of_a_sheet_has_its_own_type() {
     let rules = read("Name;config.value\nA;18\nB;TRUE", "--kind qualification-rules").unwrap();
     assert_eq!(rules, json!([{"name": "A", "config": {"value": 18}}, {"name": "B", "config": {"value": true}}]));
+}
+
+#[test]
+fn a_text_guard_is_no_part_of_an_id_or_value() {
+    for guarded in [
+        "'10115",
+        "=\"10115\"",
+        "\"=\"\"10115\"\"\"",
+        "=T(\"10115\")",
+        "\t10115",
+        "\"10115\t\"",
+        "`10115",
+        "\u{200b}10115",
+    ] {
+        let expected = json!([{"customerId": "10115", "attributes": {"x": "10115"}, "segments": ["10115"]}]);
+        assert_eq!(
+            read(format!("customerId;x;segments\n{guarded};{guarded};{guarded}"), "").unwrap(),
+            expected,
+            "{guarded}"
+        );
+        assert_eq!(column(&[guarded], "--type x=json").unwrap(), json!(["10115"]), "{guarded}");
+    }
+    for value in ["01067", "+49 30 123", "=1+1", "@ann", "-73.98", "1234 AB", "SW1A 1AA", "sku-1", "TRUE", "'t Hart"] {
+        assert_eq!(column(&[&format!("'{value}")], "").unwrap(), json!([value]));
+    }
+    assert_eq!(column(&["'0123", "'ABC", "'t Hart"], "").unwrap(), json!(["0123", "ABC", "'t Hart"]));
+    assert_eq!(column(&["'-73.98"], "--type x=number").unwrap(), json!([-73.98]));
+    assert_eq!(column(&["=\"null\"", "=\"\""], "").unwrap(), json!(["null", {"customerId": "c"}]));
+    assert_eq!(read("=\"customerId\"\n'abc", "--kind opt-outs").unwrap(), json!([{"customerId": "abc"}]));
+    assert_refused(read("customerId\n=\"\"", ""), &["needs a value"]);
+}
+
+#[test]
+fn an_apostrophe_that_belongs_to_a_value_stays() {
+    for value in [
+        "'t Hart",
+        "'s-Hertogenbosch",
+        "'T ZAND 12",
+        "'t Zand 12",
+        "'90s",
+        "'68 Mustang",
+        "'Tis 4 you",
+        "'Aulani",
+        "'",
+        "=A1",
+    ] {
+        assert_eq!(column(&[value], "").unwrap(), json!([value]));
+    }
+    assert_eq!(read("customerId\n't Hart", "").unwrap(), json!([{"customerId": "'t Hart"}]));
+}
+
+/// Returns a value as one cell of a CSV file.
+fn in_quotes(value: &str) -> String {
+    format!("\"{}\"", value.replace('"', "\"\""))
+}
+
+#[test]
+fn a_list_in_any_notation_is_asked_about_and_then_read() {
+    let notations = r#""vip","no ads"  ['vip', 'no ads']  ['vip' 'no ads']  ('vip','no ads')  {vip,"no ads"}  {"vip","no ads"}  [vip, no ads]  vip,no ads  vip, no ads  vip;no ads  vip|no ads"#;
+    for cell in notations.split("  ").map(in_quotes) {
+        assert_refused(column(&["vip", &cell], ""), &["line 3", "--type x=list"]);
+        assert_eq!(column(&["vip", &cell], "--type x=list").unwrap(), json!([["vip"], ["vip", "no ads"]]), "{cell}");
+        assert_eq!(
+            read(format!("customerId;segments\nann;{cell}"), "").unwrap()[0]["segments"],
+            json!(["vip", "no ads"])
+        );
+    }
+    assert_refused(column(&["vip", "[\"vip\"]", "[\"a\", \"b\"]"], ""), &["--type x=list"]);
+    assert_refused(column(&[&in_quotes("\"No ads\"")], ""), &["--type x=list"]);
+    assert_refused(read("customerId;userTags\nann;Gold, Silver", ""), &["--type userTags=list"]);
+    let was_text = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "x", "types": {"text": 1}})] };
+    assert_refused(column_for(&was_text, &["vip|new"], ""), &["--type x=list"]);
+    let cells = [in_quotes(r#""a, b","5\" disk""#), "{}".to_owned(), "'t Hart|'01".to_owned()];
+    let read = column(&cells.each_ref().map(String::as_str), "--type x=list").unwrap();
+    assert_eq!(read, json!([["a, b", "5\" disk"], [], ["'t Hart", "01"]]));
+}
+
+#[test]
+fn addresses_and_prose_are_no_lists() {
+    for text in [
+        "12 Main St, Springfield",
+        "Acme, Inc.",
+        "Thanks, I will call you back later",
+        "https://a.example/?q=a,b",
+        "a || b",
+    ] {
+        assert_eq!(column(&[text], "").unwrap(), json!([text]));
+    }
+    assert_eq!(
+        read("customerId;Last Name\nann;de vries, jr", "").unwrap()[0]["attributes"]["Last Name"],
+        "de vries, jr"
+    );
+}
+
+#[test]
+fn the_value_of_a_rule_is_a_list_where_its_operator_takes_one() {
+    for (operator, cell, value) in [
+        ("in", "DE|AT", json!(["DE", "AT"])),
+        ("not_in", "DE", json!(["DE"])),
+        ("between", "18|65,5", json!([18, 65.5])),
+        ("in", "10115|01067", json!(["10115", "01067"])),
+        ("in", "'10115", json!(["10115"])),
+        ("in", "[1, 2]", json!([1, 2])),
+        ("eq", "DE", json!("DE")),
+        // The node refuses this one. As text, it would admit everybody.
+        ("neq", "DE|AT", json!(["DE", "AT"])),
+    ] {
+        let rules =
+            read(format!("name;config.value;config.operator\nA;{cell};{operator}"), "--kind qualification-rules");
+        assert_eq!(rules.unwrap()[0]["config"]["value"], value, "{operator} {cell}");
+    }
+    assert_refused(
+        read("name;config.operator;config.value\nA;not_in;DE, AT", "--kind qualification-rules"),
+        &["needs |"],
+    );
+}
+
+#[test]
+fn options_rename_skip_and_add_columns() {
+    let text = "Mail,Customer ID,age,ip,plan\na@example.com,7,41,10.0.0.1,pro";
+    let attributes = |flags: &str| {
+        let tenant = Tenant { schemas: Vec::new(), attributes: vec![json!({"name": "age", "types": {"number": 1}})] };
+        let line = read_for(&tenant, text, &format!("--column Mail=customerId {flags}")).unwrap()[0].clone();
+        assert_eq!(line["customerId"], "a@example.com");
+        line["attributes"].clone()
+    };
+    assert_eq!(attributes("--column ip= --column plan=tier"), json!({"Customer ID": 7, "age": 41, "tier": "pro"}));
+    assert_eq!(attributes("--skip-unknown"), json!({"age": 41}));
+    assert_eq!(
+        attributes("--skip-unknown --type plan=text --set from=mail"),
+        json!({"age": 41, "plan": "pro", "from": "mail"})
+    );
+    assert_refused(read("name,x\nA,1", "--kind offers --skip-unknown --column x=prio"), &["\"prio\" is unknown"]);
+    assert_refused(read(text, "--column Email=customerId"), &["no column \"Email\""]);
+}
+
+#[test]
+fn rows_that_continue_an_entity_add_only_to_its_lists() {
+    let text = "id,name,margin,tags,status\na,A,5,S,TRUE\na,,6,M,\na,,,M,\nb,B,,,FALSE\nb,,7,,";
+    let expected = json!([
+        {"id": "a", "name": "A", "margin": 5, "tags": ["S", "M"], "status": "active"},
+        {"id": "b", "name": "B", "status": "paused"},
+    ]);
+    assert_eq!(read(text, "--kind offers --group-by id").unwrap(), expected);
+    assert_refused(read(text, "--kind offers"), &["--group-by id"]);
 }

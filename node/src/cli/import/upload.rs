@@ -1,6 +1,6 @@
-//! Sends a file to the node twice: as a dry run, then to be written.
+//! Sends the files to the node twice: as a dry run, then to be written.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
-use super::input::{Input, Line, Lines};
+use super::input::{Line, Lines, Part};
 use super::kind::Kind;
 use crate::client::{Client, LineFault, Problem};
 
@@ -21,6 +21,8 @@ const CHUNK_LINES: usize = 2_500;
 const CALLS_MAX: usize = 2;
 /// Most bytes of linked lines that are checked in one call; below the node's limit for bulk bodies.
 const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
+/// Most bytes of a file of opt-outs or rows that is checked with the entities of the other files.
+const REFERRING_BYTES_MAX: usize = 4 * CHUNK_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
@@ -30,51 +32,60 @@ enum Pass {
 
 /// The index of a part, and the numbers of its lines in a call.
 type Sent = (usize, Vec<usize>);
+/// The index of a part, and all its lines.
+type Loaded = (usize, Vec<Line>);
 
 pub(super) struct Upload<'a> {
     client: &'a Client,
-    input: &'a Input<'a>,
+    /// Sorted by kind.
+    parts: &'a [Part<'a>],
     replace: bool,
     pub faults: Faults,
+    /// The parts that are checked in one call.
+    together: Vec<Loaded>,
     /// The number of good lines of each part.
     valid: Vec<usize>,
     warnings: BTreeSet<String>,
 }
 
 impl<'a> Upload<'a> {
-    pub fn new(client: &'a Client, input: &'a Input<'a>, replace: bool, keeps_rejected: bool) -> Self {
-        let (faults, valid) = (Faults::new(input.parts.len(), keeps_rejected), vec![0; input.parts.len()]);
-        Upload { client, input, replace, faults, valid, warnings: BTreeSet::new() }
+    pub fn new(client: &'a Client, parts: &'a [Part<'a>], replace: bool, keeps_rejected: bool) -> Self {
+        let (faults, valid) = (Faults::new(parts.len(), keeps_rejected), vec![0; parts.len()]);
+        Upload { client, parts, replace, faults, together: Vec::new(), valid, warnings: BTreeSet::new() }
     }
 
     /// Finds the bad lines. Linked parts go in one call as far as they fit, so that they may refer to each other.
     pub async fn validate(&mut self) -> anyhow::Result<()> {
-        let (mut together, mut apart) = (Vec::new(), Vec::new());
+        let mut together: Vec<Loaded> = Vec::new();
         let (mut bytes_left, mut lines_left) = (LINKED_BYTES_MAX, BULK_LINES_MAX);
-        for (index, part) in self.input.parts.iter().enumerate() {
-            if part.is_linked {
-                let mut rest = part.content.lines(self.input.source, "checking")?;
-                let lines = take_chunk(&mut rest, bytes_left, lines_left)?;
-                if rest.next().is_none() {
-                    bytes_left = bytes_left.saturating_sub(lines.iter().map(size).sum());
-                    lines_left -= lines.len();
-                    together.push((index, lines));
-                    continue;
-                }
-                ensure!(!matches!(part.kind, Kind::Entity(_)), "it has too many {} for one call: split it", part.kind);
+        let has_entities = self.parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));
+        for (index, Part { source, kind, content, is_linked, .. }) in self.parts.iter().enumerate() {
+            if !(*is_linked || has_entities && *kind != Kind::Profiles) {
+                continue;
             }
-            apart.push(index);
+            let mut rest = content.lines(source, "checking").with_context(|| format!("cannot read {source}"))?;
+            let bytes = if *is_linked { bytes_left } else { bytes_left.min(REFERRING_BYTES_MAX) };
+            let lines = take_chunk(&mut rest, bytes, lines_left).with_context(|| format!("cannot read {source}"))?;
+            if rest.next().is_none() {
+                bytes_left = bytes_left.saturating_sub(lines.iter().map(size).sum());
+                lines_left -= lines.len();
+                together.push((index, lines));
+            } else if matches!(kind, Kind::Entity(_)) {
+                bail!("{source} has too many {kind} for one command: split it");
+            }
         }
         if !together.is_empty() {
             self.validate_together(&together).await?;
         }
-        for part in apart {
-            self.valid[part] = self.stream(part, Pass::Check).await?;
+        for part in (0..self.parts.len()).filter(|part| together.iter().all(|(linked, _)| linked != part)) {
+            let checked = self.stream(part, Pass::Check).await;
+            self.valid[part] = checked.with_context(|| format!("cannot check {}", self.parts[part].source))?;
         }
+        self.together = together;
         Ok(())
     }
 
-    async fn validate_together(&mut self, parts: &[(usize, Vec<Line>)]) -> anyhow::Result<()> {
+    async fn validate_together(&mut self, parts: &[Loaded]) -> anyhow::Result<()> {
         for (part, lines) in parts {
             self.add_unreadable(*part, lines);
             // One line that is no JSON would spoil the whole body.
@@ -85,42 +96,76 @@ impl<'a> Upload<'a> {
             }
         }
         // A line may refer to one that is rejected, so the rest is checked again until it passes.
-        loop {
-            let (mut body, mut sent) = (vec![b'{'], Vec::new());
-            for (part, lines) in parts {
-                write_text(&self.input.parts[*part].kind.to_string(), &mut body);
-                body.extend_from_slice(b":[");
-                let numbers = self.append_good(*part, lines, b',', &mut body);
-                close(b']', &mut body);
-                body.push(b',');
-                self.valid[*part] = numbers.len();
-                sent.push((*part, numbers));
-            }
-            close(b'}', &mut body);
-            let answer = post(self.client.clone(), self.url("/import", Pass::Check), "application/json", body).await;
-            if self.record(answer, &sent)? == 0 || !self.faults.is_exhaustive {
-                self.faults.print(self.input);
-                return Ok(());
-            }
-        }
+        while self.send_together(parts, Pass::Check).await? > 0 && self.faults.is_exhaustive {}
+        self.faults.print(self.parts);
+        Ok(())
     }
 
-    /// Writes the good lines in the order of the file.
+    /// Sends the good lines of several parts in one call, and counts those that the node refuses.
+    async fn send_together(&mut self, parts: &[Loaded], pass: Pass) -> anyhow::Result<usize> {
+        let (mut lists, mut sent) = (BTreeMap::<String, Vec<u8>>::new(), Vec::new());
+        for (part, lines) in parts {
+            let numbers =
+                self.append_good(*part, lines, b',', lists.entry(self.parts[*part].kind.to_string()).or_default());
+            self.valid[*part] = numbers.len();
+            sent.push((*part, numbers));
+        }
+        let mut body = vec![b'{'];
+        for (kind, list) in lists {
+            write_text(&kind, &mut body);
+            body.extend_from_slice(b":[");
+            body.extend(list);
+            close(b']', &mut body);
+            body.push(b',');
+        }
+        close(b'}', &mut body);
+        let answer = post(self.client.clone(), self.url("/import", pass), "application/json", body).await;
+        self.record(answer, &sent)
+    }
+
+    /// Writes the good lines: profiles, then the catalog, then rows.
+    ///
+    /// The entities go in one call with the opt-outs that may name them, because the node activates a call's offers last.
     pub async fn write(&mut self) -> anyhow::Result<()> {
         self.warnings.clear();
-        for (index, part) in self.input.parts.iter().enumerate() {
-            let written = self.stream(index, Pass::Write).await?;
-            eprintln!("{}: {} written: {written}", self.input.source, part.kind);
+        let (parts, mut together) = (self.parts, std::mem::take(&mut self.together));
+        let of_kind = |is_wanted: fn(&Kind) -> bool| (0..parts.len()).filter(move |part| is_wanted(&parts[*part].kind));
+        let is_loaded = |part| together.iter().any(|(loaded, _)| *loaded == part);
+        // Files of opt-outs keep their order, so they stay with each other.
+        let has_opt_outs = of_kind(|kind| *kind == Kind::OptOuts).all(is_loaded);
+        together.retain(|(part, _)| {
+            matches!(parts[*part].kind, Kind::Entity(_)) || has_opt_outs && parts[*part].kind == Kind::OptOuts
+        });
+        for part in of_kind(|kind| *kind == Kind::Profiles)
+            .chain(of_kind(|kind| *kind == Kind::OptOuts).filter(|_| !has_opt_outs))
+        {
+            self.write_part(part).await?;
         }
+        if let [(part, _)] = together[..] {
+            self.write_part(part).await?;
+        } else if !together.is_empty() {
+            let refused = self.send_together(&together, Pass::Write).await?;
+            self.faults.print(parts);
+            ensure!(refused == 0, "the node refused lines that had passed the check");
+            together.iter().for_each(|(part, _)| self.print_count(*part, "written"));
+        }
+        for part in of_kind(|kind| matches!(kind, Kind::Rows(_))) {
+            self.write_part(part).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_part(&mut self, part: usize) -> anyhow::Result<()> {
+        self.valid[part] = self.stream(part, Pass::Write).await?;
+        self.print_count(part, "written");
         Ok(())
     }
 
     /// Sends a part in chunks and counts its good lines. The next chunk is read while calls are in flight.
     async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
         let activity = if pass == Pass::Check { "checking" } else { "writing" };
-        let mut lines = self.input.parts[part].content.lines(self.input.source, activity)?;
-        let calls_max =
-            if pass == Pass::Check || self.input.parts[part].has_distinct_customers { CALLS_MAX } else { 1 };
+        let mut lines = self.parts[part].content.lines(self.parts[part].source, activity)?;
+        let calls_max = if pass == Pass::Check || self.parts[part].has_distinct_customers { CALLS_MAX } else { 1 };
         let (mut next, mut calls, mut good) = (take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?, VecDeque::new(), 0);
         loop {
             while calls.len() < calls_max && !next.is_empty() {
@@ -139,7 +184,7 @@ impl<'a> Upload<'a> {
                     is_rest_written &= self.record_chunk(call.await, sent)?.1;
                 }
             }
-            self.faults.print(self.input);
+            self.faults.print(self.parts);
             // Only a shard knows of some faults, such as a merged id. They must not keep the rest of the file out.
             ensure!(pass == Pass::Check || is_rest_written, "the node refused lines that had passed the check");
             good += chunk.iter().filter(|line| !self.faults.is_bad(part, line.number)).count();
@@ -163,7 +208,7 @@ impl<'a> Upload<'a> {
     ) -> (impl Future<Output = anyhow::Result<Value>> + use<>, Sent) {
         let mut body = Vec::with_capacity(lines.iter().map(size).sum());
         let numbers = self.append_good(part, lines, b'\n', &mut body);
-        let (client, url) = (self.client.clone(), self.url(&self.input.parts[part].kind.path(), pass));
+        let (client, url) = (self.client.clone(), self.url(&self.parts[part].kind.path(), pass));
         let call = async move {
             if body.is_empty() { Ok(Value::Null) } else { post(client, url, "application/x-ndjson", body).await }
         };
@@ -201,9 +246,14 @@ impl<'a> Upload<'a> {
     fn record(&mut self, answer: anyhow::Result<Value>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(answer) => {
-                let kinds = answer["kinds"].as_array().into_iter().flatten().chain([&answer]);
-                let warnings = kinds.filter_map(|kind| kind["warnings"].as_array()).flatten();
-                self.warnings.extend(warnings.filter_map(Value::as_str).map(str::to_owned));
+                for of in answer["kinds"].as_array().into_iter().flatten().chain([&answer]) {
+                    let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
+                    let meant =
+                        parts.filter(|part| of["kind"].as_str().is_none_or(|kind| kind == part.kind.to_string()));
+                    let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");
+                    let warnings = of["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+                    self.warnings.extend(warnings.map(|warning| format!("{files}: warning: {warning}")));
+                }
                 return Ok(0);
             }
             Err(error) => error.downcast()?,
@@ -211,11 +261,11 @@ impl<'a> Upload<'a> {
         let mut refused = BTreeSet::new();
         for LineFault { kind, line, fault } in problem.line_faults() {
             let is_meant =
-                |(part, _): &&Sent| kind.as_ref().is_none_or(|kind| *kind == self.input.parts[*part].kind.to_string());
-            let found = sent
-                .iter()
-                .find(is_meant)
-                .and_then(|(part, numbers)| Some((*part, *numbers.get(line.checked_sub(1)?)?)));
+                |(part, _): &&Sent| kind.as_ref().is_none_or(|kind| *kind == self.parts[*part].kind.to_string());
+            // The lines of one kind may come from several files.
+            let mut lines =
+                sent.iter().filter(is_meant).flat_map(|(part, numbers)| numbers.iter().map(|number| (*part, *number)));
+            let found = line.checked_sub(1).and_then(|place| lines.nth(place));
             let (part, number) = found.with_context(|| format!("{problem}: {fault}"))?;
             self.faults.add(part, number, fault);
             refused.insert((part, number));
@@ -228,15 +278,15 @@ impl<'a> Upload<'a> {
     }
 
     pub fn print_valid(&self) {
-        for (part, count) in self.input.parts.iter().zip(&self.valid) {
-            eprintln!("{}: {} valid: {count}", self.input.source, part.kind);
-        }
+        (0..self.parts.len()).for_each(|part| self.print_count(part, "valid"));
+    }
+
+    fn print_count(&self, part: usize, state: &str) {
+        eprintln!("{}: {} {state}: {}", self.parts[part].source, self.parts[part].kind, self.valid[part]);
     }
 
     pub fn print_warnings(&self) {
-        for warning in &self.warnings {
-            eprintln!("{}: warning: {warning}", self.input.source);
-        }
+        self.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     }
 }
 

@@ -1,0 +1,174 @@
+//! Lists as other tools write them into one cell, and the signs that a column of text holds some.
+
+use super::survey::Sample;
+
+/// The marks between items. A column uses the first that any of its cells has.
+pub(super) const MARKS: [char; 3] = ['|', ';', ','];
+
+/// Words in the names of columns that hold lists.
+const LIST_WORDS: &str =
+    "tags segments groups labels interests categories flags roles lists audiences keywords topics ids";
+/// Words in the names of columns whose commas are punctuation.
+const PROSE_WORDS: &str = "address street city location place name company title position description desc note notes comment \
+    comments message text body content headline subject reason agent url expression formula";
+
+/// Returns the items of a list in brackets or quotes: `"a","b"`, `['a', 'b']`, `('a',)`, `[a, b]` or `{a,"b c"}`.
+/// Each comes with true if it is in quotes.
+pub(super) fn parse_enclosed(cell: &str) -> Option<Vec<(String, bool)>> {
+    let inside = |open, close| cell.strip_prefix(open)?.strip_suffix(close);
+    let bracketed = inside('[', ']').or_else(|| inside('{', '}'));
+    let mut rest = bracketed.or_else(|| inside('(', ')')).unwrap_or(cell).trim();
+    let mut items = Vec::new();
+    while let Some(first) = rest.chars().next() {
+        if matches!(first, '"' | '\'') {
+            let (item, after) = read_quoted(&rest[1..], first)?;
+            items.push((item, true));
+            rest = after.trim_start();
+            // NumPy puts only a space between the items.
+            if !rest.is_empty() && !rest.starts_with(MARKS) && !rest.starts_with(first) {
+                return None;
+            }
+        } else {
+            let (item, after) = rest.split_at(rest.find(MARKS).unwrap_or(rest.len()));
+            if item.contains(['"', '[', ']', '{', '}']) {
+                return None;
+            }
+            items.push((item.trim().to_owned(), false));
+            rest = after;
+        }
+        rest = rest.strip_prefix(MARKS).unwrap_or(rest).trim_start();
+    }
+    (bracketed.is_some() || items.iter().any(|(_, is_quoted)| *is_quoted)).then_some(items)
+}
+
+/// Reads up to the closing quote. A quote inside is doubled, or follows a backslash.
+fn read_quoted(text: &str, quote: char) -> Option<(String, &str)> {
+    let (mut item, mut letters) = (String::new(), text.chars());
+    loop {
+        let letter = letters.next()?;
+        let rest = letters.as_str();
+        if letter == quote && !rest.starts_with(quote) {
+            return Some((item, rest));
+        }
+        let is_escape = letter == quote || letter == '\\' && rest.starts_with([quote, '\\']);
+        item.push(if is_escape { letters.next()? } else { letter });
+    }
+}
+
+/// Returns true if `|` separates items in the cell. It does not in the placeholder `{{name|there}}`, or in `a || b`.
+pub(super) fn is_piped(cell: &str) -> bool {
+    cell.contains('|') && !cell.contains("{{") && !cell.contains("||")
+}
+
+/// How much a cell resembles a list.
+#[derive(Clone, Copy)]
+enum Sign {
+    /// `a|b`, `"a","b"`, `{a,b}`
+    Notation,
+    /// `vip,new`, `vip, new`
+    Tags,
+    /// `"vip"`, `{vip}`
+    OneEnclosed,
+    /// `Gold, Silver`, but also `Paris, France`
+    Words,
+    /// `12 Main St, Springfield`
+    Prose,
+}
+
+/// How likely it is that a column holds lists, with a cell that shows it.
+pub(super) enum Suspicion<'a> {
+    Likely(&'a Sample),
+    Possible(&'a Sample),
+}
+
+/// The signs of lists in one column.
+#[derive(Default)]
+pub(super) struct Signs {
+    /// The number of cells with each [`Sign`], and the first of them.
+    found: [(usize, Option<Sample>); 5],
+    /// Which of [`MARKS`] occur outside brackets and quotes.
+    marks: [bool; 3],
+}
+
+impl Signs {
+    /// Notes a cell. Numbers and dates are no signs, although they may have a comma.
+    pub fn add(&mut self, cell: &str, is_number_or_date: bool, sample: impl Fn() -> Sample) {
+        if !cell.contains(MARKS) && !cell.starts_with(['"', '\'', '[', '{']) {
+            return;
+        }
+        let sign = match parse_enclosed(cell) {
+            Some(items) if items.len() < 2 => Sign::OneEnclosed,
+            Some(items) if cell.starts_with(['[', '{']) || items.iter().all(|(_, is_quoted)| *is_quoted) => {
+                Sign::Notation
+            }
+            Some(_) => Sign::Tags,
+            None => {
+                self.marks.iter_mut().zip(MARKS).for_each(|(occurs, mark)| *occurs |= cell.contains(mark));
+                let Some(sign) = sign_of_plain(cell).filter(|_| !is_number_or_date) else { return };
+                sign
+            }
+        };
+        let (count, first) = &mut self.found[sign as usize];
+        *count += 1;
+        first.get_or_insert_with(sample);
+    }
+
+    /// Returns the mark between the items of this column's lists.
+    pub fn mark(&self) -> char {
+        MARKS.into_iter().zip(self.marks).find(|(_, occurs)| *occurs).map_or('|', |(mark, _)| mark)
+    }
+
+    /// Judges a column that has these names and `filled` cells.
+    pub fn suspicion(&self, names: [&str; 2], filled: usize) -> Option<Suspicion<'_>> {
+        let [notation, tags, enclosed, words, prose] = &self.found;
+        if names_list(names) {
+            return self.found.iter().find_map(|(_, first)| first.as_ref()).map(Suspicion::Likely);
+        }
+        if has_word(names, PROSE_WORDS) {
+            return notation.1.as_ref().map(Suspicion::Possible);
+        }
+        let likely = (notation.1.as_ref())
+            .or(tags.1.as_ref().filter(|_| tags.0 > prose.0))
+            .or(enclosed.1.as_ref().filter(|_| enclosed.0 * 2 > filled));
+        let possible = tags.1.as_ref().or(words.1.as_ref()).filter(|_| tags.0 + words.0 >= prose.0);
+        likely.map(Suspicion::Likely).or(possible.map(Suspicion::Possible))
+    }
+}
+
+/// Judges a cell without brackets and quotes.
+fn sign_of_plain(cell: &str) -> Option<Sign> {
+    if is_piped(cell) || cell.starts_with('[') && cell.ends_with(']') && cell.contains(',') {
+        return Some(Sign::Notation);
+    }
+    let is_tag = |item: &str| {
+        let words = item.split_whitespace().count();
+        let is_street = words > 1 && item.contains(|letter: char| letter.is_ascii_digit());
+        words <= 3
+            && !is_street
+            && !item.ends_with(['.', '!', '?'])
+            && !item.contains("://")
+            && !item.contains(['{', '('])
+    };
+    let is_tight = !cell.contains(", ") && !cell.contains("; ");
+    cell.contains([',', ';']).then(|| match cell.split([',', ';']).all(is_tag) {
+        false => Sign::Prose,
+        true if is_tight || !cell.contains(char::is_uppercase) => Sign::Tags,
+        true => Sign::Words,
+    })
+}
+
+/// Returns true if a column's name says that it holds lists.
+pub(super) fn names_list(names: [&str; 2]) -> bool {
+    has_word(names, LIST_WORDS)
+}
+
+/// Returns true if a name has one of the words, as `billingAddress1` has `address`.
+fn has_word(names: [&str; 2], words: &str) -> bool {
+    let (mut spaced, mut was_lower) = (String::new(), false);
+    for letter in names.join(" ").chars() {
+        spaced.extend((was_lower && letter.is_uppercase()).then_some(' '));
+        spaced.extend(letter.to_lowercase());
+        was_lower = letter.is_lowercase();
+    }
+    spaced.split(|letter: char| !letter.is_alphabetic()).any(|word| words.split(' ').any(|known| known == word))
+}
