@@ -52,7 +52,7 @@ pub(crate) struct Counted {
 
 /// Bytes that a tenant's counters of customers who are alike take at most on their way: for uplift, and for online learners.
 fn size_of_groups(tallies: &Tallies) -> usize {
-    const STRATUM: usize = 6 + 5 + 1 + 4 * 9;
+    const STRATUM: usize = 6 + 5 + 1 + 10 * 9;
     const RECEPTION: usize = 5 + 5 + 9 + 2 * 9;
     STRATUM * tallies.strata.len() + RECEPTION * tallies.receptions.len()
 }
@@ -343,7 +343,7 @@ mod tests {
         assert_eq!(learning.later_than(&marks, 0), (Vec::new(), true));
         assert_eq!(learning.later_than(&learning.marks(), usize::MAX), (Vec::new(), false));
         let large = Tally { shown: u64::MAX, positive: u64::MAX };
-        let cohort = Cohort { customers: u64::MAX, converted: u64::MAX };
+        let cohort = Cohort::new(u64::MAX, u64::MAX, 1);
         let place = StratumKey { model: Some(ModelKey(u32::MAX)), offer: OfferKey(u32::MAX), stratum: u8::MAX };
         let strata = vec![(place, Cohorts { treated: cohort, control: cohort }); 9];
         let groups = Groups::of([u8::MAX - 1; 8]);
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn however_many_tenants_are_full_of_strata_what_p_follows_from_goes_to_every_node() {
-        let arm = Cohort { customers: 2, converted: 1 };
+        let arm = Cohort::new(2, 1, 1);
         let full = |strata: usize| {
             let place = |offer| StratumKey { model: None, offer: OfferKey(offer as u32), stratum: 0 };
             let groups = Groups::of([1]);
@@ -376,7 +376,7 @@ mod tests {
         let mark = Mark { generation: 0, count: tenants.values().map(Tallies::count).sum() };
         let counted = Counted::new(ShardId(0), mark, tenants.clone(), LEARN_BULK_BYTES_MAX);
         let left = |tallies: &&Tallies| !tallies.strata.is_empty() && !tallies.receptions.is_empty();
-        assert!((8..40).contains(&counted.tenants.values().filter(left).count()), "as many as find room");
+        assert!((7..40).contains(&counted.tenants.values().filter(left).count()), "as many as find room");
         let (here, there) = (Learning::new(1), Learning::new(1));
         here.hear(vec![counted]);
         let (counts, has_more) = here.later_than(&[], LEARN_BULK_BYTES_MAX);

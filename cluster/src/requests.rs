@@ -16,7 +16,7 @@ use proffer_engine::keys::{
 use proffer_engine::model::currency::Amount;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
 use proffer_engine::profile::decision::{Decision, RemovalReason};
-use proffer_engine::profile::experiment_tally::ExperimentTally;
+use proffer_engine::profile::experiment_tally::PhasedTally;
 use proffer_engine::profile::orders::OrderReport;
 use proffer_engine::profile::pages::PageKey;
 use proffer_engine::profile::receptions::FeatureBins;
@@ -411,8 +411,8 @@ pub struct Changed {
 /// The results of an experiment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExperimentReport {
-    /// The tally over all reachable shards.
-    pub tally: ExperimentTally,
+    /// The tally of each phase, over all reachable shards.
+    pub tally: PhasedTally,
     /// Shards that could not: what their customers did is not in the tally. Ascending.
     pub unreachable: Vec<ShardId>,
 }

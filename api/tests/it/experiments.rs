@@ -223,7 +223,7 @@ async fn editing_a_flow_keeps_the_experiment_while_its_key_stays_and_flows_may_s
     }
     let found = results(&node, "spring").await;
     assert_eq!((arm(&found, "treatment"), arm(&found, "control")), ([treated, 0, moved - held], [held, 0, 0]));
-    assert!(begins(&found)[0].starts_with("some customers were found"), "{found}");
+    assert_eq!(begins(&found)[..2], ["the holdout share changed from 25 ", "some customers were found in the o"]);
 
     // Another flow with the key is the same experiment.
     publish(&node, "other", json!({"enabled": true, "key": "spring", "holdoutPercent": 60, "windowDays": 7})).await;

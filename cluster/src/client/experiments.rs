@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
-use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
+use proffer_engine::profile::phases::Contest;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
@@ -12,7 +12,7 @@ use crate::requests::ExperimentReport;
 use crate::types::error::Error;
 
 impl Handle {
-    /// Returns the results of an experiment, or of a slice of it. With `versus`, it compares two groups among the treated: those scored by a
+    /// Returns the results of an experiment, or of a slice of it. With `contest`, it compares two groups among the treated: those scored by a
     /// challenger (treatment) and the others. All shard leaders are queried concurrently for committed state, so everything acknowledged earlier is
     /// counted exactly once. The report names any shard that is unreachable, or has not finished counting, within four fifths of the remaining time.
     /// O(profiles) of every shard. Each shard counts on a copy, outside its batches, and runs one such count at a time.
@@ -24,13 +24,13 @@ impl Handle {
         tenant: &TenantId,
         experiment: ExperimentId,
         slice: Slice,
-        versus: Option<Versus>,
+        contest: Option<Contest>,
         deadline: Instant,
     ) -> Result<ExperimentReport, Error> {
         self.known(tenant)?;
         let now = Instant::now();
         let patience = now + deadline.saturating_duration_since(now) * 4 / 5;
-        let request = &ShardRequest::Scan(Scan::Experiment { tenant: tenant.clone(), experiment, slice, versus });
+        let request = &ShardRequest::Scan(Scan::Experiment { tenant: tenant.clone(), experiment, slice, contest });
         let ask = async |shard| (shard, self.inner.leader_client.call(shard, request, patience).await);
         let mut report = ExperimentReport::default();
         for (shard, answer) in join_all(self.inner.router.all().map(ask)).await {

@@ -7,14 +7,14 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
-use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::attributes::AttributeCounts;
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::erasures::Erasure;
-use proffer_engine::profile::experiment_tally::ExperimentTally;
+use proffer_engine::profile::experiment_tally::PhasedTally;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
+use proffer_engine::profile::phases::Contest;
 use proffer_engine::profile::usage::Usage;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -178,7 +178,7 @@ pub(crate) enum Scan {
     /// Lists the shard's customers, part by part.
     Customers { tenant: TenantId, segment: Option<String>, part: u16 },
     /// Sums the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
-    Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, versus: Option<Versus> },
+    Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest> },
     /// Counts the types of a page of attributes.
     Attributes { tenant: TenantId, after: String },
     /// Lists the erasures of all tenants, part by part.
@@ -211,7 +211,7 @@ pub(crate) enum ShardAnswer {
     /// Some customers, and the part of the shard to go on with.
     Customers(Vec<CustomerId>, Option<u16>),
     /// The results of an experiment.
-    Experiment(ExperimentTally),
+    Experiment(PhasedTally),
     /// A page of attributes.
     Attributes(AttributeCounts),
     /// Some erasures, and the part to go on with.

@@ -21,16 +21,16 @@ use proffer_engine::keys::{
 use proffer_engine::learn::Tallies;
 use proffer_engine::level::Level;
 use proffer_engine::model::quotas::ShardTable;
-use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::attributes::AttributeType;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::evidence::Tally;
-use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
+use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId};
+use proffer_engine::profile::phases::{Contest, Phase};
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
 use proffer_engine::time::{Span, Timestamp};
@@ -67,7 +67,7 @@ const MARK: Mark = Mark { generation: 1, count: 9 };
 fn counted() -> Counted {
     let tally = |shown, positive| Tally { shown, positive };
     let place = StratumKey { model: Some(ModelKey(4)), offer: OfferKey(6), stratum: 3 };
-    let cohort = |customers, converted| Cohort { customers, converted };
+    let cohort = |customers, converted| Cohort::new(customers, converted, 2);
     let reception = Reception { model: ModelKey(9), offer: OfferKey(6), groups: Groups::of([0, 2]) };
     let tallies = Tallies {
         all: tally(7, 2),
@@ -77,6 +77,11 @@ fn counted() -> Counted {
         receptions: vec![(reception, tally(5, 1))],
     };
     Counted { shard: ShardId(5), mark: MARK, tenants: [(tenant(), tallies)].into(), left_out: 2 }
+}
+
+fn phases() -> PhasedTally {
+    let arms = ExperimentTally { treatment: arm(9), control: arm(1) };
+    PhasedTally([(Phase(50), PhaseTally { arms, first: Timestamp(1), last: Timestamp(2) })].into())
 }
 
 fn arm(customers: u64) -> ArmTally {
@@ -257,7 +262,7 @@ pub(super) fn messages() -> Vec<Message> {
         Report { node: 3, boots: 2, in_force: Revision(7), compiled: Revision(6), lagging: TenantSet::of([2]) };
     let members = Members { voters: [1, 2].into(), learners: [3].into() };
     let slice = Slice { offer: Some(OfferKey(6)), outcome: Some(OutcomeKey(2)) };
-    let versus = Some(Versus { model: "m".to_owned(), percent: 50.0 });
+    let contest = Some(Contest { model: ModelKey(6), champion: ModelKey(1), challenger: ModelKey(2) });
     let operate = |operation| Message::Meta(MetaRequest::Operate(operation));
     [
         Message::Leading(vec![claim]),
@@ -276,7 +281,7 @@ pub(super) fn messages() -> Vec<Message> {
         lookup(Lookup::Usage),
         scan(Scan::History { tenant: tenant(), offer: OfferKey(6) }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
-        scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, versus }),
+        scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Erasures { part: 2 }),
         shard(ShardRequest::State),
@@ -474,7 +479,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Held(vec![held])),
         of_shard(ShardAnswer::Seen(true)),
         of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(8))),
-        of_shard(ShardAnswer::Experiment(ExperimentTally { treatment: arm(9), control: arm(1) })),
+        of_shard(ShardAnswer::Experiment(phases())),
         of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
         of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
         of_shard(ShardAnswer::Usage(Default::default())),

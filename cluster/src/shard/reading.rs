@@ -125,8 +125,8 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
             let (customers, next) = state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
             ShardAnswer::Customers(customers, next)
         }
-        Scan::Experiment { tenant, experiment, slice, versus } => {
-            ShardAnswer::Experiment(state.experiment(&tenant, experiment, slice, versus.as_ref()))
+        Scan::Experiment { tenant, experiment, slice, contest } => {
+            ShardAnswer::Experiment(state.experiment(&tenant, experiment, slice, contest))
         }
         Scan::Attributes { tenant, after } => {
             ShardAnswer::Attributes(state.count_attributes(&tenant, &after, ATTRIBUTES_PAGE))

@@ -393,7 +393,7 @@ pub const LEARN_ASK_MS: u64 = 250;
 /// Bytes of tallies in an answer where heartbeats go too.
 pub const LEARN_CONTROL_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of tallies in an answer elsewhere. Of a shard that has more, what is counted of groups of customers is left out, a tenant after the
-/// other: eleven tenants that are full of it find room. Of one whose offers alone are more, 350,000 of them, other nodes learn nothing.
+/// other: seven tenants that are full of it find room. Of one whose offers alone are more, 350,000 of them, other nodes learn nothing.
 pub const LEARN_BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Interval at which a node looks for unfinished profile merges, in milliseconds.
 pub const MERGES_ROUND_MS: u64 = 250;

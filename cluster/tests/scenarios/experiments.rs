@@ -162,8 +162,10 @@ async fn buy(
     node.respond(request, keyed(key)).await
 }
 
-async fn result(node: &Handle) -> ExperimentReport {
-    node.experiment(&tenant(), ExperimentId::of("spring"), Slice::default(), None, soon()).await.unwrap()
+/// Returns the arms of each phase, and the shards that are missing.
+async fn result(node: &Handle) -> (Vec<ExperimentTally>, Vec<ShardId>) {
+    let report = node.experiment(&tenant(), ExperimentId::of("spring"), Slice::default(), None, soon()).await.unwrap();
+    (report.tally.arms(), report.unreachable)
 }
 
 /// Returns the counts from which the node learns uplift: customers of both arms, and those who bought.
@@ -173,8 +175,8 @@ fn learned(node: &Handle) -> [(u64, u64); 2] {
     [sum.treated, sum.control].map(|cohort| (cohort.customers, cohort.converted))
 }
 
-fn whole(tally: ExperimentTally) -> ExperimentReport {
-    ExperimentReport { tally, unreachable: Vec::new() }
+fn whole(tally: ExperimentTally) -> (Vec<ExperimentTally>, Vec<ShardId>) {
+    (vec![tally], Vec::new())
 }
 
 #[tokio::test(start_paused = true)]
@@ -280,9 +282,9 @@ async fn a_node_that_reaches_no_shard_says_so_and_counts_nothing_twice_when_it_d
     [1, 3].into_iter().for_each(|other| cluster.network.cut(&address(2), &address(other)));
     // What it led it leads no more.
     sleep(Duration::from_secs(10)).await;
-    let lonely = result(cluster.node(2)).await;
-    assert_eq!(lonely.unreachable, (0..3).map(ShardId).collect::<Vec<_>>(), "every shard is named");
-    assert_eq!(lonely.tally, ExperimentTally::default());
+    let (phases, unreachable) = result(cluster.node(2)).await;
+    assert_eq!(unreachable, (0..3).map(ShardId).collect::<Vec<_>>(), "every shard is named");
+    assert_eq!(phases, []);
     calls.go_on(&cluster, [1, 3], 12..24).await;
     assert_eq!(result(cluster.node(3)).await, whole(calls.recount()));
     [1, 3].into_iter().for_each(|other| cluster.network.heal(&address(2), &address(other)));

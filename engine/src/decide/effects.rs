@@ -22,6 +22,7 @@ use crate::profile::command::{
 use crate::profile::decision::{Decision, Proposition, PropositionKind};
 use crate::profile::experiments::{Enrolment, ExperimentId, Experiments};
 use crate::profile::pages::PageKey;
+use crate::profile::phases::Phase;
 use crate::profile::state::Profile;
 use crate::profile::view::{EscrowView, Free, Instant, Subject};
 use crate::snapshot::flows::Flow;
@@ -124,7 +125,9 @@ pub fn enrolments_of(
     }
     let nothing = Experiments::default();
     let known = profile.and_then(Profile::experiments).unwrap_or(&nothing);
-    let of_flow = slots::choose_flow(&snapshot.shared, request).and_then(|flow| flow.experiment.as_ref());
+    let bucketing_id = || profile.and_then(Profile::bucketing_id).unwrap_or(&request.customer);
+    let flow = slots::choose_flow(&snapshot.shared, request);
+    let of_flow = flow.and_then(|flow| flow.experiment.as_ref());
     let experiments =
         snapshot.shared.global_holdout.iter().chain(of_flow.filter(|experiment| experiment.key == arm.experiment));
     let enrolments = experiments.map(|experiment| {
@@ -132,9 +135,12 @@ pub fn enrolments_of(
         let (control, stratum) =
             if experiment.key == arm.experiment { (arm.control, arm.stratum) } else { (false, None) };
         let window_days = u16::try_from(experiment.window_days).unwrap_or(u16::MAX);
+        let id = ExperimentId::of(&experiment.key);
         Enrolment {
-            experiment: ExperimentId::of(&experiment.key),
+            experiment: id,
             control,
+            phase: Phase::of(experiment.percent),
+            sides: snapshot.shared.sides(flow, &request.tenant, bucketing_id, || known.participation(id, at.now)),
             window_days,
             offers: offers.iter().copied().collect(),
             stratum,

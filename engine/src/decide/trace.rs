@@ -487,7 +487,7 @@ mod tests {
 
     #[test]
     fn a_trace_has_the_strata_of_the_model_that_was_read_and_no_others() {
-        let cohort = |converted| Cohort { customers: 100, converted };
+        let cohort = |converted| Cohort::new(100, converted, 1);
         let cohorts = Cohorts { treated: cohort(30), control: cohort(10) };
         let of = |model| (StratumKey { model, offer: OfferKey(70), stratum: 0 }, cohorts);
         let (nobodys, one, other) = (of(None), of(Some(ModelKey(4))), of(Some(ModelKey(5))));

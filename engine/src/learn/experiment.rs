@@ -1,14 +1,13 @@
 //! Results of an experiment: what came of treated and of held-out customers, compared.
 //!
 //! The unit is the customer: each counts once, whatever was proposed how often, and what they brought counts together.
+//! Arms are compared within each phase, and the phases are then averaged (docs/adr/0053).
 
 use super::statistics::{
-    AlwaysValid, Interval, MeanDifference, Sample, Share, Test, always_valid, two_proportions, welch,
+    AlwaysValid, Interval, MeanDifference, Sample, Share, Test, always_valid, stratum_weight, two_proportions, welch,
+    wilson,
 };
 use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
-
-/// Standard deviation of the effects that are looked out for at all times: one point of the rate. Fixed, for it must not follow the data.
-pub const EFFECT: f64 = 0.01;
 
 impl ArmTally {
     fn share(&self) -> Share {
@@ -29,17 +28,51 @@ impl ArmTally {
     }
 }
 
-/// One arm's numbers. Money is in currency units.
+impl ExperimentTally {
+    /// Returns the weight of a phase with these arms; 0 if an arm is empty.
+    pub fn weight(&self) -> f64 {
+        stratum_weight(self.treatment.customers, self.control.customers)
+    }
+}
+
+/// One arm's numbers. Money is in currency units. Averages weight the phases equally in both arms.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ArmResult {
-    /// See [`ArmTally`].
+    /// Sums over all phases.
     pub tally: ArmTally,
     /// Share of customers with the outcome; `None` without customers.
     pub rate: Option<f64>,
-    /// Its Wilson 95 % interval.
+    /// Its Wilson 95 % interval, for the effective sample size (L. Kish, *Survey Sampling*, 1965).
     pub interval: Option<Interval>,
     /// Average revenue per customer.
     pub revenue: Option<f64>,
+}
+
+impl ArmResult {
+    /// Returns the plain averages of one arm.
+    pub fn of(tally: ArmTally) -> Self {
+        let rate = tally.share().rate();
+        let interval = rate.map(|rate| wilson(rate, tally.customers as f64));
+        ArmResult { tally, rate, interval, revenue: tally.sample().map(|sample| sample.mean) }
+    }
+
+    /// Returns the weighted averages of one arm over `phases`, which all have both arms. Without such phases, returns the plain averages of `tally`.
+    fn weighted(tally: ArmTally, phases: &[ExperimentTally], arm: fn(&ExperimentTally) -> ArmTally) -> Self {
+        if phases.is_empty() {
+            return ArmResult::of(tally);
+        }
+        let total: f64 = phases.iter().map(ExperimentTally::weight).sum();
+        let (mut rate, mut revenue, mut squares) = (0.0, 0.0, 0.0);
+        for phase in phases {
+            let (weight, arm) = (phase.weight(), arm(phase));
+            rate += weight * arm.share().rate().unwrap_or(0.0);
+            revenue += weight * arm.sample().map_or(0.0, |sample| sample.mean);
+            squares += weight * weight / arm.customers as f64;
+        }
+        let rate = rate / total;
+        let interval = Some(wilson(rate, total * total / squares));
+        ArmResult { tally, rate: Some(rate), interval, revenue: Some(revenue / total) }
+    }
 }
 
 /// Treatment compared with control; each `None` where it is not defined.
@@ -53,7 +86,7 @@ pub struct ExperimentResult {
     pub absolute_lift: Option<f64>,
     /// That, as a share of the rate of those held out.
     pub relative_lift: Option<f64>,
-    /// Pooled z-test, for one look at a sample whose size was fixed before.
+    /// The z-test, for one look at a sample whose size was fixed before.
     pub test: Option<Test>,
     /// For looks at any time.
     pub always_valid: Option<AlwaysValid>,
@@ -62,25 +95,31 @@ pub struct ExperimentResult {
 }
 
 impl ExperimentResult {
-    /// Computes the result from sums over all shards.
-    pub fn of(tally: &ExperimentTally) -> Self {
-        let ExperimentTally { treatment, control } = tally;
-        let of = |tally: &ArmTally| ArmResult {
-            tally: *tally,
-            rate: tally.share().rate(),
-            interval: tally.share().wilson(),
-            revenue: tally.sample().map(|sample| sample.mean),
+    /// Computes the result from each phase's sums over all shards. A phase with an empty arm adds only to the arms' tallies.
+    pub fn of(phases: &[ExperimentTally]) -> Self {
+        let all = ExperimentTally::sum(phases);
+        let phases: Vec<_> = phases.iter().copied().filter(|phase| phase.weight() > 0.0).collect();
+        let treated = ArmResult::weighted(all.treatment, &phases, |phase| phase.treatment);
+        let held = ArmResult::weighted(all.control, &phases, |phase| phase.control);
+        let rates = treated.rate.zip(held.rate).filter(|_| !phases.is_empty());
+        let absolute_lift = rates.map(|(treated, held)| treated - held);
+        let shares: Vec<_> = phases.iter().map(|phase| [phase.treatment.share(), phase.control.share()]).collect();
+        // A single customer shows no variance, so that of the whole arm stands in.
+        let sample = |arm: &ArmTally, whole: &ArmTally| {
+            let variance = if arm.customers < 2 { whole } else { arm }.sample()?.variance;
+            Some(Sample { variance, ..arm.sample()? })
         };
-        let (treated, held) = (of(treatment), of(control));
-        let absolute_lift = treated.rate.zip(held.rate).map(|(treated, held)| treated - held);
+        let samples = |phase: &ExperimentTally| {
+            Some([sample(&phase.treatment, &all.treatment)?, sample(&phase.control, &all.control)?])
+        };
         ExperimentResult {
             treatment: treated,
             control: held,
             absolute_lift,
             relative_lift: absolute_lift.zip(held.rate.filter(|rate| *rate > 0.0)).map(|(lift, rate)| lift / rate),
-            test: two_proportions(treatment.share(), control.share()),
-            always_valid: always_valid(treatment.share(), control.share(), EFFECT),
-            incremental: treatment.sample().zip(control.sample()).map(|(treated, held)| welch(treated, held)),
+            test: two_proportions(&shares),
+            always_valid: always_valid(&shares),
+            incremental: welch(&phases.iter().filter_map(samples).collect::<Vec<_>>()),
         }
     }
 }
@@ -93,6 +132,7 @@ mod tests {
     use crate::keys::{Micros, OfferKey, OutcomeKey};
     use crate::limits::EXPERIMENT_REVENUE_MAX;
     use crate::profile::experiments::{ExperimentId, Opened, Participation, Reaction, Slice};
+    use crate::profile::phases::Phase;
     use crate::time::Timestamp;
 
     const ALL: Slice = Slice { offer: None, outcome: None };
@@ -112,7 +152,16 @@ mod tests {
         let reactions = reactions.iter().map(of).collect();
         let opened = |offer, first| Opened { offer: OfferKey(offer), days: 1, first, awaited: false, at: Timestamp(5) };
         let windows = vec![opened(1, true), opened(2, true), opened(4, false)];
-        Participation { experiment: ExperimentId::of("e"), control, moved: false, stratum: None, windows, reactions }
+        Participation {
+            experiment: ExperimentId::of("e"),
+            control,
+            phase: Phase(5_000),
+            sides: Box::default(),
+            moved: false,
+            stratum: None,
+            windows,
+            reactions,
+        }
     }
 
     fn arm(converted: u64, customers: u64) -> ArmTally {
@@ -121,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_reference_of_the_domain_is_what_a_result_says() {
-        let found = ExperimentResult::of(&ExperimentTally { treatment: arm(540, 9_000), control: arm(40, 1_000) });
+        let found = ExperimentResult::of(&[ExperimentTally { treatment: arm(540, 9_000), control: arm(40, 1_000) }]);
         let rounded = |number: f64| libm::round(number * 1e6) / 1e6;
         let test = found.test.unwrap();
         assert_eq!((rounded(test.z), rounded(test.p)), (2.566_917, 0.010_261));
@@ -135,18 +184,77 @@ mod tests {
         assert!(always.p > test.p && always.interval.lower < 0.02 && always.interval.upper > 0.02, "{always:?}");
     }
 
+    /// A phase in which each buyer spends 10. Each arm is given as buyers and customers.
+    fn phase(treated: (u64, u64), held: (u64, u64)) -> ExperimentTally {
+        let of = |(buyers, customers): (u64, u64)| {
+            let revenue = i128::from(buyers) * 10_000_000;
+            ArmTally { revenue, squares: revenue * 10_000_000, ..arm(buyers, customers) }
+        };
+        ExperimentTally { treatment: of(treated), control: of(held) }
+    }
+
+    #[test]
+    fn a_large_lift_wins_the_sequential_test_and_so_does_a_small_one_in_a_large_sample() {
+        let found = ExperimentResult::of(&[phase((165, 608), (13, 253))]);
+        let (test, always) = (found.test.unwrap(), found.always_valid.unwrap());
+        assert!((test.z - 7.26).abs() < 0.01 && always.p < 1e-7, "{test:?} {always:?}");
+        assert!(
+            (always.interval.lower - 0.125).abs() < 0.001 && (always.interval.upper - 0.315).abs() < 0.001,
+            "{always:?}"
+        );
+        // A tenth of a point, at z = 4.9.
+        let always = ExperimentResult::of(&[phase((5_500, 500_000), (5_000, 500_000))]).always_valid.unwrap();
+        assert!(always.p < 0.001 && always.interval.lower > 0.0, "{always:?}");
+    }
+
+    #[test]
+    fn a_sale_under_a_smaller_holdout_makes_no_winner() {
+        let phases = [phase((20, 200), (20, 200)), phase((180, 360), (20, 40))];
+        assert!(ExperimentResult::of(&[ExperimentTally::sum(&phases)]).test.unwrap().p < 1e-6, "pooled, it would");
+        let found = ExperimentResult::of(&phases);
+        assert_eq!((found.absolute_lift, found.test.unwrap().p, found.always_valid.unwrap().p), (Some(0.0), 1.0, 1.0));
+        assert_eq!((found.incremental.unwrap().value, found.treatment.revenue), (0.0, found.control.revenue));
+        // The weights are 100 and 36.
+        assert!((found.treatment.rate.unwrap() - 28.0 / 136.0).abs() < 1e-12);
+        assert_eq!((found.treatment.tally.converted, found.treatment.tally.customers), (200, 560));
+    }
+
+    #[test]
+    fn revenue_is_compared_within_phases() {
+        // The differences are 1 and 2, with weights of 100 and 36. The variances of the four means are 16/199, 9/199, 21/359 and 25/39.
+        let found = ExperimentResult::of(&[phase((40, 200), (20, 200)), phase((252, 360), (20, 40))]);
+        let MeanDifference { value, interval } = found.incremental.unwrap();
+        let (interval, degrees) = interval.unwrap();
+        let variance = (1e4 * 25.0 / 199.0 + 1_296.0 * (21.0 / 359.0 + 25.0 / 39.0)) / (136.0 * 136.0);
+        assert!((value - 172.0 / 136.0).abs() < 1e-12 && (degrees - 212.5).abs() < 0.5, "{value} {degrees}");
+        assert!(((interval.upper - value) / libm::sqrt(variance) - 1.9712).abs() < 1e-3, "{interval:?}");
+        let with_one = ExperimentResult::of(&[phase((40, 200), (20, 200)), phase((3, 9), (1, 1))]);
+        assert!(with_one.incremental.unwrap().interval.is_some(), "the first customer of a new phase hides nothing");
+    }
+
+    #[test]
+    fn a_phase_with_an_empty_arm_changes_no_comparison() {
+        let (both, nobody_held, all_held) =
+            (phase((30, 200), (20, 200)), phase((900, 1_000), (0, 0)), phase((0, 0), (1, 50)));
+        let (alone, found) = (ExperimentResult::of(&[both]), ExperimentResult::of(&[nobody_held, both, all_held]));
+        let compared =
+            |of: ExperimentResult| (of.absolute_lift, of.relative_lift, of.test, of.always_valid, of.incremental);
+        assert_eq!((compared(found), found.treatment.rate), (compared(alone), Some(0.15)));
+        assert_eq!(compared(ExperimentResult::of(&[nobody_held, all_held])), (None, None, None, None, None));
+    }
+
     #[test]
     fn empty_and_one_sided_arms_have_what_is_defined_and_nothing_else() {
-        let nobody = ExperimentResult::of(&ExperimentTally::default());
+        let nobody = ExperimentResult::of(&[ExperimentTally::default()]);
         assert_eq!((nobody.treatment.rate, nobody.treatment.interval, nobody.treatment.revenue), (None, None, None));
         assert_eq!(
             (nobody.absolute_lift, nobody.test, nobody.always_valid, nobody.incremental),
             (None, None, None, None)
         );
-        let treated = ExperimentResult::of(&ExperimentTally { treatment: arm(3, 9), control: arm(0, 0) });
+        let treated = ExperimentResult::of(&[ExperimentTally { treatment: arm(3, 9), control: arm(0, 0) }]);
         assert_eq!((treated.treatment.rate, treated.control.rate), (Some(1.0 / 3.0), None));
         assert_eq!((treated.absolute_lift, treated.relative_lift, treated.test), (None, None, None));
-        let lift = ExperimentResult::of(&ExperimentTally { treatment: arm(3, 9), control: arm(0, 5) });
+        let lift = ExperimentResult::of(&[ExperimentTally { treatment: arm(3, 9), control: arm(0, 5) }]);
         assert_eq!((lift.absolute_lift, lift.relative_lift), (Some(1.0 / 3.0), None), "nothing to compare with");
         assert!(lift.test.is_some());
     }

@@ -14,7 +14,7 @@ mod tallies;
 mod uplift;
 
 pub use draws::{Draws, Purpose};
-pub use experiment::{ArmResult, EFFECT, ExperimentResult};
+pub use experiment::{ArmResult, ExperimentResult};
 pub use online_regression::{FeatureEffects, OnlineRegressions, Regression, shift_log_odds};
 pub use propensity::{Learned, NOTHING, Propensity};
 pub use tallies::Tallies;

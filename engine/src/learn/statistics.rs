@@ -17,6 +17,10 @@ const TERMS_MAX: u32 = 1_000;
 /// Halvings of an interval of f64: more change nothing.
 const HALVINGS: u32 = 1_100;
 
+/// ρ of the normal mixture in [`always_valid`]. The sum over its variance estimates the log odds ratio, so ρ stands for log odds ratios with a standard
+/// deviation of 1/√ρ, at any base rate. It is fixed, because it must not follow the data.
+const MIXTURE: f64 = 10.0;
+
 /// A stretch of numbers, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Interval {
@@ -79,49 +83,72 @@ impl Share {
         (self.of > 0).then(|| self.hits.min(self.of) as f64 / self.of as f64)
     }
 
-    /// Wilson's 95 % interval of the rate (E. B. Wilson, JASA 22, 1927, p. 209); `None` of nothing.
-    pub fn wilson(self) -> Option<Interval> {
-        let (rate, size) = (self.rate()?, self.of as f64);
-        let square = NORMAL_975 * NORMAL_975;
-        let middle = rate + square / (2.0 * size);
-        let half = NORMAL_975 * libm::sqrt(rate * (1.0 - rate) / size + square / (4.0 * size * size));
-        let scale = 1.0 + square / size;
-        // Rounding must not leave the rate outside.
-        let (lower, upper) = ((middle - half) / scale, (middle + half) / scale);
-        Some(Interval { lower: lower.clamp(0.0, rate), upper: upper.clamp(rate, 1.0) })
-    }
-
-    /// The rate with one success and one failure more, so that a few observations that are all alike do not pass for certainty;
+    /// The rate with `added` successes and as many failures more, so that a few observations that are all alike do not pass for certainty;
     /// and how many those are.
-    fn smoothed(self) -> (f64, f64) {
-        let size = self.of as f64 + 2.0;
-        ((self.hits.min(self.of) as f64 + 1.0) / size, size)
+    fn smoothed(self, added: f64) -> (f64, f64) {
+        let size = self.of as f64 + 2.0 * added;
+        ((self.hits.min(self.of) as f64 + added) / size, size)
     }
 
-    fn cautious_variance(self) -> f64 {
-        let (rate, size) = self.smoothed();
+    fn cautious_variance(self, added: f64) -> f64 {
+        let (rate, size) = self.smoothed(added);
         rate * (1.0 - rate) / size
     }
 }
 
-/// Variance of a difference of rates as it is estimated for a look at any time; neither is empty. Each group's own would follow its hits:
-/// a small group that has none yet would look all but certain of a rate near 0, while the other is known well. Where there is no difference
-/// both have the pooled rate, so it is never less than that makes it.
-fn cautious_variance(first: Share, second: Share) -> f64 {
-    let both = Share { hits: first.hits.saturating_add(second.hits), of: first.of.saturating_add(second.of) };
-    let (pooled, _) = both.smoothed();
-    let of_one_rate = pooled * (1.0 - pooled) * (1.0 / first.of as f64 + 1.0 / second.of as f64);
-    (first.cautious_variance() + second.cautious_variance()).max(of_one_rate)
+/// Wilson's 95 % interval of a rate in a sample whose `size` is above 0 (E. B. Wilson, JASA 22, 1927, p. 209).
+pub fn wilson(rate: f64, size: f64) -> Interval {
+    let square = NORMAL_975 * NORMAL_975;
+    let middle = rate + square / (2.0 * size);
+    let half = NORMAL_975 * libm::sqrt(rate * (1.0 - rate) / size + square / (4.0 * size * size));
+    let scale = 1.0 + square / size;
+    // Rounding must not leave the rate outside.
+    let (lower, upper) = ((middle - half) / scale, (middle + half) / scale);
+    Interval { lower: lower.clamp(0.0, rate), upper: upper.clamp(rate, 1.0) }
 }
 
-/// Pooled z-test of two rates (for instance D. S. Moore et al., *Introduction to the Practice of Statistics*, 8.2); `None` if a group is
-/// empty or all did the same.
-pub fn two_proportions(first: Share, second: Share) -> Option<Test> {
-    let difference = first.rate()? - second.rate()?;
-    let size = first.of as f64 + second.of as f64;
-    let pooled = (first.hits.min(first.of) as f64 + second.hits.min(second.of) as f64) / size;
-    let variance = pooled * (1.0 - pooled) * (1.0 / first.of as f64 + 1.0 / second.of as f64);
-    let z = difference / libm::sqrt(variance);
+/// Returns the weight n₁n₂/(n₁ + n₂) of a stratum whose two groups have these sizes; 0 if one is empty (W. G. Cochran, Biometrics 10, 1954).
+pub fn stratum_weight(first: u64, second: u64) -> f64 {
+    first as f64 * second as f64 / (first as f64 + second as f64).max(1.0)
+}
+
+/// Returns the weight, the difference of rates and the groups of each stratum in which neither group is empty.
+fn compared(strata: &[[Share; 2]]) -> impl Iterator<Item = (f64, f64, [Share; 2])> {
+    strata.iter().filter_map(|&[first, second]| {
+        Some((stratum_weight(first.of, second.of), first.rate()? - second.rate()?, [first, second]))
+    })
+}
+
+/// Variance of a difference of rates as it is estimated for a look at any time; neither is empty. Each group's own would follow its hits:
+/// a small group that has none yet would look all but certain of a rate near 0, while the other is known well. Where there is no difference
+/// both have the pooled rate, so it is never less than that makes it. The `strata` share one added success and one added failure.
+fn cautious_variance(first: Share, second: Share, strata: usize) -> f64 {
+    let added = 1.0 / strata as f64;
+    let both = Share { hits: first.hits.saturating_add(second.hits), of: first.of.saturating_add(second.of) };
+    let (pooled, _) = both.smoothed(added);
+    let of_one_rate = pooled * (1.0 - pooled) * (1.0 / first.of as f64 + 1.0 / second.of as f64);
+    (first.cautious_variance(added) + second.cautious_variance(added))
+        .max(of_one_rate * unbiased(both.of as f64, strata))
+}
+
+/// Returns Mantel and Haenszel's factor n/(n − 1) for a stratum of `size`, without which many small `strata` understate the variance.
+/// A single stratum goes without, as in the usual z-test.
+fn unbiased(size: f64, strata: usize) -> f64 {
+    if strata > 1 { size / (size - 1.0) } else { 1.0 }
+}
+
+/// Tests two rates over strata (N. Mantel and W. Haenszel, J. Natl. Cancer Inst. 22, 1959, without continuity correction). For one stratum it is the pooled
+/// z-test (D. S. Moore et al., *Introduction to the Practice of Statistics*, 8.2). `None` if each stratum has an empty group, or members who all did the same.
+pub fn two_proportions(strata: &[[Share; 2]]) -> Option<Test> {
+    let count = compared(strata).count();
+    let (mut sum, mut variance) = (0.0, 0.0);
+    for (weight, difference, [first, second]) in compared(strata) {
+        let size = first.of as f64 + second.of as f64;
+        let pooled = (first.hits.min(first.of) as f64 + second.hits.min(second.of) as f64) / size;
+        sum += weight * difference;
+        variance += weight * pooled * (1.0 - pooled) * unbiased(size, count);
+    }
+    let z = sum / libm::sqrt(variance);
     (variance > 0.0).then(|| Test { z, p: two_sided(z) })
 }
 
@@ -130,39 +157,47 @@ pub fn two_sided(z: f64) -> f64 {
     libm::erfc(libm::fabs(z) / SQRT_2)
 }
 
-/// Difference of two means with Welch's 95 % interval (B. L. Welch, Biometrika 34, 1947) and its degrees of freedom (F. E.
-/// Satterthwaite, Biometrics Bulletin 2, 1946).
-pub fn welch(first: Sample, second: Sample) -> MeanDifference {
-    let value = first.mean - second.mean;
-    let part = |sample: Sample| sample.variance / sample.size as f64;
-    let (one, two) = (part(first), part(second));
-    let sum = one + two;
-    if first.size < 2 || second.size < 2 || !(sum > 0.0 && sum.is_finite()) {
-        return MeanDifference { value, interval: None };
+/// Returns the difference of two means over strata, weighted by [`stratum_weight`], with Welch's 95 % interval (B. L. Welch, Biometrika 34, 1947) and its
+/// degrees of freedom (F. E. Satterthwaite, Biometrics Bulletin 2, 1946). A sample of one must bring a variance from elsewhere.
+/// `None` if each stratum has an empty sample.
+pub fn welch(strata: &[[Sample; 2]]) -> Option<MeanDifference> {
+    let weight = |[first, second]: &[Sample; 2]| stratum_weight(first.size, second.size);
+    let total = Some(strata.iter().map(weight).sum::<f64>()).filter(|total| *total > 0.0)?;
+    let weighted = || strata.iter().map(|pair| (weight(pair) / total, pair)).filter(|(weight, _)| *weight > 0.0);
+    let value = weighted().fold(0.0, |sum, (weight, [first, second])| sum + weight * (first.mean - second.mean));
+    let parts = || {
+        weighted().flat_map(|(weight, pair)| pair.map(|of| (weight * weight * of.variance / of.size as f64, of.size)))
+    };
+    let sum: f64 = parts().map(|(part, _)| part).sum();
+    let is_single = |group: usize| weighted().map(|(_, pair)| u128::from(pair[group].size)).sum::<u128>() < 2;
+    if is_single(0) || is_single(1) || !(sum > 0.0 && sum.is_finite()) {
+        return Some(MeanDifference { value, interval: None });
     }
     // Shares of the sum, so that the squares of tiny variances do not vanish.
-    let weight = |part: f64, size: u64| (part / sum) * (part / sum) / (size - 1) as f64;
-    let degrees = 1.0 / (weight(one, first.size) + weight(two, second.size));
+    let degrees = 1.0 / parts().map(|(part, size)| (part / sum) * (part / sum) / (size - 1).max(1) as f64).sum::<f64>();
     let half = student_t_quantile(0.975, degrees) * libm::sqrt(sum);
-    MeanDifference { value, interval: Some((Interval { lower: value - half, upper: value + half }, degrees)) }
+    Some(MeanDifference { value, interval: Some((Interval { lower: value - half, upper: value + half }, degrees)) })
 }
 
-/// p and interval of a difference of rates that hold however often one looks: the likelihood ratio of a normal mixture of effects with
-/// standard deviation `effect` against none (R. Johari, P. Koomen, L. Pekelis, D. Walsh, *Always valid inference*, Operations
-/// Research 70, 2022, sections 4 and 5; H. Robbins, Ann. Math. Statist. 41, 1970). As there it rests on the difference being
-/// about normal; the smallest p seen so far would be valid too, and this one, which forgets, is never smaller. The variance, which is
-/// estimated, is the greater of what each group's own rate and what one rate for both makes it.
+/// Returns a p-value and a 95 % interval for a difference of rates over strata. Both hold however often one looks. `None` if each stratum has an empty group.
 ///
-/// `effect` has to be chosen before the data are seen. `None` if a group is empty.
-pub fn always_valid(first: Share, second: Share, effect: f64) -> Option<AlwaysValid> {
-    let difference = first.rate()? - second.rate()?;
-    let variance = cautious_variance(first, second);
-    let mixture = effect * effect;
-    let total = variance + mixture;
-    let exponent = mixture * difference * difference / (2.0 * variance * total);
-    let p = libm::exp(0.5 * libm::log(total / variance) - exponent).min(1.0);
-    let half = libm::sqrt(variance * total / mixture * (libm::log(total / variance) - 2.0 * libm::log(0.05)));
-    Some(AlwaysValid { p, interval: Interval { lower: difference - half, upper: difference + half } })
+/// Let S be the sum of the strata's differences, weighted by [`stratum_weight`], and V its estimated variance. Without a difference,
+/// √(ρ/(V + ρ)) · exp(S²/(2(V + ρ))) is a martingale, and p is its inverse. This is the two-sided normal mixture of H. Robbins (Ann. Math. Statist. 41, 1970)
+/// in the form of S. R. Howard, A. Ramdas, J. McAuliffe and J. Sekhon (*Time-uniform, nonparametric, nonasymptotic confidence sequences*, Ann. Statist. 49,
+/// 2021). It assumes that S is about normal.
+pub fn always_valid(strata: &[[Share; 2]]) -> Option<AlwaysValid> {
+    let count = compared(strata).count();
+    let (mut total, mut sum, mut spread) = (0.0, 0.0, MIXTURE);
+    for (weight, difference, [first, second]) in compared(strata) {
+        total += weight;
+        sum += weight * difference;
+        spread += weight * weight * cautious_variance(first, second, count);
+    }
+    let growth = libm::log(spread / MIXTURE);
+    let p = libm::exp(0.5 * (growth - sum * sum / spread)).min(1.0);
+    let half = libm::sqrt(spread * (growth - 2.0 * libm::log(0.05)));
+    let interval = Interval { lower: ((sum - half) / total).max(-1.0), upper: ((sum + half) / total).min(1.0) };
+    (total > 0.0).then_some(AlwaysValid { p, interval })
 }
 
 /// I_x(a, b), the regularised incomplete beta function, by its continued fraction (DLMF 8.17.22), evaluated as W. J. Lentz does
@@ -260,6 +295,10 @@ mod tests {
         Share { hits, of }
     }
 
+    fn welch(first: Sample, second: Sample) -> MeanDifference {
+        super::welch(&[[first, second]]).unwrap()
+    }
+
     fn close(found: f64, expected: f64, within: f64) -> bool {
         libm::fabs(found - expected) <= within
     }
@@ -267,26 +306,38 @@ mod tests {
     #[test]
     fn the_reference_of_the_domain() {
         let (treated, held) = (share(540, 9_000), share(40, 1_000));
-        let Test { z, p } = two_proportions(treated, held).unwrap();
+        let Test { z, p } = two_proportions(&[[treated, held]]).unwrap();
         assert!(close(z, 2.566_917, 5e-7) && close(p, 0.010_261, 5e-7), "{z} {p}");
         for (of, lower, upper) in [(treated, 0.055_279, 0.065_097), (held, 0.029_511, 0.054_010)] {
-            let found = of.wilson().unwrap();
+            let found = wilson(of.rate().unwrap(), of.of as f64);
             assert!(close(found.lower, lower, 5e-7) && close(found.upper, upper, 5e-7), "{found:?}");
         }
-        let back = two_proportions(held, treated).unwrap();
+        let back = two_proportions(&[[held, treated]]).unwrap();
         assert_eq!((back.z, back.p), (-z, p), "two-sided, and signed");
+    }
+
+    /// Admissions of men and women in six departments at Berkeley (P. J. Bickel et al., Science 187, 1975). Pooled, men seem favored.
+    #[test]
+    fn the_stratified_test_gives_the_known_statistic_of_the_berkeley_admissions() {
+        let men = [(512, 825), (353, 560), (120, 325), (138, 417), (53, 191), (22, 373)];
+        let women = [(89, 108), (17, 25), (202, 593), (131, 375), (94, 393), (24, 341)];
+        let strata: Vec<_> = men.into_iter().zip(women).map(|(m, w)| [share(m.0, m.1), share(w.0, w.1)]).collect();
+        let Test { z, p } = two_proportions(&strata).unwrap();
+        assert!(z < 0.0 && close(z * z, 1.5246, 5e-5) && close(p, 0.2169, 5e-5), "{z} {p}");
+        assert!(always_valid(&[[share(1_198, 2_691), share(557, 1_835)]]).unwrap().p < 1e-9);
+        assert!(always_valid(&strata).unwrap().p > 0.99);
     }
 
     #[test]
     fn nothing_and_all_alike_have_no_test_and_rates_stay_between_0_and_1() {
-        assert_eq!(two_proportions(share(0, 0), share(1, 2)), None);
-        assert_eq!(two_proportions(share(0, 5), share(0, 9)), None);
-        assert_eq!(two_proportions(share(5, 5), share(9, 9)), None);
-        assert_eq!((share(0, 0).rate(), share(0, 0).wilson()), (None, None));
+        assert_eq!(two_proportions(&[[share(0, 0), share(1, 2)]]), None);
+        assert_eq!(two_proportions(&[[share(0, 5), share(0, 9)]]), None);
+        assert_eq!(two_proportions(&[[share(5, 5), share(9, 9)]]), None);
+        assert_eq!(share(0, 0).rate(), None);
         // Zero of n: z²/(n + z²) is the upper end.
-        let none = share(0, 10).wilson().unwrap();
+        let none = wilson(0.0, 10.0);
         assert!(none.lower == 0.0 && close(none.upper, 0.277_532_800, 1e-9), "{none:?}");
-        let all = share(10, 10).wilson().unwrap();
+        let all = wilson(1.0, 10.0);
         assert!(all.upper == 1.0 && close(all.lower, 1.0 - 0.277_532_800, 1e-9), "{all:?}");
     }
 

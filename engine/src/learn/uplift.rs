@@ -1,11 +1,12 @@
 //! The uplift of offers (docs/adr/0024). τ is the difference in outcomes between customers who are proposed an offer and customers from whom it is
 //! withheld. A T-learner and an X-learner estimate it over strata of customers.
 //!
+//! Sizes and rates are the weighted ones of [`Cohort`], so a change of the holdout share does not bias τ (docs/adr/0053).
+//!
 //! A function of sums: whatever order customers came in, and whichever shards counted them, it is the same to the bit.
 
 use std::collections::BTreeMap;
 
-use super::experiment::EFFECT;
 use super::index::Index;
 use super::statistics::{Interval, NORMAL_975};
 use crate::keys::{ModelKey, OfferKey};
@@ -82,8 +83,8 @@ struct Arm {
 
 impl Arm {
     fn new(cohort: Cohort) -> Self {
-        let Cohort { customers, converted } = cohort;
-        Arm { customers: customers as f64, rate: (converted.min(customers) as f64 + 1.0) / (customers as f64 + 2.0) }
+        let (customers, hits) = sizes(cohort);
+        Arm { customers, rate: (hits + 1.0) / (customers + 2.0) }
     }
 
     /// The response surface: what is expected of a stratum of this arm.
@@ -93,9 +94,10 @@ impl Arm {
     }
 }
 
-/// Customers, and those who came to the outcome: more than there are is another release's.
+/// Returns the effective number of customers, and how many of them reached the outcome at the weighted rate.
 fn sizes(cohort: Cohort) -> (f64, f64) {
-    (cohort.customers as f64, cohort.converted.min(cohort.customers) as f64)
+    let size = cohort.size() as f64;
+    (size, size * cohort.rate().unwrap_or(0.0))
 }
 
 /// The learners' estimates for one offer.
@@ -114,25 +116,25 @@ impl Surfaces {
     pub fn new<'s>(strata: impl Iterator<Item = &'s Cohorts> + Clone) -> Option<Self> {
         let mut total = Cohorts::default();
         strata.clone().for_each(|cohorts| total.add(cohorts));
-        if total.treated.customers < LEAST || total.control.customers < LEAST {
+        if !Surfaces::is_known_apart(&total) {
             return None;
         }
         let (treated, control) = (Arm::new(total.treated), Arm::new(total.control));
-        let mut surfaces = Surfaces { treated, control, spread: EFFECT * EFFECT, imputed: (0.0, 0.0) };
+        let mut surfaces = Surfaces { treated, control, spread: NEGLIGIBLE * NEGLIGIBLE, imputed: (0.0, 0.0) };
         surfaces.spread = surfaces.spread.max(surfaces.between(strata.clone()));
-        let (mut of_treated, mut of_control) = (0.0, 0.0);
+        let (mut sums, mut sizes) = ((0.0, 0.0), (0.0, 0.0));
         for cohorts in strata {
             let (one, other) = surfaces.impute(cohorts);
-            of_treated += one;
-            of_control += other;
+            sums = (sums.0 + one, sums.1 + other);
+            sizes = (sizes.0 + cohorts.treated.size() as f64, sizes.1 + cohorts.control.size() as f64);
         }
-        surfaces.imputed = (of_treated / treated.customers, of_control / control.customers);
+        surfaces.imputed = (sums.0 / f64::max(sizes.0, 1.0), sums.1 / f64::max(sizes.1, 1.0));
         Some(surfaces)
     }
 
     /// One over the variance that chance gives the difference between the arms of a stratum; 0 where one is empty.
     fn precision(&self, cohorts: &Cohorts) -> f64 {
-        let (treated, control) = (cohorts.treated.customers as f64, cohorts.control.customers as f64);
+        let (treated, control) = (cohorts.treated.size() as f64, cohorts.control.size() as f64);
         if treated == 0.0 || control == 0.0 {
             return 0.0;
         }
@@ -185,7 +187,7 @@ impl Surfaces {
 
     /// Returns true if a stratum has an effect of its own: each arm of it has [`LEAST`] customers.
     pub fn is_known_apart(cohorts: &Cohorts) -> bool {
-        cohorts.treated.customers.min(cohorts.control.customers) >= LEAST
+        cohorts.treated.size().min(cohorts.control.size()) >= LEAST
     }
 
     /// Returns the offer's effect on customers of a stratum. While an arm of the stratum has fewer than [`LEAST`] customers, returns the effect on
@@ -197,7 +199,7 @@ impl Surfaces {
         }
         let of = |arm: &Arm, cohort: Cohort| {
             let response = arm.response(cohort);
-            (response, variance(response) / (cohort.customers as f64 + SMOOTHING + 1.0))
+            (response, variance(response) / (cohort.size() as f64 + SMOOTHING + 1.0))
         };
         let (with, without) = (of(&self.treated, cohorts.treated), of(&self.control, cohorts.control));
         let tau = match learner {
@@ -212,7 +214,7 @@ impl Surfaces {
         // A ridge regression on strata: the mean of all counts as σ²/A customers.
         let regress = |arm: &Arm, cohort: Cohort, sum: f64, mean: f64| {
             let weight = variance(arm.response(cohort)) / self.spread;
-            (sum + weight * mean) / (cohort.customers as f64 + weight)
+            (sum + weight * mean) / (cohort.size() as f64 + weight)
         };
         let of_treated = regress(&self.treated, cohorts.treated, sums.0, self.imputed.0);
         let of_control = regress(&self.control, cohorts.control, sums.1, self.imputed.1);
@@ -325,10 +327,11 @@ mod tests {
     use super::*;
     use crate::learn::{Learned, Tallies};
     use crate::profile::evidence::Evidence;
+    use crate::profile::phases::Phase;
     use crate::profile::strata::Contribution;
 
     fn cohorts(treated: (u64, u64), control: (u64, u64)) -> Cohorts {
-        let cohort = |(converted, customers)| Cohort { customers, converted };
+        let cohort = |(converted, customers)| Cohort::new(customers, converted, 1);
         Cohorts { treated: cohort(treated), control: cohort(control) }
     }
 
@@ -411,6 +414,24 @@ mod tests {
     }
 
     #[test]
+    fn a_sale_under_a_smaller_holdout_is_no_uplift_and_customers_without_a_control_group_do_not_count() {
+        let mut all = Cohorts::default();
+        // Holdout in percent, and buyers in ten. The offer has no effect.
+        for (percent, buyers) in [(50, 1), (10, 5), (0, 9)] {
+            let cohort = |customers: u64, control| {
+                Cohort::new(customers, customers * buyers / 10, Phase::of(percent as f64).weight(control))
+            };
+            all.add(&Cohorts { treated: cohort(40 * (100 - percent), false), control: cohort(40 * percent, true) });
+        }
+        // Treatment: (2,000 · 0.5 + 3,600 · 0.1)² / (2,000 · 0.25 + 3,600 · 0.01). Control: (2,000 · 0.5 + 400 · 0.9)² / (2,000 · 0.25 + 400 · 0.81).
+        assert_eq!((all.treated.size(), all.control.size()), (3_450, 2_244));
+        let surfaces = Surfaces::new([all].iter()).unwrap();
+        for effect in [surfaces.overall(), surfaces.effect(Learner::T, &all), surfaces.effect(Learner::X, &all)] {
+            assert!(effect.tau.abs() < 1e-3, "{effect:?}");
+        }
+    }
+
+    #[test]
     fn buckets_are_those_of_the_domain() {
         use Bucket::{LostCause, Persuadable, SleepingDog, SureThing, Uncertain};
         let effect = |lower, upper| Effect { tau: 0.0, interval: Interval { lower, upper } };
@@ -431,7 +452,7 @@ mod tests {
         let one = (0..3_usize, any::<bool>(), 0..3_u32, 0..4_u8, any::<bool>(), any::<bool>()).prop_map(
             |(shard, named, offer, stratum, control, converted)| {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
-                (shard, Contribution { place, control, converted })
+                (shard, Contribution { place, control, phase: Phase(5_000 - 1_000 * shard as u16), converted })
             },
         );
         prop::collection::vec(one, 0..60)

@@ -1,9 +1,12 @@
-//! Sums over the customers in each arm of an experiment.
+//! Sums over the customers in each arm and phase of an experiment.
+
+use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
 use crate::limits::EXPERIMENT_REVENUE_MAX;
 use crate::profile::experiments::{Participation, Reaction, Slice};
+use crate::profile::phases::{Contest, Phase};
 use crate::time::Timestamp;
 
 /// Sums over the customers of one arm. They add up in any order, over shards too.
@@ -30,6 +33,59 @@ pub struct ExperimentTally {
     pub control: ArmTally,
 }
 
+/// Sums over the customers who were enrolled under one share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PhaseTally {
+    /// Both arms.
+    pub arms: ExperimentTally,
+    /// Time of the first enrollment.
+    pub first: Timestamp,
+    /// Time of the last enrollment.
+    pub last: Timestamp,
+}
+
+/// The phases of an experiment that have customers: at most 10,001.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct PhasedTally(pub BTreeMap<Phase, PhaseTally>);
+
+impl PhasedTally {
+    /// Counts a customer in the phase of their enrollment. With a `contest`, the challenger's side is the treatment arm.
+    /// Held-out customers then do not count.
+    pub(crate) fn count(&mut self, part: &Participation, slice: Slice, contest: Option<Contest>, now: Timestamp) {
+        let mut arms = ExperimentTally::default();
+        let phase = match contest.map(|contest| part.side(contest)) {
+            None => {
+                arms.count(part, slice, now);
+                part.phase
+            }
+            Some(Some(side)) if !part.control => {
+                arms.count_in(!side.challenged, part.moved || side.moved, part, slice, now);
+                side.phase
+            }
+            Some(_) => return,
+        };
+        if let Some(at) = part.began().filter(|_| !arms.is_empty()) {
+            self.add_to(phase, &PhaseTally { arms, first: at, last: at });
+        }
+    }
+
+    fn add_to(&mut self, phase: Phase, more: &PhaseTally) {
+        let known = self.0.entry(phase).or_insert(PhaseTally { arms: ExperimentTally::default(), ..*more });
+        known.arms.add(&more.arms);
+        (known.first, known.last) = (known.first.min(more.first), known.last.max(more.last));
+    }
+
+    /// Adds what another shard has counted.
+    pub fn add(&mut self, more: &PhasedTally) {
+        more.0.iter().for_each(|(phase, tally)| self.add_to(*phase, tally));
+    }
+
+    /// Returns the arms of each phase, by ascending share.
+    pub fn arms(&self) -> Vec<ExperimentTally> {
+        self.0.values().map(|phase| phase.arms).collect()
+    }
+}
+
 impl ArmTally {
     fn add(&mut self, more: &ArmTally) {
         self.customers = self.customers.saturating_add(more.customers);
@@ -44,11 +100,11 @@ impl ExperimentTally {
     /// Counts a customer of the slice in their arm of the experiment, as of `now`: by any good news and all that was brought, or by one outcome and what that
     /// brought.
     pub(crate) fn count(&mut self, part: &Participation, slice: Slice, now: Timestamp) {
-        self.count_in(part.control, part, slice, now);
+        self.count_in(part.control, part.moved, part, slice, now);
     }
 
     /// The same in the arm that is given.
-    pub(crate) fn count_in(&mut self, control: bool, part: &Participation, slice: Slice, now: Timestamp) {
+    fn count_in(&mut self, control: bool, moved: bool, part: &Participation, slice: Slice, now: Timestamp) {
         let Slice { offer, outcome } = slice;
         if offer.is_some_and(|offer| !part.began_with(offer, now)) {
             return;
@@ -63,7 +119,7 @@ impl ExperimentTally {
         let arm = if control { &mut self.control } else { &mut self.treatment };
         arm.add(&ArmTally {
             customers: 1,
-            moved: u64::from(part.moved),
+            moved: u64::from(moved),
             converted: u64::from(asked().any(is_hit)),
             revenue,
             squares: revenue * revenue,
@@ -74,6 +130,13 @@ impl ExperimentTally {
     pub fn add(&mut self, more: &ExperimentTally) {
         self.treatment.add(&more.treatment);
         self.control.add(&more.control);
+    }
+
+    /// Returns the sums over several phases. Their rates are not comparable if the shares differ.
+    pub fn sum(phases: &[ExperimentTally]) -> Self {
+        let mut sum = ExperimentTally::default();
+        phases.iter().for_each(|phase| sum.add(phase));
+        sum
     }
 
     /// Returns true if nobody is enrolled.

@@ -11,9 +11,10 @@ use crate::model::settings::Sentiment;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Responded, apply};
 use crate::profile::command::*;
-use crate::profile::experiment_tally::{ArmTally, ExperimentTally};
+use crate::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
 use crate::profile::experiments::{Enrolment, ExperimentId, Experiments, Slice};
 use crate::profile::overlay::Overlay;
+use crate::profile::phases::Phase;
 use crate::profile::shard::ShardState;
 use crate::profile::state::Profile;
 use crate::profile::strata::{Cohort, Cohorts, Stratum, StratumKey};
@@ -41,6 +42,20 @@ fn command(now: Timestamp, op: ShardOp) -> ShardCommand {
 
 fn at() -> Position {
     Position { leader: LEADER, index: 1 }
+}
+
+/// An enrollment under a holdout of 50 %, without models.
+fn joining(experiment: ExperimentId, control: bool, window_days: u16, offers: Vec<OfferKey>) -> Enrolment {
+    Enrolment { experiment, control, phase: Phase(5_000), sides: Vec::new(), window_days, offers, stratum: None }
+}
+
+fn total(state: &ShardState, experiment: ExperimentId, slice: Slice) -> ExperimentTally {
+    ExperimentTally::sum(&state.experiment(&id(0).tenant, experiment, slice, None).arms())
+}
+
+/// The holdout share changes every hour, and returns to earlier values.
+fn phase_at(now: Timestamp) -> Phase {
+    [Phase(5_000), Phase(1_000), Phase(0)][(now.0 / HOUR_MS % 3) as usize]
 }
 
 /// A decision that takes nothing but its customer's place in an experiment.
@@ -148,8 +163,8 @@ fn is_control(customer: u8, experiment: u8) -> bool {
 }
 
 /// The result as the history tells it: nothing of it is kept from one time to the next.
-fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> ExperimentTally {
-    let mut tally = ExperimentTally::default();
+fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> PhasedTally {
+    let mut phases = PhasedTally::default();
     for customer in 0..12 {
         let mine: Vec<_> = calls.iter().filter(|(_, of, _)| *of == customer).collect();
         let begin =
@@ -162,7 +177,7 @@ fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> Experi
                     if arm.is_none() {
                         begun.clone_from(offers);
                     }
-                    moved |= *arm.get_or_insert(*control) != *control;
+                    moved |= arm.get_or_insert((*control, *at)).0 != *control;
                     for offer in offers {
                         first.entry(*offer).or_insert((*at, *days));
                     }
@@ -180,11 +195,14 @@ fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> Experi
                 Called::Decided { .. } | Called::Deleted => {}
             }
         }
-        let Some(control) = arm else { continue };
+        let Some((control, at)) = arm else { continue };
         if slice.offer.is_some_and(|offer| !begun.contains(&offer.0)) {
             continue;
         }
-        let into = if control { &mut tally.control } else { &mut tally.treatment };
+        let new = PhaseTally { arms: ExperimentTally::default(), first: at, last: at };
+        let phase = phases.0.entry(phase_at(at)).or_insert(new);
+        (phase.first, phase.last) = (phase.first.min(at), phase.last.max(at));
+        let into = if control { &mut phase.arms.control } else { &mut phase.arms.treatment };
         let revenue = i128::from(revenue);
         *into = ArmTally {
             customers: into.customers + 1,
@@ -194,7 +212,7 @@ fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> Experi
             squares: into.squares + revenue * revenue,
         };
     }
-    tally
+    phases
 }
 
 /// Returns the stratum in which a customer counts for uplift; some customers have none.
@@ -211,21 +229,20 @@ fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(StratumKey, Cohorts
         let Some(Stratum { model, number, .. }) = stratum(customer) else { continue };
         let mut part = None::<(bool, BTreeMap<u32, (Timestamp, u16)>)>;
         for (at, _, called) in calls.iter().filter(|(_, of, _)| *of == customer) {
-            let mut add = |control: bool, offer, joined: u64, converted: u64| {
+            let mut add = |control: bool, began, offer, joined: u64, converted: u64| {
                 let cohorts = counted.entry(StratumKey { model, offer: OfferKey(offer), stratum: number }).or_default();
                 let cohort = if control { &mut cohorts.control } else { &mut cohorts.treated };
-                cohort.add(&Cohort { customers: joined, converted });
+                cohort.add(&Cohort::new(joined, converted, phase_at(began).weight(control)));
             };
             match called {
                 Called::Decided { experiment, control, days, offers } if *experiment == asked && part.is_none() => {
-                    offers.iter().for_each(|offer| add(*control, *offer, 1, 0));
+                    offers.iter().for_each(|offer| add(*control, *at, *offer, 1, 0));
                     part = Some((*control, offers.iter().map(|offer| (*offer, (*at, *days))).collect()));
                 }
                 Called::Responded { offer, outcome: CONVERSION, .. } => {
                     let Some((control, windows)) = &mut part else { continue };
                     if windows.get(offer).is_some_and(|(from, days)| at.0 - from.0 < i64::from(*days) * DAY_MS) {
-                        windows.remove(offer);
-                        add(*control, *offer, 0, 1);
+                        add(*control, windows.remove(offer).unwrap().0, *offer, 0, 1);
                     }
                 }
                 Called::Deleted => part = None,
@@ -236,8 +253,8 @@ fn recount_strata(calls: &[(Timestamp, u8, Called)]) -> Vec<(StratumKey, Cohorts
     counted.into_iter().collect()
 }
 
-fn sum(shards: &[ShardState], asked: u8, slice: Slice) -> ExperimentTally {
-    let mut tally = ExperimentTally::default();
+fn sum(shards: &[ShardState], asked: u8, slice: Slice) -> PhasedTally {
+    let mut tally = PhasedTally::default();
     for shard in shards {
         tally.add(&shard.experiment(&id(0).tenant, experiment(asked), slice, None));
     }
@@ -258,7 +275,7 @@ proptest! {
                     let shard = &mut shards[usize::from(customer) % SHARDS];
                     let control = is_control(customer, asked) != moved;
                     let keys = offers.iter().map(|offer| OfferKey(*offer)).collect();
-                    let enrolment = Enrolment { experiment: experiment(asked), control, window_days: days, offers: keys, stratum: stratum(customer) };
+                    let enrolment = Enrolment { phase: phase_at(now), stratum: stratum(customer), ..joining(experiment(asked), control, days, keys) };
                     let nothing = Experiments::default();
                     let known = shard.profile(&id(customer)).and_then(Profile::experiments).unwrap_or(&nothing);
                     let before = shard.hash();
@@ -328,8 +345,7 @@ fn enrolled(decisions: &[(ExperimentId, Vec<u32>, u16)]) -> ShardState {
     let mut state = ShardState::new();
     for (number, (experiment, offers, window_days)) in (0_u64..).zip(decisions) {
         let offers = offers.iter().map(|offer| OfferKey(*offer)).collect();
-        let enrolment =
-            Enrolment { experiment: *experiment, control: false, window_days: *window_days, offers, stratum: None };
+        let enrolment = joining(*experiment, false, *window_days, offers);
         let outcome = apply(&mut state, at(), &command(START, taking(0, number, START, enrolment)));
         assert!(matches!(outcome, Outcome::Took(_)), "{outcome:?}");
     }
@@ -341,7 +357,7 @@ fn respond(state: &mut ShardState, key: u128, now: Timestamp, offer: u32) {
 }
 
 fn revenue(state: &ShardState, experiment: ExperimentId) -> i128 {
-    state.experiment(&id(0).tenant, experiment, Slice::default(), None).treatment.revenue
+    total(state, experiment, Slice::default()).treatment.revenue
 }
 
 #[test]
@@ -362,8 +378,7 @@ fn a_customer_counts_until_the_last_window_is_forgotten_whether_or_not_anybody_l
     let spring = experiment(0);
     let mut state = enrolled(&[(spring, vec![1], 7)]);
     respond(&mut state, 1, START, 1);
-    let counted =
-        |state: &ShardState| state.experiment(&id(0).tenant, spring, Slice::default(), None).treatment.customers;
+    let counted = |state: &ShardState| total(state, spring, Slice::default()).treatment.customers;
     let tick = |state: &mut ShardState, now| apply(state, at(), &command(now, ShardOp::Tick));
     tick(&mut state, START.plus_ms(RETENTION_MS - 1));
     assert_eq!((counted(&state), revenue(&state, spring)), (1, 1));
@@ -379,12 +394,11 @@ fn a_customer_counts_until_the_last_window_is_forgotten_whether_or_not_anybody_l
     assert!(state.profile(&id(0)).and_then(Profile::experiments).is_some());
     assert_eq!(counted(&state), 0);
     // And a decision begins anew.
-    let again =
-        Enrolment { experiment: spring, control: true, window_days: 7, offers: vec![OfferKey(1)], stratum: None };
+    let again = joining(spring, true, 7, vec![OfferKey(1)]);
     let experiments = state.profile(&id(0)).and_then(Profile::experiments).unwrap();
     assert_eq!(experiments.news(again.clone(), later).as_ref(), Some(&again));
     apply(&mut state, at(), &command(later, taking(0, 99, later, again)));
-    let tally = state.experiment(&id(0).tenant, spring, Slice::default(), None);
+    let tally = total(&state, spring, Slice::default());
     assert_eq!((tally.treatment.customers, tally.control.customers, tally.control.converted), (0, 1, 0));
 }
 
@@ -393,8 +407,7 @@ fn whoever_was_only_enrolled_is_gone_when_the_last_window_is_forgotten_though_no
     let spring = experiment(0);
     let mut state = enrolled(&[(spring, vec![1], 7)]);
     let second = START.plus_ms(3 * DAY_MS);
-    let more =
-        Enrolment { experiment: spring, control: false, window_days: 7, offers: vec![OfferKey(2)], stratum: None };
+    let more = joining(spring, false, 7, vec![OfferKey(2)]);
     apply(&mut state, at(), &command(second, taking(0, 1, second, more)));
     let mut restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
     for state in [&mut state, &mut restored] {
@@ -414,12 +427,11 @@ fn who_began_with_an_offer_is_asked_only_while_its_window_is_kept() {
     let spring = experiment(0);
     let mut state = enrolled(&[(spring, vec![1], 7)]);
     let later = START.plus_ms(DAY_MS);
-    let more =
-        Enrolment { experiment: spring, control: false, window_days: 7, offers: vec![OfferKey(2)], stratum: None };
+    let more = joining(spring, false, 7, vec![OfferKey(2)]);
     apply(&mut state, at(), &command(later, taking(0, 1, later, more)));
     let customers = |state: &ShardState, offer| {
         let slice = Slice { offer, outcome: None };
-        state.experiment(&id(0).tenant, spring, slice, None).treatment.customers
+        total(state, spring, slice).treatment.customers
     };
     let put = |state: &mut ShardState, now| {
         let ProfileId { tenant, customer } = id(1);
@@ -439,12 +451,8 @@ proptest! {
         earlier in prop::collection::vec((0..500_i64, 0..3_u8, any::<bool>(), prop::collection::btree_set(1..9_u32, 0..4)), 0..9),
         (days, asked, control, offers) in (0..900_i64, 0..3_u64, any::<bool>(), prop::collection::btree_set(1..9_u32, 0..5)),
     ) {
-        let enrolment = |experiment: u64, control, offers: &BTreeSet<u32>| Enrolment {
-            experiment: ExperimentId(experiment),
-            control,
-            window_days: 7,
-            offers: offers.iter().map(|offer| OfferKey(*offer)).collect(),
-            stratum: None,
+        let enrolment = |experiment: u64, control, offers: &BTreeSet<u32>| {
+            joining(ExperimentId(experiment), control, 7, offers.iter().map(|offer| OfferKey(*offer)).collect())
         };
         let mut experiments = Experiments::default();
         for (day, experiment, control, offers) in &earlier {
@@ -480,13 +488,7 @@ fn a_profile_at_its_limits_takes_part_in_no_more_and_what_it_takes_part_in_goes_
     let experiments = state.profile(&id(0)).and_then(Profile::experiments).unwrap();
     assert_eq!(experiments.participations().len(), EXPERIMENTS_PER_PROFILE);
     assert!(experiments.participations().iter().all(|part| part.windows.len() == each));
-    let wanted = |number: usize| Enrolment {
-        experiment: many(number),
-        control: false,
-        window_days: 1,
-        offers: vec![OfferKey(9_999)],
-        stratum: None,
-    };
+    let wanted = |number: usize| joining(many(number), false, 1, vec![OfferKey(9_999)]);
     assert_eq!(
         (experiments.news(wanted(0), START), experiments.news(wanted(EXPERIMENTS_PER_PROFILE), START)),
         (None, None),
@@ -514,7 +516,7 @@ fn what_is_not_kept_by_offer_any_more_counts_in_the_whole() {
     assert_eq!(revenue(&state, spring), i128::from(many + 43));
     let of = |offer| {
         let slice = Slice { offer: Some(OfferKey(offer)), outcome: None };
-        state.experiment(&id(0).tenant, spring, slice, None).treatment.revenue
+        total(&state, spring, slice).treatment.revenue
     };
     assert_eq!((of(0), of(3), of(many + 39)), (2, 1, 0));
     let parts = state.profile(&id(0)).and_then(Profile::experiments).unwrap().participations();

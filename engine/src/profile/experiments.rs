@@ -10,14 +10,15 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::keys::{CustomerId, Micros, OfferKey, OutcomeKey, TenantId};
+use crate::keys::{Micros, OfferKey, OutcomeKey, TenantId};
 use crate::limits::{
-    EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, RETENTION_MS,
+    EXPERIMENTS_PER_PROFILE, INTERACTIONS_PER_PROFILE, MODELS_MAX, OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT,
+    RETENTION_MS,
 };
 use crate::model::settings::GLOBAL_HOLDOUT;
-use crate::primitives::challenge::Versus;
 use crate::profile::access::StateReader;
-use crate::profile::experiment_tally::ExperimentTally;
+use crate::profile::experiment_tally::PhasedTally;
+use crate::profile::phases::{Contest, Phase, Side};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::{Contribution, Stratum, StratumKey};
 use crate::time::{DAY_MS, Timestamp};
@@ -40,6 +41,10 @@ pub struct Enrolment {
     pub experiment: ExperimentId,
     /// Held out.
     pub control: bool,
+    /// The share that is held out.
+    pub phase: Phase,
+    /// The customer's sides of the `champion_challenger` models that the flow scores by. For an enrolled customer, only those whose share has changed.
+    pub sides: Vec<Side>,
     /// Days in which outcomes of these offers count from now on.
     pub window_days: u16,
     /// The offers that were proposed or withheld, in ascending order. Excludes mandatory and fallback offers.
@@ -55,6 +60,10 @@ pub struct Participation {
     pub experiment: ExperimentId,
     /// The arm of the first enrolment, which stays.
     pub control: bool,
+    /// The share that was held out at the first enrolment.
+    pub phase: Phase,
+    /// The customer's sides of the `champion_challenger` models that scored them then.
+    pub sides: Box<[Side]>,
     /// Was found in the other arm later: the share held out was changed, or flows that share the experiment differ in it.
     pub moved: bool,
     /// The customer's uplift stratum, also set by the first enrolment.
@@ -123,9 +132,26 @@ impl Opened {
 impl Participation {
     fn is_sound(&self) -> bool {
         !self.windows.is_empty()
+            && self.sides.len() <= MODELS_MAX
             && self.windows.windows(2).all(|pair| pair[0].offer < pair[1].offer)
             && self.reactions.len() <= REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT
             && self.reactions.windows(2).all(|pair| key(&pair[0]) < key(&pair[1]))
+    }
+
+    /// Returns the customer's side of a `champion_challenger` model; `None` if it did not score them at enrollment.
+    pub(crate) fn side(&self, contest: Contest) -> Option<&Side> {
+        self.sides.iter().find(|side| side.contest == contest)
+    }
+
+    /// Returns the time of enrollment: the start of the oldest window that is kept.
+    pub(crate) fn began(&self) -> Option<Timestamp> {
+        self.windows.iter().map(|window| window.at).min()
+    }
+
+    /// Notes where a later decision, or a merged profile, has the customer in the other arm or on the other side.
+    fn note_moves(&mut self, control: bool, sides: &[Side]) {
+        self.moved |= self.control != control;
+        self.sides.iter_mut().for_each(|side| side.moved |= side.is_left_in(sides));
     }
 
     /// The window of an offer, while it is kept.
@@ -142,7 +168,8 @@ impl Participation {
     /// Returns the customer's contribution to their uplift stratum.
     fn contribution(&self, offer: OfferKey, converted: bool) -> Option<Contribution> {
         let Stratum { model, number, .. } = self.stratum?;
-        Some(Contribution { place: StratumKey { model, offer, stratum: number }, control: self.control, converted })
+        let place = StratumKey { model, offer, stratum: number };
+        Some(Contribution { place, control: self.control, phase: self.phase, converted })
     }
 
     fn hear(&mut self, heard: Reaction) {
@@ -169,14 +196,14 @@ impl Participation {
 }
 
 impl Participation {
-    /// One person's part, of two: they began when the first of them did, in its arm and with its offers.
+    /// One person's part, of two: they began when the first of them did, in its arm and phase, and with its offers.
     fn take_in(&mut self, other: Participation) {
-        let began = |part: &Participation| part.windows.iter().map(|window| window.at).min();
         let mut later = other;
-        if began(&later) < began(self) {
+        if later.began() < self.began() {
             std::mem::swap(self, &mut later);
         }
-        self.moved |= later.moved || later.control != self.control;
+        self.moved |= later.moved;
+        self.note_moves(later.control, &later.sides);
         for window in later.windows {
             if let Err(place) = self.windows.binary_search_by_key(&window.offer, |known| known.offer) {
                 self.windows.insert(place, Opened { first: false, awaited: false, ..window });
@@ -222,7 +249,10 @@ impl Experiments {
         if !enrolment.offers.is_empty() {
             enrolment.offers.truncate(self.room(part.is_some(), now));
         }
-        let moves = part.is_some_and(|part| !part.moved && part.control != enrolment.control);
+        let moves = part.is_some_and(|part| {
+            (!part.moved && part.control != enrolment.control)
+                || (!enrolment.sides.is_empty() && part.sides.iter().any(|side| side.is_left_in(&enrolment.sides)))
+        });
         (moves || !enrolment.offers.is_empty()).then_some(enrolment)
     }
 
@@ -246,17 +276,19 @@ impl Experiments {
     /// Opens a window for each offer that has none, as long as there is room. Returns the resulting contributions to the uplift counts. O(offers ·
     /// (log windows + experiments)).
     pub(crate) fn enrol(&mut self, enrolment: &Enrolment, now: Timestamp) -> Vec<Contribution> {
-        let Enrolment { experiment, control, window_days: days, ref offers, stratum } = *enrolment;
+        let Enrolment { experiment, control, phase, ref sides, window_days: days, ref offers, stratum } = *enrolment;
         let mut room = INTERACTIONS_PER_PROFILE.saturating_sub(self.0.iter().map(|of| of.windows.len()).sum());
         let place = match self.0.binary_search_by_key(&experiment, |of| of.experiment) {
             Ok(place) => {
-                self.0[place].moved |= self.0[place].control != control;
+                self.0[place].note_moves(control, sides);
                 place
             }
             Err(_) if self.0.len() >= EXPERIMENTS_PER_PROFILE || room == 0 || offers.is_empty() => return Vec::new(),
             Err(place) => {
                 let (windows, reactions) = (Vec::new(), Vec::new());
-                let new = Participation { experiment, control, moved: false, stratum, windows, reactions };
+                let sides = sides.iter().copied().take(MODELS_MAX).collect();
+                let new =
+                    Participation { experiment, control, phase, sides, moved: false, stratum, windows, reactions };
                 self.0.insert(place, new);
                 place
             }
@@ -357,36 +389,32 @@ impl Experiments {
 
     /// Bytes that reading them claims, no less.
     pub(crate) fn weight(&self) -> usize {
-        let lists = |part: &Participation| size_of_val(&*part.windows) + size_of_val(&*part.reactions);
+        let lists = |part: &Participation| {
+            size_of_val(&*part.sides) + size_of_val(&*part.windows) + size_of_val(&*part.reactions)
+        };
         size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
     }
 }
 
 impl ShardState {
-    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, as of log time. With two models, only treated
-    /// customers count: those scored by the challenger form the treatment group, the others the control group. The sums are exact, so order does not
-    /// matter. O(profiles).
+    /// Returns the results of an experiment, or of a slice of it, for the customers of this shard, by phase and as of log time.
+    /// With a `contest`, only treated customers count: those scored by its challenger form the treatment group, the others the control group.
+    /// The sums are exact, so order does not matter. O(profiles).
     pub fn experiment(
         &self,
         tenant: &TenantId,
         experiment: ExperimentId,
         slice: Slice,
-        versus: Option<&Versus>,
-    ) -> ExperimentTally {
-        let mut tally = ExperimentTally::default();
+        contest: Option<Contest>,
+    ) -> PhasedTally {
+        let mut tally = PhasedTally::default();
         let Some(number) = self.numbers.get(tenant) else { return tally };
         let now = self.log_time();
         for entry in self.unsorted().filter(|entry| entry.tenant == *number) {
             let interactions = entry.profile.interactions.as_ref();
             let part = interactions.and_then(|interactions| interactions.experiments.participation(experiment, now));
-            match (part, versus) {
-                (Some(part), None) => tally.count(part, slice, now),
-                (Some(part), Some(versus)) if !part.control => {
-                    let own = CustomerId::new(&entry.customer);
-                    let is_challenged = versus.is_challenged(tenant, entry.profile.bucketing_id().unwrap_or(&own));
-                    tally.count_in(!is_challenged, part, slice, now);
-                }
-                (Some(_) | None, _) => {}
+            if let Some(part) = part {
+                tally.count(part, slice, contest, now);
             }
         }
         tally

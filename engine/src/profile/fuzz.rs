@@ -8,6 +8,7 @@ use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::profile::apply::{Outcome, apply};
 use crate::profile::command::{Position, ShardCommand, ShardCommandV1, ShardOp};
 use crate::profile::experiments::{Enrolment, ExperimentId};
+use crate::profile::phases::{Contest, Phase, Side};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
 use crate::time::Timestamp;
@@ -89,7 +90,14 @@ fn go_on(mut state: ShardState) {
 fn actions() -> Vec<ShardOp> {
     let (experiment, offers) = (ExperimentId::of("spring"), vec![OfferKey(70), OfferKey(72)]);
     let stratum = Some(Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(2) });
-    let enrolment = Enrolment { experiment, control: true, window_days: 30, offers, stratum };
+    let phase = Phase(1_000);
+    let sides = vec![Side {
+        contest: Contest { model: ModelKey(6), champion: ModelKey(1), challenger: ModelKey(2) },
+        phase,
+        challenged: true,
+        moved: false,
+    }];
+    let enrolment = Enrolment { experiment, control: true, phase, sides, window_days: 30, offers, stratum };
     commands().into_iter().map(|(_, op)| op.enrolling(enrolment.clone())).collect()
 }
 

@@ -20,6 +20,7 @@ use crate::profile::measured::{Event, Measured, MeasuredOp};
 use crate::profile::merging::{Merge, MergeId, MergeStep};
 use crate::profile::metrics::{Feed, Group, Trigger};
 use crate::profile::patch::{ProfilePatch, SetPatch};
+use crate::profile::phases::{Contest, Phase, Side};
 use crate::profile::receptions::{FeatureBins, Groups};
 use crate::profile::shard::ShardState;
 use crate::profile::strata::Stratum;
@@ -374,6 +375,13 @@ fn what_experiments_keep_keeps_its_bytes() {
     let enrolment = Enrolment {
         experiment: ExperimentId(0x0102_0304),
         control: true,
+        phase: Phase(1_000),
+        sides: vec![Side {
+            contest: Contest { model: ModelKey(6), champion: ModelKey(1), challenger: ModelKey(2) },
+            phase: Phase(20),
+            challenged: true,
+            moved: false,
+        }],
         window_days: 30,
         offers: vec![OfferKey(70), OfferKey(72)],
         stratum: Some(STRATUM),
@@ -389,7 +397,7 @@ fn what_experiments_keep_keeps_its_bytes() {
             // What is inside is as ever: the beginning says that something is, and its place comes last.
             let bytes = encode(&op);
             assert_eq!(decode::<ShardOp>(name, &bytes).unwrap(), op);
-            writeln!(lines, "{name} {} … {}", hex(&bytes[..4]), hex(&bytes[bytes.len() - 16..])).unwrap();
+            writeln!(lines, "{name} {} … {}", hex(&bytes[..4]), hex(&bytes[bytes.len() - 26..])).unwrap();
         } else if !is_respond && !is_row {
             continue;
         }

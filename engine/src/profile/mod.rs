@@ -33,6 +33,7 @@ pub mod orders;
 pub mod overlay;
 pub mod pages;
 pub mod patch;
+pub mod phases;
 pub mod planning;
 pub mod receptions;
 pub mod refunds;

@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey, OutcomeKey};
 use crate::limits::STRATA_PER_TENANT;
+use crate::profile::phases::Phase;
 
 /// Customers who are alike to a model, and what it looks out for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -37,6 +38,12 @@ pub struct Cohort {
     pub customers: u64,
     /// Number of customers who reached the outcome.
     pub converted: u64,
+    /// Sum of the customers' weights ([`Phase::weight`]).
+    pub weights: u64,
+    /// Sum of the weights of those who reached the outcome.
+    pub converted_weights: u64,
+    /// Sum of the squares of the customers' weights.
+    pub squared_weights: u64,
 }
 
 /// Both arms.
@@ -55,15 +62,43 @@ pub struct Contribution {
     pub place: StratumKey,
     /// In which arm.
     pub control: bool,
+    /// The share that was held out when the customer was enrolled.
+    pub phase: Phase,
     /// They came to the outcome; else: they joined.
     pub converted: bool,
 }
 
 impl Cohort {
+    /// Returns a cohort whose customers all have the same weight.
+    pub fn new(customers: u64, converted: u64, weight: u16) -> Self {
+        let weight = u64::from(weight);
+        Cohort {
+            customers,
+            converted,
+            weights: customers.saturating_mul(weight),
+            converted_weights: converted.saturating_mul(weight),
+            squared_weights: customers.saturating_mul(weight * weight),
+        }
+    }
+
+    /// Returns the effective number of customers, (Σw)²/Σw² rounded down (L. Kish, *Survey Sampling*, 1965). With equal weights above 0, it is `customers`.
+    pub fn size(&self) -> u64 {
+        let size = u128::from(self.weights).pow(2).checked_div(self.squared_weights.into()).unwrap_or(0);
+        size.min(self.customers.into()) as u64
+    }
+
+    /// Returns the weighted share of customers who reached the outcome; `None` if no customer has a weight.
+    pub fn rate(&self) -> Option<f64> {
+        (self.weights > 0).then(|| self.converted_weights.min(self.weights) as f64 / self.weights as f64)
+    }
+
     /// Adds another one's numbers.
     pub fn add(&mut self, more: &Cohort) {
         self.customers = self.customers.saturating_add(more.customers);
         self.converted = self.converted.saturating_add(more.converted);
+        self.weights = self.weights.saturating_add(more.weights);
+        self.converted_weights = self.converted_weights.saturating_add(more.converted_weights);
+        self.squared_weights = self.squared_weights.saturating_add(more.squared_weights);
     }
 }
 
@@ -100,8 +135,7 @@ impl Strata {
             },
         };
         let cohort = if seen.control { &mut cohorts.control } else { &mut cohorts.treated };
-        cohort.customers += u64::from(!seen.converted);
-        cohort.converted += u64::from(seen.converted);
+        cohort.add(&Cohort::new((!seen.converted).into(), seen.converted.into(), seen.phase.weight(seen.control)));
         self.count += 1;
     }
 
@@ -131,6 +165,7 @@ mod tests {
         let seen = |offer: u32, converted| Contribution {
             place: StratumKey { model: None, offer: OfferKey(offer), stratum: 0 },
             control: false,
+            phase: Phase(7),
             converted,
         };
         let mut strata = Strata::default();
@@ -141,7 +176,7 @@ mod tests {
         strata.observe(&seen(0, false));
         assert_eq!(strata.count(), u64::from(last) + 2);
         let found: Vec<_> = strata.iter().collect();
-        assert_eq!((found.len(), found[0].1.treated), (STRATA_PER_TENANT, Cohort { customers: 2, converted: 1 }));
+        assert_eq!((found.len(), found[0].1.treated), (STRATA_PER_TENANT, Cohort::new(2, 1, 7)));
         let mut restored = Strata::default();
         restored.restore(found);
         assert_eq!(restored, strata);

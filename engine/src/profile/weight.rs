@@ -9,8 +9,8 @@ use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
     KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES,
-    METRIC_SERIES_PER_PROFILE, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PIECE_BYTES, REACTIONS_PER_EXPERIMENT,
-    ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PIECE_BYTES,
+    REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
 };
 use crate::profile::bucketing::BucketingId;
 use crate::profile::command::{Counted, OptOut};
@@ -20,6 +20,7 @@ use crate::profile::merging::Arrival;
 use crate::profile::metrics::{Series, Tally};
 use crate::profile::orders::{Entry, OrderRecord};
 use crate::profile::pages::PageOffer;
+use crate::profile::phases::Side;
 use crate::profile::state::{
     Answer, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile,
     Reservation, Used,
@@ -70,7 +71,9 @@ const _: () = assert!(
 // And its part in experiments.
 const _: () = assert!(
     EXPERIMENTS_PER_PROFILE
-        * (size_of::<Participation>() + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
+        * (size_of::<Participation>()
+            + MODELS_MAX * size_of::<Side>()
+            + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
         + INTERACTIONS_PER_PROFILE * size_of::<Opened>()
         + PIECE_BYTES
         < MAX_ENCODED_BYTES

@@ -365,12 +365,12 @@ pub struct Fork {
     /// Conditions, in order.
     whens: Vec<Check>,
     /// The target of each condition, followed by the target for when no condition holds.
-    targets: Vec<BranchTarget>,
+    pub(super) targets: Vec<BranchTarget>,
 }
 
 /// The target of a condition.
 #[derive(Clone, Debug)]
-enum BranchTarget {
+pub(super) enum BranchTarget {
     /// To the next conditions.
     Fork(Fork),
     /// To the flow as it is on this way.

@@ -185,7 +185,7 @@ fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(StratumKey, Cohorts)
                 }
                 let mut cohort = || {
                     let customers = dice.pick(&[0, 1, 30, 200, 900]);
-                    Cohort { customers, converted: customers * dice.pick(&[0, 5, 10, 20, 90]) / 100 }
+                    Cohort::new(customers, customers * dice.pick(&[0, 5, 10, 20, 90]) / 100, 1)
                 };
                 let cohorts = Cohorts { treated: cohort(), control: cohort() };
                 counted.push((StratumKey { model, offer, stratum: *stratum }, cohorts));

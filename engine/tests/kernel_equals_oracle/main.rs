@@ -32,6 +32,7 @@ use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::profile::command::{DecisionId, Idempotency, Take};
 use proffer_engine::profile::decision::{Arm, Decision, Proposition, PropositionKind};
 use proffer_engine::profile::experiments::{Enrolment, ExperimentId};
+use proffer_engine::profile::phases::Phase;
 use proffer_engine::profile::symbols::Symbols;
 use proffer_engine::profile::view::Subject;
 use proffer_engine::snapshot::{Binding, Snapshot};
@@ -280,7 +281,9 @@ fn check_equal(
     let found = kernel.decide(snapshot, inputs, request);
     prop_assert_eq!(&found, &expected, "kernel left, naive right, for {:?}", request);
     check_shape(catalog, request, &found)?;
-    let place = enrolments_of(snapshot, None, request, &found, &inputs.at);
+    let mut place = enrolments_of(snapshot, None, request, &found, &inputs.at);
+    // The API's tests check the sides of models.
+    place.iter_mut().for_each(|enrolment| enrolment.sides.clear());
     prop_assert_eq!(place, enrolments(catalog, &expected), "compiled left, authored right, for {:?}", request);
     let silent = Request { explain: Explain::Off, ..request.clone() };
     let unexplained = Decision { explanation: None, ..found };
@@ -301,21 +304,24 @@ fn enrolments(catalog: &TenantCatalog, decision: &Decision) -> Vec<Enrolment> {
         .settings()
         .global_holdout
         .as_ref()
-        .map(|holdout| (if is_global { arm } else { &treated }, holdout.window_days));
+        .map(|holdout| (if is_global { arm } else { &treated }, holdout.percent, holdout.window_days));
     let flow = decision.flow.key.and_then(|flow| catalog.current_version(flow)).filter(|_| !(is_global && arm.control));
     let authored =
         flow.and_then(|flow| flow.config.flow_config.experiment.as_ref()).filter(|experiment| experiment.enabled);
-    let places = global.into_iter().chain(authored.map(|experiment| (arm, experiment.window_days)));
-    places.filter_map(|(arm, days)| enrolment(decision, arm, days)).collect()
+    let places =
+        global.into_iter().chain(authored.map(|experiment| (arm, experiment.holdout_percent, experiment.window_days)));
+    places.filter_map(|(arm, percent, days)| enrolment(decision, arm, percent, days)).collect()
 }
 
-fn enrolment(decision: &Decision, arm: &Arm, window_days: u32) -> Option<Enrolment> {
+fn enrolment(decision: &Decision, arm: &Arm, percent: f64, window_days: u32) -> Option<Enrolment> {
     let regular = |proposed: &&Proposition| proposed.kind == PropositionKind::Regular;
     let proposed = decision.propositions.iter().filter(regular).map(|proposed| proposed.offer);
     let offers: BTreeSet<_> = proposed.chain(decision.ghosts.iter().map(|ghost| ghost.offer)).collect();
     (!offers.is_empty()).then(|| Enrolment {
         experiment: ExperimentId::of(&arm.experiment),
         control: arm.control,
+        phase: Phase::of(percent),
+        sides: Vec::new(),
         window_days: window_days as u16,
         offers: offers.into_iter().collect(),
         stratum: arm.stratum,

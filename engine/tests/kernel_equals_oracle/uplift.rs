@@ -15,7 +15,7 @@ fn map(members: Members<'_>) -> Value {
 
 /// Of a million customers in each arm half come to it without the offer, and so much more of one with it.
 fn changes(tau: f64) -> Cohorts {
-    let cohort = |rate: f64| Cohort { customers: 1_000_000, converted: (rate * 1e6).round() as u64 };
+    let cohort = |rate: f64| Cohort::new(1_000_000, (rate * 1e6).round() as u64, 1);
     Cohorts { treated: cohort(0.5 + tau), control: cohort(0.5) }
 }
 
@@ -83,7 +83,7 @@ fn without_a_model_an_offer_changes_the_same_for_everybody() {
         explained.iter().map(|one| ((one.tau * 1e4).round(), (one.uplift * 1e3).round())).collect();
     assert_eq!(explained_factors, [(500.0, 1_500.0), (0.0, 1_000.0), (-500.0, 500.0)]);
     // Fewer than 100 customers without an offer are no estimate of what it changes.
-    scene.tallies.strata.iter_mut().for_each(|(_, cohorts)| cohorts.control = Cohort { customers: 99, converted: 0 });
+    scene.tallies.strata.iter_mut().for_each(|(_, cohorts)| cohorts.control = Cohort::new(99, 0, 1));
     assert_scored(&scene, &[("a", 0.6), ("b", 0.5), ("c", 0.5), ("d", 0.5)]);
 }
 

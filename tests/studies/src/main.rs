@@ -1,7 +1,7 @@
 //! Judges the product's learners by the Open Bandit log, and by logs of known truth: docs/studies.md.
 #![expect(clippy::print_stdout, reason = "its tables are for whoever runs it")]
 
-use proffer_engine::learn::statistics::{Interval, Share};
+use proffer_engine::learn::statistics::{Interval, Share, wilson};
 use proffer_studies::off_policy::{ClickRates, Estimate, Learner, Log, Matched, judge, power, replay};
 
 /// Draws by which the chances of a bandit's pages are known: to 1.6 points at most, as a standard error.
@@ -76,6 +76,6 @@ fn between(Interval { lower, upper }: Interval) -> String {
 }
 
 fn share(matched: Share) -> String {
-    let interval = matched.wilson().map_or(String::new(), between);
+    let interval = matched.rate().map_or(String::new(), |rate| between(wilson(rate, matched.of as f64)));
     format!("{} of {} {interval}", matched.hits, matched.of)
 }

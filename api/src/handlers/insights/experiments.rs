@@ -1,23 +1,25 @@
 //! `GET /experiments/{key}/results`: what came of treated and of held-out customers; or of the treated by the model that scores them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::Outcome;
 use proffer_cluster::requests::ExperimentReport;
+use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::catalog::table::Resolved;
 use proffer_engine::keys::{OfferKey, OutcomeKey};
 use proffer_engine::learn::statistics::Interval;
-use proffer_engine::learn::{ArmResult, EFFECT, ExperimentResult};
+use proffer_engine::learn::{ArmResult, ExperimentResult};
 use proffer_engine::model::algorithm::{ChampionChallenger, ModelConfig};
 use proffer_engine::model::flow::{ControlGroupAction, Experiment, FlowVersion};
 use proffer_engine::model::offer::Offer;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::{Entity, Ref};
-use proffer_engine::primitives::challenge::Versus;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
+use proffer_engine::profile::phases::{Contest, Phase};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::limits::LOST_RETRY_AFTER_MS;
@@ -30,7 +32,7 @@ const FIXED_SAMPLE: &str = "p holds for one look at a sample whose size was fixe
                             is misled more often than p says. Then read sequential";
 /// And of the one beside it.
 const ANY_TIME: &str =
-    "holds for looks at any time: for rates of 0.5 % and more with 5 % held out and more, by simulation";
+    "valid however often you look: without a real difference, p ever falls to 0.05 in at most 5 % of experiments";
 /// Note for when control is shown nothing and every positive outcome counts.
 const SHOWN: &str = "no_offers shows nothing to control, and whoever is shown nothing cannot click, share or save, which all counts: ask for an \
                      outcome that both arms can have, such as ?outcome=conversion";
@@ -39,10 +41,14 @@ const LATER: &str = "outcomes of offers that were first proposed later count too
                      difference may be biased. offerId compares only customers who began with that offer, by what came of it";
 
 /// Note for when two models are compared.
-const BY_MODEL: &str = "only treated customers are compared, each with the model that scores them at the percent of now: of those whom a change of percent moved, some \
-                        of what counts came of the other model. After a change, begin anew with another experiment.key";
+const BY_MODEL: &str = "only treated customers are compared, and only those whom this champion or challenger scored when they were enrolled. To \
+                        include customers who were enrolled earlier, start again with another experiment.key";
 /// And one offer is asked about.
 const BY_MODEL_AND_OFFER: &str = "the models propose different offers: who began with this one are others with each";
+/// Number of phases that the note on a changed share names.
+const PHASES_NAMED: usize = 5;
+/// Number of phases that a response lists. The statistics use all.
+const PHASES_LISTED: usize = 100;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -60,7 +66,11 @@ pub(super) struct Results<'a> {
     /// True if every shard is in it.
     complete: bool,
     unreachable_shards: Vec<u16>,
+    /// Counts are totals. Rates and averages weight the phases equally in both arms.
     arms: Arms,
+    /// One entry for each share under which customers were enrolled, oldest first. A current share without customers comes last.
+    /// Lists only the last 100.
+    phases: Vec<PhaseResult>,
     lift: Lift,
     test: Option<Test>,
     sequential: Option<Sequential>,
@@ -79,6 +89,22 @@ struct Flow<'a> {
     holdout_percent: Number,
     control_group_action: &'static str,
     window_days: u32,
+}
+
+/// The customers who were enrolled under one share.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExperimentPhase")]
+#[serde(rename_all = "camelCase")]
+struct PhaseResult {
+    /// The holdout's share, or with `model` the challenger's, from 0 to 100.
+    percent: Number,
+    /// Null without customers.
+    first_enrolled_at: Option<String>,
+    /// Null without customers.
+    last_enrolled_at: Option<String>,
+    /// The phase's part in the overall result, from 0 to 1. It is 0 while an arm is empty.
+    weight: Number,
+    arms: Arms,
 }
 
 /// Two models, and who is left to which.
@@ -141,8 +167,6 @@ struct Sequential {
     p: Number,
     /// The 95 % interval of the absolute lift.
     lift_interval: Ends,
-    /// Standard deviation of the effects it looks out for.
-    effect: Number,
     sequential_safe: bool,
     note: &'static str,
 }
@@ -162,6 +186,8 @@ struct Wanted<'a> {
     offer: Option<&'a str>,
     outcome: Option<&'a str>,
     model: Option<Split<'a>>,
+    /// The shares that are in force.
+    current: BTreeSet<Phase>,
 }
 
 /// `GET /api/v1/experiments/{key}/results?offerId&outcome&model`.
@@ -172,11 +198,10 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     let offer = ctx.query.get("offerId").map(|name| offer_of(catalog, name)).transpose()?;
     let counted = outcome.map(|word| outcome_of(catalog, word)).transpose()?;
     let slice = Slice { offer: offer.map(|offer| offer.key), outcome: counted };
-    let model = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?;
-    let versus = model.as_ref().map(|split| Versus { model: split.key.to_owned(), percent: split.percent.0 });
+    let (contest, model) = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?.unzip();
     let (is_known, flows) = flows_of(catalog, key);
     let id = ExperimentId::of(key);
-    let report = ctx.handle().experiment(ctx.tenant(), id, slice, versus, ctx.deadline).await?;
+    let report = ctx.handle().experiment(ctx.tenant(), id, slice, contest, ctx.deadline).await?;
     // Nobody may have begun with the offer, or been treated, in an experiment that there was.
     let whole = if !is_known && (slice.offer.is_some() || model.is_some()) {
         &ctx.handle().experiment(ctx.tenant(), id, Slice::default(), None, ctx.deadline).await?
@@ -186,13 +211,19 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     if let Some(problem) = missing(is_known, key, whole) {
         return Err(problem);
     }
-    let wanted = Wanted { offer: offer.map(|offer| offer.id.as_str()), outcome, model };
+    let global = catalog.settings().global_holdout.iter().filter(|_| key == GLOBAL_HOLDOUT).map(|of| of.percent);
+    let holdouts = flows.iter().filter(|flow| flow.enabled).map(|flow| flow.holdout_percent.0).chain(global);
+    let current = match &model {
+        Some(split) => [Phase::of(split.percent.0)].into(),
+        None => holdouts.map(Phase::of).collect(),
+    };
+    let wanted = Wanted { offer: offer.map(|offer| offer.id.as_str()), outcome, model, current };
     Ok(json(StatusCode::OK, &answer(key, wanted, flows, &report)))
 }
 
 /// Returns the problem for an experiment that no flow was published with and in which no customer is found.
 fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Problem> {
-    if is_known || !report.tally.is_empty() {
+    if is_known || !report.tally.0.is_empty() {
         return None;
     }
     if report.unreachable.is_empty() {
@@ -225,14 +256,17 @@ fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem
 }
 
 /// The two models that this one leaves customers to.
-fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<Split<'a>, Problem> {
+fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split<'a>), Problem> {
     let invalid = |why: &str| Problem::invalid("/query/model", format!("{key:?} {why}"));
     let row = catalog.model_by_key(key).ok_or_else(|| invalid("does not exist"))?;
     let Some(ModelConfig::ChampionChallenger(config)) = row.body.typed() else {
         return Err(invalid("is no champion_challenger: only such a model leaves customers to two others"));
     };
     let ChampionChallenger { champion, challenger, percent } = config;
-    Ok(Split { key: row.body.key.as_deref().unwrap_or_default(), challenger, champion, percent: Number(percent) })
+    let key = row.body.key.as_deref().unwrap_or_default();
+    let member = |key| catalog.model_by_key(key).map(|row| row.key).ok_or_else(|| invalid("names a missing model"));
+    let contest = Contest { model: row.key, champion: member(&champion)?, challenger: member(&challenger)? };
+    Ok((contest, Split { key, challenger, champion, percent: Number(percent) }))
 }
 
 /// Returns true if any version of any flow has the experiment, and the flows whose version in force has it.
@@ -263,23 +297,23 @@ fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) 
 
 fn answer<'a>(
     key: &'a str,
-    Wanted { offer, outcome, model }: Wanted<'a>,
+    Wanted { offer, outcome, model, current }: Wanted<'a>,
     flows: Vec<Flow<'a>>,
     report: &ExperimentReport,
 ) -> Results<'a> {
-    let found = ExperimentResult::of(&report.tally);
+    let found = ExperimentResult::of(&report.tally.arms());
+    let mut phases = phases(report, &current, model.is_some());
     let test = found.test.map(|test| Test {
-        method: "pooled two-proportion z, two-sided",
+        method: "two-proportion z, stratified by phase, two-sided",
         z: number(test.z),
         p: number(test.p),
         sequential_safe: false,
         note: FIXED_SAMPLE,
     });
     let sequential = found.always_valid.map(|always| Sequential {
-        method: "mixture likelihood ratio",
+        method: "normal mixture likelihood ratio, stratified by phase",
         p: number(always.p),
         lift_interval: always.interval.into(),
-        effect: number(EFFECT),
         sequential_safe: true,
         note: ANY_TIME,
     });
@@ -288,21 +322,22 @@ fn answer<'a>(
         interval: difference.interval.map(|(interval, _)| interval.into()),
         degrees_of_freedom: difference.interval.map(|(_, degrees)| number(degrees)),
     });
+    let (share, others) = match &model {
+        Some(_) => ("the challenger's share", notes_on_models(&found, report, offer.is_some())),
+        None => ("the holdout share", notes(key, &flows, &found, report, (offer.is_some(), outcome.is_some()))),
+    };
+    let notes = note_on_phases(share, &phases).into_iter().chain(others).collect();
+    phases.drain(..phases.len().saturating_sub(PHASES_LISTED));
     Results {
         experiment_key: key,
-        notes: match &model {
-            Some(_) => notes_on_models(&found, report, offer.is_some()),
-            None => notes(key, &flows, &found, report, (offer.is_some(), outcome.is_some())),
-        },
+        notes,
         flows,
         offer_id: offer,
         outcome,
         complete: report.unreachable.is_empty(),
         unreachable_shards: report.unreachable.iter().map(|shard| shard.0).collect(),
-        arms: match &model {
-            Some(_) => Arms::Models { challenger: (&found.treatment).into(), champion: (&found.control).into() },
-            None => Arms::Holdout { treatment: (&found.treatment).into(), control: (&found.control).into() },
-        },
+        arms: Arms::new(&found.treatment, &found.control, model.is_some()),
+        phases,
         model,
         lift: Lift { absolute: found.absolute_lift.map(number), relative: found.relative_lift.map(number) },
         test,
@@ -311,7 +346,40 @@ fn answer<'a>(
     }
 }
 
-/// Returns notes on missing data, for any kind of comparison.
+/// Returns the phases in the order of their first enrollment. If there are any, the `current` shares without customers follow.
+fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) -> Vec<PhaseResult> {
+    let known = &report.tally.0;
+    let total: f64 = known.values().map(|tally| tally.arms.weight()).sum();
+    let mut phases: Vec<_> = known.iter().map(|(phase, tally)| (phase, Some(tally))).collect();
+    phases.sort_by_key(|(phase, tally)| (tally.map(|tally| tally.first), current.contains(phase)));
+    let unused = current.iter().filter(|phase| !known.is_empty() && !known.contains_key(phase));
+    let results = phases.into_iter().chain(unused.map(|phase| (phase, None))).map(|(phase, tally)| {
+        let arms = tally.map(|tally| tally.arms).unwrap_or_default();
+        PhaseResult {
+            percent: Number(phase.percent()),
+            first_enrolled_at: tally.map(|tally| iso(tally.first)),
+            last_enrolled_at: tally.map(|tally| iso(tally.last)),
+            weight: number(if total > 0.0 { arms.weight() / total } else { 0.0 }),
+            arms: Arms::new(&ArmResult::of(arms.treatment), &ArmResult::of(arms.control), by_model),
+        }
+    });
+    results.collect()
+}
+
+/// Returns the note that names the latest changes of `share`; `None` if there is only one phase.
+fn note_on_phases(share: &str, phases: &[PhaseResult]) -> Option<String> {
+    let earlier = phases.len().saturating_sub(PHASES_NAMED);
+    let named = phases[earlier..].iter().map(|phase| match (&phase.first_enrolled_at, &phase.last_enrolled_at) {
+        (Some(first), Some(last)) => format!("{} % (enrolled between {first} and {last})", phase.percent.0),
+        _ => format!("{} % (no customers)", phase.percent.0),
+    });
+    let named = named.collect::<Vec<_>>().join(" to ");
+    let before = if earlier > 0 { format!(", after {earlier} earlier phases") } else { String::new() };
+    let method = "Arms are compared within each phase, and a phase with an empty arm does not count";
+    (phases.len() > 1).then(|| format!("{share} changed from {named}{before}. {method}"))
+}
+
+/// Returns notes on missing data and moved customers, for any kind of comparison.
 fn gaps(found: &ExperimentResult, report: &ExperimentReport, arms: [&str; 2]) -> Vec<String> {
     let mut notes = Vec::new();
     if !report.unreachable.is_empty() {
@@ -324,6 +392,11 @@ fn gaps(found: &ExperimentResult, report: &ExperimentReport, arms: [&str; 2]) ->
         if of.tally.customers == 0 {
             notes.push(format!("nobody is enrolled in {arm}: there is nothing to compare"));
         }
+    }
+    if found.treatment.tally.moved + found.control.tally.moved > 0 {
+        notes.push(
+            "some customers were found in the other arm later: they count where they began, so a real effect is understated".to_owned(),
+        );
     }
     notes
 }
@@ -344,12 +417,7 @@ fn notes(
 ) -> Vec<String> {
     let mut notes = gaps(found, report, ["treatment", "control"]);
     let runs = |action: ControlGroupAction| flows.iter().any(|flow| flow.control_group_action == action.as_str());
-    if found.treatment.tally.moved + found.control.tally.moved > 0 {
-        notes.push(
-            "some customers were found in the other arm later: they count in the arm that they began in".to_owned(),
-        );
-    }
-    let are_compared = found.treatment.tally.customers > 0 && found.control.tally.customers > 0;
+    let are_compared = found.absolute_lift.is_some();
     if are_compared && !by_outcome && (key == GLOBAL_HOLDOUT || runs(ControlGroupAction::NoOffers)) {
         notes.push(SHOWN.to_owned());
     }
@@ -366,6 +434,15 @@ fn notes(
         notes.push("flows that share this experiment differ in holdoutPercent or windowDays".to_owned());
     }
     notes
+}
+
+impl Arms {
+    fn new(first: &ArmResult, second: &ArmResult, by_model: bool) -> Self {
+        match by_model {
+            true => Arms::Models { challenger: first.into(), champion: second.into() },
+            false => Arms::Holdout { treatment: first.into(), control: second.into() },
+        }
+    }
 }
 
 impl From<&ArmResult> for Arm {
@@ -395,14 +472,20 @@ fn number(number: f64) -> Number {
 #[cfg(test)]
 mod tests {
     use proffer_engine::keys::ShardId;
-    use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally};
+    use proffer_engine::profile::experiment_tally::{ArmTally, ExperimentTally, PhaseTally, PhasedTally};
+    use proffer_engine::time::Timestamp;
     use serde_json::{Value, json};
 
     use super::*;
 
     fn report(treated: u64, held: u64, unreachable: Vec<ShardId>) -> ExperimentReport {
         let arm = |customers| ArmTally { customers, converted: customers / 10, ..ArmTally::default() };
-        ExperimentReport { tally: ExperimentTally { treatment: arm(treated), control: arm(held) }, unreachable }
+        let arms = ExperimentTally { treatment: arm(treated), control: arm(held) };
+        let phase = (Phase(1_000), PhaseTally { arms, first: Timestamp(0), last: Timestamp(0) });
+        ExperimentReport {
+            tally: PhasedTally((treated + held > 0).then_some(phase).into_iter().collect()),
+            unreachable,
+        }
     }
 
     fn said(report: &ExperimentReport) -> Value {
@@ -433,7 +516,7 @@ mod tests {
             window_days: 7,
         };
         let noted = |action, (offer, outcome), held| {
-            let wanted = Wanted { offer, outcome, model: None };
+            let wanted = Wanted { offer, outcome, ..Wanted::default() };
             answer("e", wanted, vec![flow(action)], &report(900, held, Vec::new())).notes
         };
         let (none, by_priority) = (ControlGroupAction::NoOffers, ControlGroupAction::PriorityOnly);
@@ -443,6 +526,19 @@ mod tests {
         assert_eq!(noted(none, (Some("A"), Some("conversion")), 100), [""; 0]);
         assert_eq!(noted(by_priority, (None, None), 100), [LATER], "both are shown something");
         assert_eq!(noted(none, (None, None), 0).len(), 1, "nothing to compare");
+    }
+
+    #[test]
+    fn the_note_names_only_the_latest_of_the_most_phases_that_there_can_be() {
+        let one = report(9, 1, Vec::new()).tally.0[&Phase(1_000)];
+        let all = (0..=10_000).map(|share| (Phase(share), PhaseTally { first: Timestamp(-i64::from(share)), ..one }));
+        let tally = PhasedTally(all.collect());
+        assert!(proffer_engine::codec::decode::<PhasedTally>("phases", &proffer_engine::codec::encode(&tally)).is_ok());
+        let told = answer("e", Wanted::default(), Vec::new(), &ExperimentReport { tally, unreachable: Vec::new() });
+        let note = &told.notes[0];
+        assert!(note.starts_with("the holdout share changed from 0.04 % (enrolled between 19"), "{note}");
+        assert!(note.contains("after 9996 earlier phases") && note.len() < 700, "{note}");
+        assert_eq!((told.phases.len(), told.phases[99].percent.0), (100, 0.0));
     }
 
     #[test]
@@ -459,7 +555,8 @@ mod tests {
     #[test]
     fn money_is_in_units_and_an_empty_arm_has_no_rate() {
         let mut one_sided = report(4, 0, Vec::new());
-        (one_sided.tally.treatment.revenue, one_sided.tally.treatment.squares) = (10_000_000, 50_000_000_000_000);
+        let treated = &mut one_sided.tally.0.get_mut(&Phase(1_000)).unwrap().arms.treatment;
+        (treated.revenue, treated.squares) = (10_000_000, 50_000_000_000_000);
         let told = said(&one_sided);
         let arms = &told["arms"];
         assert_eq!(

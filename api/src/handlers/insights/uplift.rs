@@ -73,6 +73,7 @@ struct Ends {
 struct Arm {
     customers: u64,
     converted: u64,
+    /// Weighted so that both arms have the same mix of holdout shares. Under one share, it is `converted` / `customers`.
     rate: Option<Number>,
 }
 
@@ -80,22 +81,16 @@ fn number(number: f64) -> Number {
     Number(round_significant(number))
 }
 
-fn rate(cohort: Cohort) -> Option<f64> {
-    let Cohort { customers, converted } = cohort;
-    (customers > 0).then(|| converted.min(customers) as f64 / customers as f64)
-}
-
 impl From<Cohort> for Arm {
     fn from(cohort: Cohort) -> Self {
-        let Cohort { customers, converted } = cohort;
-        Arm { customers, converted, rate: rate(cohort).map(number) }
+        Arm { customers: cohort.customers, converted: cohort.converted, rate: cohort.rate().map(number) }
     }
 }
 
 impl Estimate {
     /// Creates an estimate. `mean` is the overall rate among customers from whom offers are withheld.
     fn new(effect: Option<Effect>, cohorts: Cohorts, mean: Option<f64>) -> Self {
-        let control = rate(cohorts.control).or(mean).unwrap_or(0.0);
+        let control = cohorts.control.rate().or(mean).unwrap_or(0.0);
         Estimate {
             tau: effect.map(|effect| number(effect.tau)),
             interval: effect
@@ -151,7 +146,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let learned = ctx.handle().learned(ctx.tenant());
     let mine = learned.tallies().strata_of(of);
     let all = sum(mine);
-    let mean = rate(all.control);
+    let mean = all.control.rate();
     let effect = Surfaces::new([all].iter()).map(|surfaces| surfaces.overall());
     let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);
     let (offers, has_more) = page.of(by_offer.filter_map(|counted| {
@@ -190,7 +185,7 @@ impl<'a> OfOffer<'a> {
             estimate: Estimate::new(
                 surfaces.map(|surfaces| surfaces.effect(model.learner, cohorts)),
                 *cohorts,
-                rate(all.control),
+                all.control.rate(),
             ),
         });
         OfOffer {

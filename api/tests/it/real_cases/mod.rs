@@ -4,6 +4,7 @@ mod authoring;
 mod counting;
 mod explaining;
 mod importing;
+mod phases;
 mod profiles;
 mod refunds;
 mod retries;

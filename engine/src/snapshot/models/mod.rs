@@ -2,6 +2,7 @@
 //! alone in `tails`, what a decision makes of it in `asked`; models that part customers (`parting`) to learn from them: for P in `learner`, for uplift
 //! in `strata`.
 
+mod contests;
 mod estimator;
 mod learner;
 mod parting;

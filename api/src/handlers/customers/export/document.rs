@@ -238,8 +238,27 @@ pub(super) struct Experiment<'a> {
     pub(super) experiment_key: Option<&'a str>,
     pub(super) arm: &'static str,
     pub(super) moved: bool,
+    /// The holdout share at enrollment, from 0 to 100.
+    pub(super) holdout_percent: Number,
+    /// The `champion_challenger` models that scored the customer at enrollment.
+    pub(super) models: Vec<Side<'a>>,
     pub(super) offers: Vec<Opened<'a>>,
     pub(super) outcomes: Vec<Reaction<'a>>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedSide")]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Side<'a> {
+    /// Null if the model was deleted.
+    pub(super) model_id: Option<&'a str>,
+    pub(super) champion_id: Option<&'a str>,
+    pub(super) challenger_id: Option<&'a str>,
+    /// `champion` or `challenger`.
+    pub(super) arm: &'static str,
+    pub(super) moved: bool,
+    /// The challenger's share at enrollment, from 0 to 100.
+    pub(super) percent: Number,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

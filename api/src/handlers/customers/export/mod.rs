@@ -223,10 +223,21 @@ impl<'a> Names<'a> {
             times: heard.times,
             conversion_value: money(heard.value),
         };
+        let model = |key| self.catalog.models().get(key).map(|row| row.id.as_str());
+        let side = |side: &proffer_engine::profile::phases::Side| document::Side {
+            model_id: model(side.contest.model),
+            champion_id: model(side.contest.champion),
+            challenger_id: model(side.contest.challenger),
+            arm: if side.challenged { "challenger" } else { "champion" },
+            moved: side.moved,
+            percent: Number(side.phase.percent()),
+        };
         Experiment {
             experiment_key: self.experiments.get(&part.experiment).copied(),
             arm: if part.control { "control" } else { "treatment" },
             moved: part.moved,
+            holdout_percent: Number(part.phase.percent()),
+            models: part.sides.iter().map(side).collect(),
             offers: part.windows.iter().map(opened).collect(),
             outcomes: part.reactions.iter().map(reaction).collect(),
         }

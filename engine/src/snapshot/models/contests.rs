@@ -1,0 +1,54 @@
+//! The sides of `champion_challenger` models that an enrollment records (docs/adr/0053).
+
+use super::{Model, ModelKind};
+use crate::keys::{CustomerId, ModelKey, TenantId};
+use crate::primitives::challenge::is_challenged;
+use crate::profile::experiments::Participation;
+use crate::profile::phases::{Contest, Phase, Side};
+use crate::snapshot::flows::{BranchTarget, Flow, Fork};
+use crate::snapshot::shared::Shared;
+
+impl Shared {
+    /// Draws a customer's sides. A new customer gets one for each active `champion_challenger` that `flow` scores by.
+    /// For a customer who is `enrolled`, it draws only those whose share has changed. O(models) without such a model.
+    pub(crate) fn sides<'a>(
+        &self,
+        flow: Option<&Flow>,
+        tenant: &TenantId,
+        bucketing_id: impl Fn() -> &'a CustomerId,
+        enrolled: impl Fn() -> Option<&'a Participation>,
+    ) -> Vec<Side> {
+        let mut sides = Vec::new();
+        for model in &self.models {
+            let Model { active: true, kind: ModelKind::Versus { champion, challenger, percent }, .. } = *model else {
+                continue;
+            };
+            let (champion, challenger) = (self.models[champion].key, self.models[challenger].key);
+            let (contest, phase) = (Contest { model: model.key, champion, challenger }, Phase::of(percent));
+            let is_needed = match enrolled() {
+                Some(part) => part.side(contest).is_some_and(|side| side.phase != phase),
+                None => flow.is_some_and(|flow| self.scores_by(flow, model.key)),
+            };
+            if is_needed {
+                let challenged = is_challenged(tenant, &model.name, bucketing_id(), percent);
+                sides.push(Side { contest, phase, challenged, moved: false });
+            }
+        }
+        sides
+    }
+
+    /// Returns true if `flow` names `model` for any channel, offer or branch.
+    fn scores_by(&self, flow: &Flow, model: ModelKey) -> bool {
+        let plans = [&flow.plan].into_iter().chain(flow.channel_plans.values());
+        let plans = plans.map(|number| &self.parts.plans.values()[*number]);
+        let mut sets = plans.flat_map(|plan| plan.overrides.iter().map(|(_, _, set)| set).chain([&plan.base]));
+        sets.any(|set| set.model == Some(model)) || flow.fork.iter().any(|fork| self.branch_scores_by(fork, model))
+    }
+
+    fn branch_scores_by(&self, fork: &Fork, model: ModelKey) -> bool {
+        fork.targets.iter().any(|target| match target {
+            BranchTarget::Fork(next) => self.branch_scores_by(next, model),
+            BranchTarget::Way(flow) => self.scores_by(flow, model),
+        })
+    }
+}
