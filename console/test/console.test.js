@@ -214,6 +214,21 @@ test("a draft is tried, published and rolled back", async () => {
   assert.equal(await count(), 3);
 });
 
+test("a change of the holdout is named, and each phase is listed", async () => {
+  const inventory = { id: "all", type: "inventory", phase: 1, position: 0, config: {} };
+  const draft = (holdoutPercent) => ({ version: 2, nodes: [inventory], flowConfig: { experiment: { enabled: true, holdoutPercent } } });
+  const { id } = await api(origin, "/api/v1/decision-flows", { key: "phased", name: "Phased", draftConfig: draft(50) });
+  for (const percent of [50, 10]) {
+    await api(origin, `/api/v1/decision-flows/${id}`, { draftConfig: draft(percent) }, "PUT");
+    await api(origin, "/api/v1/decision-flows/publish?wait=all", { id });
+    await api(origin, "/api/v1/recommend", { customerId: `phased-${percent}`, channel: "web", decisionFlowKey: "phased", limit: 1 });
+  }
+  const page = await open("effect");
+  await sees(page, "The holdout changed from 50 % to 10 %.");
+  assert.equal(await page.getByRole("table", { name: "Phases of phased" }).locator("tbody tr").count(), 2);
+  await inspect(page, "effect-phases");
+});
+
 test("a decision of any node is replayed", async () => {
   for (const { url } of demo.nodes) {
     const page = await open(`traces?id=${hostile.trace}`, { node: url });

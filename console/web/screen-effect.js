@@ -3,7 +3,7 @@
 import { READ, call } from "./api.js";
 import { intervalBar } from "./charts.js";
 import { badge, card, details, field, form, go, h, hint, link, named, notice, p, row, submit, table } from "./dom.js";
-import { number, percent, points } from "./format.js";
+import { number, percent, points, time } from "./format.js";
 import { offerLink, region } from "./widgets.js";
 
 const OFFERS_LISTED = 100;
@@ -51,6 +51,30 @@ function verdict({ sequential, lift }, outcome) {
   );
 }
 
+/** Names a change of the holdout, and lists each phase. @type {(results: Api["Results"], key: string) => Child} */
+function phaseNote({ phases, arms }, key) {
+  if (phases.length < 2) return null;
+  const rows = phases.map((phase) => [
+    `${phase.percent}\u00a0%`,
+    phase.firstEnrolledAt && phase.lastEnrolledAt ? `${time(phase.firstEnrolledAt)} to ${time(phase.lastEnrolledAt)}` : "No customers yet",
+    ...Object.values(phase.arms).map((arm) => `${number(arm.converted)} of ${number(arm.customers)}`),
+    percent(phase.weight),
+  ]);
+  const [before, after] = phases.slice(-2);
+  const moved = Object.values(arms).reduce((sum, arm) => sum + arm.moved, 0);
+  return [
+    notice(
+      "",
+      p(`The holdout changed from ${before.percent} % to ${after.percent} %. Customers are compared only with others of the same phase.`),
+      hint(
+        "Rates and revenue are weighted averages of the phases.",
+        moved > 0 && ` Customers who changed arms (${number(moved)}) count where they began, so a real effect is understated.`,
+      ),
+    ),
+    table(`Phases of ${key}`, ["Holdout", "Enrolled", "#Converted in treatment", "#Converted in control", "#Weight"], rows),
+  ];
+}
+
 /** @type {(view: View, key: string, outcome: string) => Promise<Child>} */
 async function experiment({ signal }, key, outcome) {
   const results = await call("get", "/api/v1/experiments/{key}/results", { id: key, query: { outcome }, signal });
@@ -73,6 +97,7 @@ async function experiment({ signal }, key, outcome) {
     results.complete || notice("warn", p(`Shards ${results.unreachableShards.join(", ")} did not answer. Their customers are missing.`)),
     verdict(results, outcome),
     table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95 % interval", "#Revenue a customer"], arms),
+    phaseNote(results, key),
     flows,
     results.notes.length > 0 &&
       details(
