@@ -15,6 +15,7 @@ from urllib.parse import quote, urlencode
 import urllib3
 
 from proffer import types
+from proffer._values import parameter, plain
 
 __all__ = ["Client", "Problem", "types"]
 
@@ -123,13 +124,23 @@ class Client:
         self._timeout = timeout
         self._pool = urllib3.PoolManager(num_pools=len(urls), maxsize=32, ca_certs=ca_file)
 
+    def recommend(self, request: types.Recommend, *, idempotency_key: str | None = None) -> types.RecommendAnswer:
+        """Returns the offers for a customer (`POST /api/v1/recommend`). With a key, a retry gets the first answer. Raises `Problem`."""
+        answer: types.RecommendAnswer = self.call("POST", "/api/v1/recommend", request, headers=_keyed(idempotency_key))
+        return answer
+
+    def respond(self, outcome: types.Respond, *, idempotency_key: str | None = None) -> types.RespondAnswer:
+        """Reports an outcome (`POST /api/v1/respond`). It needs a key, here or as `idempotencyKey` in the body. Raises `Problem`."""
+        answer: types.RespondAnswer = self.call("POST", "/api/v1/respond", outcome, headers=_keyed(idempotency_key))
+        return answer
+
     def call(
         self,
         method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"],
         path: str,
         body: object = None,
         *,
-        params: Mapping[str, str | int | bool] | None = None,
+        params: Mapping[str, object] | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Any:
         """What is answered, read from JSON; where that comes in lines, an iterator of them; bytes for the paths in `NOT_JSON`.
@@ -137,9 +148,12 @@ class Client:
         `params` fill the path's `{names}`; the others go into the query. A call is made again while the node says that this may help and nothing
         was done. If it may have been done, only where twice is as good as once: for reads, and with an idempotency key in the `headers` or the `body`.
 
+        `body` and `params` may hold dates, and values of numpy and pandas. NaN is sent as null.
+
         Raises `Problem`.
         """
-        path, headers = _filled(path, params or {}), {**self._headers, **(headers or {})}
+        body, params = plain(body), {name: parameter(name, value) for name, value in (params or {}).items()}
+        path, headers = _filled(path, params), {**self._headers, **(headers or {})}
         customer = _member(params, "customerId") or _member(body, "customerId")
         has_key_in_body = path.startswith(KEY_IN_BODY) and _member(body, "idempotencyKey") is not None
         may_repeat = method == "GET" or has_key_in_body or "idempotency-key" in map(str.lower, headers)
@@ -219,10 +233,13 @@ def _member(members: object, name: str) -> str | None:
     return value if isinstance(value, str) else None
 
 
-def _filled(path: str, params: Mapping[str, str | int | bool]) -> str:
+def _keyed(key: str | None) -> dict[str, str]:
+    return {} if key is None else {"Idempotency-Key": key}
+
+
+def _filled(path: str, params: Mapping[str, str]) -> str:
     query = {}
-    for name, value in params.items():
-        text = str(value).lower() if isinstance(value, bool) else str(value)
+    for name, text in params.items():
         if f"{{{name}}}" in path:
             path = path.replace(f"{{{name}}}", quote(text, safe=""))
         else:

@@ -115,6 +115,16 @@ export class Client {
     this.#timeout = timeout;
   }
 
+  /** Returns the offers for a customer (`POST /api/v1/recommend`). With a key, a retry gets the first answer. Throws {@link Problem}. */
+  recommend(body: Schema<"Recommend">, { idempotencyKey }: { idempotencyKey?: string } = {}) {
+    return this.call("post", "/api/v1/recommend", { body, params: { header: { "Idempotency-Key": idempotencyKey } } });
+  }
+
+  /** Reports an outcome (`POST /api/v1/respond`). It needs a key, here or in the body. Throws {@link Problem}. */
+  respond(body: Schema<"Respond">, { idempotencyKey }: { idempotencyKey?: string } = {}) {
+    return this.call("post", "/api/v1/respond", { body, params: { header: { "Idempotency-Key": idempotencyKey } } });
+  }
+
   /**
    * What is answered. A call is made again while the node says that this may help and nothing was done. If it may have been done, only where
    * twice is as good as once: for reads, and with an idempotency key in the headers or the body. Throws {@link Problem}.

@@ -68,3 +68,15 @@ test("only what cannot be done twice is tried again", async () => {
   assert.equal(calls, 5);
   busy.close();
 });
+
+test("recommend and respond count once under a key", async () => {
+  await proffer.call("post", "/api/v1/offers", { body: { name: "Coffee", status: "active", caps: [{ scope: "profile", limit: 3 }] } });
+  const recommend = async (idempotencyKey?: string) => (await proffer.recommend({ customerId: "dora" }, { idempotencyKey })).recommendationId;
+  const recommendationId = await recommend("visit-1");
+  assert.equal(await recommend("visit-1"), recommendationId);
+  assert.notEqual(await recommend(), await recommend());
+
+  const shown = { customerId: "dora", recommendationId, rank: 1, outcome: "impression" };
+  assert.equal((await proffer.respond(shown, { idempotencyKey: "shown-1" })).duplicate, false);
+  assert.equal((await proffer.respond(shown, { idempotencyKey: "shown-1" })).duplicate, true);
+});
