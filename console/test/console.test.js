@@ -249,12 +249,12 @@ test("an edit does not overwrite a colleague's", async () => {
   assert.deepEqual([priority, status], [99, "paused"]);
 });
 
-test("the limit field edits the offer's own cap, and refuses 1.000", async () => {
+test("the limit field edits the offer's own cap, takes 1,000 as it is printed, and refuses 1.000", async () => {
   const page = await open(`offers?id=${hostile.offer}`, { key: keys.editor });
   const limit = page.getByLabel("Most impressions in all");
-  await limit.fill("1.000");
-  assert.equal(await limit.evaluate((input) => input.checkValidity()), false);
-  await limit.fill("1000");
+  const isValid = (text) => limit.fill(text).then(() => limit.evaluate((input) => input.checkValidity()));
+  for (const text of ["1.000", "1,5", "1,50", "0,500", "1.000,50", "1000,000", ",000"]) assert.equal(await isValid(text), false, text);
+  for (const text of ["1000", "1,000,000", "1,000"]) assert.equal(await isValid(text), true, text);
   await click(page, "button", "Save");
   await sees(page, "of 1,000 impressions used");
   assert.equal((await api(origin, `/api/v1/offers/${hostile.offer}/delivery`)).budgets.length, 1);

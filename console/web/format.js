@@ -8,6 +8,15 @@ const FACTOR = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 /** @param {number} value */
 export const number = (value) => NUMBER.format(value);
 
+/**
+ * The pattern of a whole number as `number` prints it, or without separators: `5,000` or `5000`. A comma needs three digits after it,
+ * so a decimal comma as in `5,5` is refused.
+ */
+export const WHOLE_PATTERN = "([0-9]+|[1-9][0-9]{0,2}(,[0-9]{3})+)";
+
+/** Reads a number that matches `WHOLE_PATTERN`, perhaps with decimals after a point. @param {string} text */
+export const parseNumber = (text) => Number(text.replaceAll(",", ""));
+
 /** Formats a factor of a score. @param {number} value */
 export const factor = (value) => FACTOR.format(value);
 

@@ -3,7 +3,7 @@
 import { READ, WRITE, call, may } from "./api.js";
 import { againstPlan, burnUp, columns, shareBar } from "./charts.js";
 import { badge, card, field, figures, form, go, h, hint, href, link, named, notice, p, row, submit, table } from "./dom.js";
-import { count, factor, forecastSentence, number, stageName, time, wholePercent } from "./format.js";
+import { count, factor, forecastSentence, number, stageName, time, wholePercent, parseNumber, WHOLE_PATTERN } from "./format.js";
 import { action, missingNodes, offerField, offerHeading, output, perform, region, roleHint, statusBadge } from "./widgets.js";
 
 const WINDOWS = /** @type {const} */ (["hour", "day", "week"]);
@@ -136,14 +136,14 @@ async function controls({ signal }, id, out, reload) {
   };
   const save = (/** @type {Record<string, string>} */ values) => {
     const changed = structuredClone(offer);
-    limitsOf(changed).forEach(({ set }, index) => values[index] && set(Number(values[index])));
+    limitsOf(changed).forEach(({ set }, index) => values[index] && set(parseNumber(values[index])));
     perform(out, () => put({ priority: Number(values.priority), budget: changed.budget, caps: changed.caps }, "Saved."));
   };
   // A number field would read 1.000 as one.
   const limitFields = limitsOf(offer).map(({ label, value, isMoney, help }, name) => {
     const [pattern, title] = isMoney
-      ? ["[0-9]+([.][0-9]{1,2})?", "For example 1000.50, without separators"]
-      : ["[0-9]+", "Only digits, for example 1000"];
+      ? [`${WHOLE_PATTERN}([.][0-9]{1,2})?`, "For example 1,000.50 or 1000.50"]
+      : [WHOLE_PATTERN, "A whole number, for example 5,000 or 5000"];
     return field(label, h("input", { name, value, pattern, title, required: value != null, placeholder: "No limit", disabled: !may(WRITE) }), help);
   });
   const disabled = !may(WRITE);
