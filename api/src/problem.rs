@@ -232,10 +232,15 @@ impl Problem {
             Problem::Malformed { line, column, message } => format!("{message} (line {line}, column {column})"),
             Problem::Invalid(faults) => match faults.as_slice() {
                 [only] => only.to_string(),
-                many => format!("{} faults; the first: {}", many.len(), many.first().map_or("", |f| &f.message)),
+                [first, ..] => format!("{} faults; the first: {first}", faults.len()),
+                [] => "the input is invalid".to_owned(),
             },
             Problem::InvalidLines { lines, count } => {
-                format!("{count} invalid lines, {} of them listed", lines.len())
+                let first = lines.first().and_then(|bad| {
+                    let FaultDocument { pointer, detail: message } = bad.errors.first()?.clone();
+                    Some(format!("; the first: line {}: {}", bad.line, Fault { pointer, message }))
+                });
+                format!("{count} invalid lines, {} of them listed{}", lines.len(), first.unwrap_or_default())
             }
             Problem::Unauthenticated(why) => (*why).to_owned(),
             Problem::QuotaExceeded(message) | Problem::OverBudget(message) | Problem::Forbidden(message) | Problem::NotFound(message) | Problem::RevisionMismatch(message) => {
