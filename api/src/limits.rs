@@ -177,7 +177,9 @@ pub const RATES_FORGET_EVERY: usize = 4_096;
 /// Maximum number of changes of each kind that a dry run of an import lists.
 pub const IMPORT_CHANGES_MAX: usize = 1_000;
 
-/// Time that an answer waits for the shards to say which attribute names exist. After it the answer has no such warning.
+/// Warnings about the lines of one kind that an import lists.
+pub const WARNINGS_MAX: usize = 100;
+/// Time that an answer waits for the shards to check names, types and values. A shard that takes longer is left out.
 pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
 /// Bytes of one value that an explanation shows.
 pub const COMPARED_BYTES_MAX: usize = 512;

@@ -20,7 +20,6 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
 
-use crate::auth::access::{CHANNEL, allows};
 use crate::context::app::App;
 use crate::context::fairness::Ticket;
 use crate::limits::{DISCARD_BYTES_MAX, DISCARD_TIMEOUT, PACED_DISCARD_TIMEOUT};
@@ -168,11 +167,6 @@ impl RequestContext {
     /// The tenant is gone.
     pub fn renewed(&self) -> Result<RequestContext, Problem> {
         Ok(RequestContext { view: tenant_view(&self.app, &self.identity)?, ..self.clone() })
-    }
-
-    /// Returns true if the caller may write single profiles.
-    pub fn may_write_profiles(&self) -> bool {
-        allows(CHANNEL, &self.identity.roles)
     }
 
     /// A parameter of the path.

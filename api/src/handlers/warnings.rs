@@ -1,16 +1,26 @@
 //! Warnings about writes that are valid and likely mistakes, such as a rule on the attribute `agge`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Decided;
+use proffer_engine::catalog::probes::{CustomerReads, Probe};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
-use proffer_engine::expr::Namespace;
+use proffer_engine::expr::{Condition, Namespace};
+use proffer_engine::model::Status;
+use proffer_engine::model::schema::SchemaEntity;
+use proffer_engine::profile::attributes::AttributeType;
+use proffer_engine::profile::survey::{StoredType, Survey};
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::auth::access::{CUSTOMERS, allows};
 use crate::context::request::RequestContext;
-use crate::limits::{STRESSED_MAX, WARNING_TIMEOUT};
+use crate::limits::{STRESSED_MAX, WARNING_TIMEOUT, WARNINGS_MAX};
+use crate::wire::value::Json;
+
+/// Values of one attribute that a warning lists.
+const VALUES_LISTED: usize = 5;
 
 /// Returns a warning for each of `names` that neither a schema nor a profile has. There is none if a shard is slow to answer.
 pub async fn of_names(ctx: &RequestContext, mut names: BTreeSet<String>) -> Vec<String> {
@@ -19,17 +29,111 @@ pub async fn of_names(ctx: &RequestContext, mut names: BTreeSet<String>) -> Vec<
     if names.is_empty() {
         return Vec::new();
     }
-    let now = Instant::now();
-    let deadline = now + WARNING_TIMEOUT.min(ctx.deadline.saturating_duration_since(now) / 2);
+    let deadline = deadline(ctx);
     let asking = Box::pin(ctx.handle().unknown_attributes(ctx.tenant(), names, deadline));
     let Ok(Ok(unknown)) = timeout_at(deadline, asking).await else { return Vec::new() };
-    unknown
-        .iter()
-        .map(|name| format!("no profile has an attribute {name:?}: check its spelling with GET /attributes"))
-        .collect()
+    unknown.iter().map(|name| of_unknown(name)).collect()
 }
 
-/// The same for the attributes that an explanation found missing.
+fn of_unknown(attribute: &str) -> String {
+    format!("no profile has an attribute {attribute:?}: check its spelling with GET /attributes")
+}
+
+/// Returns the time until which an answer waits for the shards.
+fn deadline(ctx: &RequestContext) -> Instant {
+    let now = Instant::now();
+    now + WARNING_TIMEOUT.min(ctx.deadline.saturating_duration_since(now) / 2)
+}
+
+/// Compares what entities read with the stored profiles. Call it after the write, because it waits up to [`WARNING_TIMEOUT`].
+///
+/// Values and segments are looked for only if the caller may read customers.
+pub async fn of_reads(ctx: &RequestContext, reads: &CustomerReads) -> Vec<String> {
+    let probes = reads.probes(allows(CUSTOMERS, &ctx.identity.roles));
+    if probes.is_empty() {
+        return Vec::new();
+    }
+    let survey = Box::pin(ctx.handle().survey(ctx.tenant(), &probes, deadline(ctx))).await;
+    let view = ctx.handle().tenant(ctx.tenant());
+    of_survey(&view.as_ref().unwrap_or(&ctx.view).catalog, reads, &probes, &survey)
+}
+
+fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], survey: &Survey) -> Vec<String> {
+    let is_column = |name: &str, of: SchemaEntity| {
+        let schemas = catalog.schemas().iter().filter(|schema| schema.body.entity_type == of);
+        schemas.flat_map(|schema| &schema.body.fields).any(|column| column.name == name)
+    };
+    let mut warnings = BTreeSet::new();
+    // Attributes that profiles have with a suitable type. Their probes come before those of their values.
+    let mut comparable = BTreeSet::new();
+    let mut unseen = BTreeMap::<_, BTreeSet<String>>::new();
+    for (probe, result) in probes.iter().zip(&survey.results) {
+        match probe {
+            // A flow may load it from a reference row, which no profile holds.
+            Probe::Attribute(name) if is_column(name, SchemaEntity::Reference) => {}
+            Probe::Attribute(name) => {
+                let conditions = reads.conditions().iter().filter(|(attribute, _)| attribute == name);
+                let mismatches = conditions.filter_map(|(_, condition)| {
+                    Some(of_mismatch(name, *result.types.iter().find(|stored| !stored.suits(condition))?, condition))
+                });
+                let mismatches: Vec<_> = mismatches.collect();
+                if result.is_found && mismatches.is_empty() {
+                    comparable.insert(name);
+                }
+                warnings.extend(mismatches);
+                if result.is_absent && !is_column(name, SchemaEntity::Customer) {
+                    warnings.insert(of_unknown(name));
+                }
+            }
+            Probe::Segment(name) if result.is_absent => {
+                warnings.insert(format!("no profile is in the segment {name:?}: check its spelling"));
+            }
+            Probe::Value { attribute, value, .. } if !result.is_found && comparable.contains(attribute) => {
+                unseen.entry((attribute, result.is_absent)).or_default().insert(shown(value));
+            }
+            Probe::Segment(_) | Probe::Value { .. } => {}
+        }
+    }
+    for ((attribute, is_absent), values) in unseen {
+        let more = if values.len() > VALUES_LISTED { " and other values" } else { "" };
+        let values = values.into_iter().take(VALUES_LISTED).collect::<Vec<_>>().join(" or ");
+        let nobody =
+            if is_absent { "no profile".to_owned() } else { format!("none of {} sampled profiles", survey.profiles) };
+        warnings.insert(format!("{nobody} has {values}{more} in the attribute {attribute:?}: check spelling and case"));
+    }
+    warnings.into_iter().collect()
+}
+
+fn of_mismatch(attribute: &str, stored: StoredType, condition: &Condition) -> String {
+    let list = if stored.is_list { "list of " } else { "" };
+    let expected = condition.expected.as_list().and_then(<[Value]>::first).unwrap_or(&condition.expected);
+    let expected = AttributeType::of(expected).unwrap_or(AttributeType::Text);
+    format!(
+        "the attribute {attribute:?} is stored as {list}{}, which a condition cannot compare with its {} value: those profiles never pass it",
+        stored.item.as_str(),
+        expected.as_str()
+    )
+}
+
+fn shown(value: &Value) -> String {
+    serde_json::to_string(&Json(value)).unwrap_or_default()
+}
+
+/// Warns of an event that no active metric counts. O(metrics).
+pub fn of_event(catalog: &TenantCatalog, event_type: &str) -> Option<String> {
+    let mut active = catalog.metrics().iter().filter(|metric| metric.body.status == Status::Active);
+    let is_counted = active.any(|metric| metric.body.events.iter().any(|known| known == event_type));
+    (!is_counted)
+        .then(|| format!("no active metric counts the event type {event_type:?}: check its spelling, or add a metric"))
+}
+
+/// Returns the first [`WARNINGS_MAX`] warnings, and the number of the others.
+pub fn first_of(warnings: BTreeSet<String>) -> Vec<String> {
+    let more = warnings.len().saturating_sub(WARNINGS_MAX);
+    warnings.into_iter().take(WARNINGS_MAX).chain((more > 0).then(|| format!("{more} more warnings"))).collect()
+}
+
+/// Warns of the attributes that an explanation found missing, if no profile has them.
 pub async fn of_decision(ctx: &RequestContext, decided: &Decided) -> Vec<String> {
     let inputs = decided.comparisons.values().flatten().flat_map(|comparison| &comparison.inputs);
     let missing = inputs.filter(|(name, value)| name.namespace == Namespace::Customer && value.is_null());

@@ -91,7 +91,7 @@ record! {
         pub scope: OptOutScope => "scope" = OptOutScope::All,
         /// The channel, category or offer, by id or name.
         pub id: Option<Name> => "id" = None,
-        /// False lifts it.
+        /// False skips the line. An import never lifts an opt-out.
         pub opted_out: bool => "optedOut" = true,
     }
 }

@@ -23,7 +23,7 @@ async fn each_change_says_who_made_it_and_what_was_before() {
     let excluded = node.call_as(Role::Editor, "PUT", &path, r#"{"emergencyExcluded": true}"#).await;
     assert_eq!(excluded.status, StatusCode::OK);
     assert_eq!(node.call("PUT", &path, r#"{"priority": 400}"#).await.status, StatusCode::BAD_REQUEST);
-    node.ok("DELETE", &path, "").await;
+    node.ok("DELETE", &format!("{path}?force=true"), "").await;
     let made = &entries(&node, "").await[before..];
     let told: Vec<_> = made.iter().map(|entry| (&entry["actor"], &entry["keyId"], &entry["action"])).collect();
     let [admin, editor] = ["admin", "editor"].map(|role| (json!(role), json!(format!("key_{role}"))));

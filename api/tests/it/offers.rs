@@ -140,6 +140,7 @@ async fn eligibility_lets_through_whom_it_names() {
         (json!({"requiredSegments": both, "propensityThreshold": 0.65}), both.clone(), false),
         (json!({"recency": 30}), json!([]), true),
     ] {
+        put(&node, &offer, json!({"eligibility": null})).await;
         put(&node, &offer, json!({"eligibility": eligibility})).await;
         let body = json!({"customerId": "c", "channel": "web", "segments": segments}).to_string();
         let answer = node.ok("POST", "/api/v1/recommend", &body).await;
@@ -184,6 +185,7 @@ async fn a_schedule_opens_and_closes_on_its_dates_days_and_hours_for_mandatory_o
         (json!({"daysOfWeek": [1], "timeWindow": {"start": "20:00", "end": "12:30"}}), false),
     ] {
         for path in [&notice, &offer] {
+            put(&node, path, json!({"schedule": null})).await;
             put(&node, path, json!({"schedule": schedule})).await;
         }
         let expected: &[&str] = if is_open { &["Notice", "A"] } else { &[] };

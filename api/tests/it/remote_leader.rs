@@ -326,3 +326,16 @@ async fn only_the_asked_node_checks_a_token() {
     assert_eq!(written.status, StatusCode::OK, "{written:?}");
     assert_eq!(leader.ok("GET", path, "").await["attributes"]["age"], 41);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_shard_delays_no_write_for_long_and_causes_no_false_warning() {
+    let pair = Pair::start().await;
+    pair.leader.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"tier": "gold"}}"#).await;
+    let rule = r#"{"name": "R", "ruleType": "expression", "config": {"expression": "customer.tier == 'Gold'"}}"#;
+    let try_rule = async || pair.asked.ok("POST", "/api/v1/import/qualification-rules?dryRun=true", rule).await;
+    assert!(try_rule().await["warnings"].to_string().contains("no profile has"));
+    pair.network.slow(pair.hosts[1], pair.hosts[0], Duration::from_secs(1));
+    let start = tokio::time::Instant::now();
+    assert_eq!(try_rule().await["warnings"], Value::Null);
+    assert!(start.elapsed() < Duration::from_millis(300), "{:?}", start.elapsed());
+}

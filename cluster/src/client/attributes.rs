@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
+use proffer_engine::catalog::probes::Probe;
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::attributes::AttributeCounts;
-use tokio::time::Instant;
+use proffer_engine::profile::survey::Survey;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::types::error::Error;
-use crate::types::limits::ATTRIBUTES_PAGE;
+use crate::types::limits::{ATTRIBUTES_PAGE, SURVEY_STEPS};
 
 impl Handle {
     /// Counts the types of a page of attributes whose names sort after `after`. Also returns true if more may follow. O(profiles).
@@ -56,6 +58,24 @@ impl Handle {
             names.retain(|name| known.binary_search(name).is_err());
         }
         Ok(names)
+    }
+
+    /// Looks for `probes` in as many profiles as a fixed amount of work allows, and returns by `deadline`.
+    ///
+    /// A shard without a known leader is not asked. Like a shard that answers late, it leaves the result incomplete.
+    pub async fn survey(&self, tenant: &TenantId, probes: &[Probe], deadline: Instant) -> Survey {
+        let (client, steps) = (&self.inner.leader_client, SURVEY_STEPS / self.inner.router.all().count() as u32);
+        let request = &ShardRequest::Scan(Scan::Survey { tenant: tenant.clone(), probes: probes.to_vec(), steps });
+        let surveys = self.inner.router.all().map(|shard| async move {
+            if client.leader(shard.into()).is_some()
+                && let Ok(Ok(ShardAnswer::Survey(survey))) =
+                    timeout_at(deadline, client.call(shard, request, deadline)).await
+            {
+                return survey;
+            }
+            Survey::unanswered(probes.len())
+        });
+        join_all(surveys).await.into_iter().reduce(Survey::merged).unwrap_or_default()
     }
 
     pub(crate) async fn ask_all(&self, request: ShardRequest, deadline: Instant) -> Result<Vec<ShardAnswer>, Error> {

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::{Command, CommandV1, Op, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::Learned;
+use proffer_engine::profile::command::OptOut;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::sync::watch;
@@ -336,15 +337,15 @@ impl Handle {
         }
     }
 
-    /// Returns true if any profile has an impression or outcome of the offer: asks all shards. O(profiles), on copies outside the shards'
-    /// batches.
+    /// Returns true if any profile has this opt-out or, if its scope is an offer, an impression or outcome of the offer.
+    /// Asks all shards. O(profiles), on copies outside the shards' batches.
     ///
     /// # Errors
     /// [`Error::Unavailable`] and the like if one shard cannot answer.
-    pub async fn has_history(&self, tenant: &TenantId, offer: OfferKey, deadline: Instant) -> Result<bool, Error> {
+    pub async fn has_history(&self, tenant: &TenantId, scope: OptOut, deadline: Instant) -> Result<bool, Error> {
         self.known(tenant)?;
         for shard in self.inner.router.all() {
-            let request = ShardRequest::Scan(Scan::History { tenant: tenant.clone(), offer });
+            let request = ShardRequest::Scan(Scan::History { tenant: tenant.clone(), scope });
             if matches!(self.inner.leader_client.call(shard, &request, deadline).await?, ShardAnswer::Seen(true)) {
                 return Ok(true);
             }

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
+use proffer_engine::catalog::probes::Probe;
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::attributes::AttributeCounts;
-use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::command::{OptOut, ShardOp};
 use proffer_engine::profile::erasures::Erasure;
 use proffer_engine::profile::experiment_tally::PhasedTally;
 use proffer_engine::profile::experiments::{ExperimentId, Slice};
 use proffer_engine::profile::measuring::EventRequest;
 use proffer_engine::profile::merging::{Arriving, MergeId, ProfileTransfer};
 use proffer_engine::profile::phases::Contest;
+use proffer_engine::profile::survey::Survey;
 use proffer_engine::profile::usage::Usage;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -60,7 +62,8 @@ impl ShardRequest {
                 Scan::History { tenant, .. }
                 | Scan::Customers { tenant, .. }
                 | Scan::Experiment { tenant, .. }
-                | Scan::Attributes { tenant, .. },
+                | Scan::Attributes { tenant, .. }
+                | Scan::Survey { tenant, .. },
             ) => Some(tenant),
             ShardRequest::Write { class: TrafficClass::Internal, .. }
             | ShardRequest::Notice(_)
@@ -173,8 +176,8 @@ pub(crate) enum Lookup {
 /// A long read.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Scan {
-    /// Checks whether any profile has an impression or outcome of an offer.
-    History { tenant: TenantId, offer: OfferKey },
+    /// Checks whether any profile has this opt-out or, if its scope is an offer, an impression or outcome of the offer.
+    History { tenant: TenantId, scope: OptOut },
     /// Lists the shard's customers, part by part.
     Customers { tenant: TenantId, segment: Option<String>, part: u16 },
     /// Sums the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
@@ -183,6 +186,8 @@ pub(crate) enum Scan {
     Attributes { tenant: TenantId, after: String },
     /// Lists the erasures of all tenants, part by part.
     Erasures { part: u8 },
+    /// Looks for attributes, values and segments, for at most `steps`.
+    Survey { tenant: TenantId, probes: Vec<Probe>, steps: u32 },
 }
 
 /// The answer to a [`ShardRequest`].
@@ -216,6 +221,8 @@ pub(crate) enum ShardAnswer {
     Attributes(AttributeCounts),
     /// Some erasures, and the part to go on with.
     Erasures(Vec<Erasure>, Option<u8>),
+    /// The result of a search of the profiles.
+    Survey(Survey),
 }
 
 /// A shard's escrow for one account.

@@ -9,6 +9,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Holdings, Unseen};
 use proffer_engine::budget::ledger::Totals;
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
+use proffer_engine::catalog::probes::Probe;
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, CommandV1, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
 use proffer_engine::decide::comparisons::{Comparison, Test};
@@ -22,6 +23,7 @@ use proffer_engine::learn::Tallies;
 use proffer_engine::level::Level;
 use proffer_engine::model::quotas::ShardTable;
 use proffer_engine::profile::attributes::AttributeType;
+use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::erasures::Erasure;
@@ -33,6 +35,7 @@ use proffer_engine::profile::merging::{Arriving, MergeId};
 use proffer_engine::profile::phases::{Contest, Phase};
 use proffer_engine::profile::receptions::{Groups, Reception};
 use proffer_engine::profile::strata::{Cohort, Cohorts, StratumKey};
+use proffer_engine::profile::survey::Survey;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -147,6 +150,7 @@ fn name(message: &Message) -> &'static str {
             ShardRequest::Scan(Scan::Experiment { .. }) => "experiment",
             ShardRequest::Scan(Scan::Attributes { .. }) => "attributes",
             ShardRequest::Scan(Scan::Erasures { .. }) => "erasures",
+            ShardRequest::Scan(Scan::Survey { .. }) => "survey",
             ShardRequest::State => "state",
         },
         Message::Meta(request) => match request {
@@ -279,11 +283,12 @@ pub(super) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
-        scan(Scan::History { tenant: tenant(), offer: OfferKey(6) }),
+        scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)) }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Erasures { part: 2 }),
+        scan(Scan::Survey { tenant: tenant(), probes: vec![Probe::Segment("s".to_owned())], steps: 9 }),
         shard(ShardRequest::State),
         Message::Meta(MetaRequest::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
         Message::Meta(MetaRequest::Change(vec![command])),
@@ -386,6 +391,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::Experiment(_) => "experiment",
                 ShardAnswer::Attributes(_) => "attributes",
                 ShardAnswer::Names(_) => "names",
+                ShardAnswer::Survey(_) => "survey",
                 ShardAnswer::Usage(_) => "usage",
                 ShardAnswer::Erasures(..) => "erasures",
                 ShardAnswer::Transfer(_) => "profile transfer",
@@ -482,6 +488,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Experiment(phases())),
         of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
         of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
+        of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
         of_shard(ShardAnswer::Usage(Default::default())),
         of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
         of_shard(ShardAnswer::Transfer(Box::default())),

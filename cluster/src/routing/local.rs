@@ -98,7 +98,7 @@ impl Local {
     /// Runs a scan on a background thread, on the state that the leader shares.
     async fn scan(&self, inbox: &ShardInbox, scan: Scan, deadline: Instant) -> Result<ShardAnswer, Error> {
         // Sums over all profiles run one at a time. A sum keeps its turn to its end, even if its caller has gone.
-        let counting = if matches!(scan, Scan::Experiment { .. } | Scan::Attributes { .. }) {
+        let counting = if matches!(scan, Scan::Experiment { .. } | Scan::Attributes { .. } | Scan::Survey { .. }) {
             Some(timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?)
         } else {
             None

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
 use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::command::Counted;
+use proffer_engine::profile::command::{Counted, OptOut};
 use proffer_engine::profile::merging::Merges;
 use proffer_engine::profile::overlay::Overlay;
 use proffer_engine::profile::shard::ShardState;
@@ -118,9 +118,10 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
 /// Answers a long read. It must not run on the shard's actor.
 pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
     match scan {
-        Scan::History { tenant, offer } => {
-            ShardAnswer::Seen(state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer)))
-        }
+        Scan::History { tenant, scope } => ShardAnswer::Seen(state.profiles_of(&tenant).any(|(_, profile)| {
+            profile.opt_outs().contains(&scope) || matches!(scope, OptOut::Offer(offer) if has_seen(profile, offer))
+        })),
+        Scan::Survey { tenant, probes, steps } => ShardAnswer::Survey(state.survey(&tenant, &probes, steps as usize)),
         Scan::Customers { tenant, segment, part } => {
             let (customers, next) = state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
             ShardAnswer::Customers(customers, next)

@@ -462,3 +462,5 @@ pub const ATTRIBUTES_PAGE: usize = 500;
 
 /// Anonymous calls are refused once a tenant's table, or the node's memory, is this full.
 pub const ANONYMOUS_ROOM_PERCENT: u64 = 75;
+/// Steps of one search of the profiles for a write's warnings, over all shards. A step is about one value of one profile.
+pub const SURVEY_STEPS: u32 = 1_000_000;

@@ -164,7 +164,9 @@ fn update<T: Authored>(
     if let Some(expected) = expected.filter(|expected| *expected != before.revision) {
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
     }
-    let patch = writable::<T>(patch)?;
+    let kept = patch.as_map().map(|sent| tenant.kept(T::KIND, id, sent)).unwrap_or_default();
+    let mut patch = writable::<T>(patch)?;
+    patch.retain(|name, _| kept.iter().all(|kept| kept.member != &**name));
     let members = T::merge(&before.body, &patch);
     let (body, new_category) = check::<T>(tenant, Some(&before), members, stamp.actor)?;
     mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;

@@ -67,7 +67,7 @@ pub enum Op {
         /// The body as sent.
         body: Value,
     },
-    /// Changes an entity: members given replace the stored ones whole, null resets to the default.
+    /// Changes an entity. Members given replace the stored ones, except [`EntityKind::merged_members`]. Null resets to the default.
     Update {
         /// The kind of the entity.
         kind: EntityKind,
@@ -86,7 +86,7 @@ pub enum Op {
         id: String,
         /// Also remove what hangs on it.
         force: bool,
-        /// True if a shard holds an impression or outcome of it (offers); found by the caller before the command.
+        /// True if a profile has an opt-out, impression or outcome of it. The caller asks the shards before the command.
         has_history: bool,
     },
     /// Makes a flow's draft its next version.
@@ -229,6 +229,18 @@ impl EntityKind {
     pub fn place(self) -> usize {
         let place = EntityKind::REFERRED_FIRST.iter().position(|kind| *kind == self);
         place.expect("every kind has its place")
+    }
+
+    /// Returns the objects that an update merges with the stored ones, as a JSON Merge Patch (RFC 7396) does.
+    /// Each holds several independent limits, so a change of one must not erase the others.
+    pub fn merged_members(self) -> &'static [&'static str] {
+        if self == EntityKind::Offer {
+            &["budget", "eligibility", "fatigue", "frequencyCaps", "schedule"]
+        } else if self == EntityKind::Policy {
+            &["config"]
+        } else {
+            &[]
+        }
     }
 
     /// Returns the noun for one entity of this kind, for use in a sentence.

@@ -175,14 +175,19 @@ fn check_target(
     stamp: &Stamp<'_>,
     conflicts: &mut Faults,
 ) -> Result<(), Refusal> {
+    // A new entity of the same name would start without the opt-outs.
+    if wish.has_history && !wish.force {
+        let had = if target.kind == EntityKind::Offer { "impressions, outcomes or opt-outs" } else { "opt-outs" };
+        conflicts.add_at("force", format!("it has {had}; archive it, or force the deletion"));
+    }
     match target.kind {
         EntityKind::Offer => {
             let row = tenant.offers.get(target.key());
             if row.is_some_and(|row| row.body.mandatory) && !stamp.actor.admin {
                 return Err(Refusal::Forbidden("only an admin may delete a mandatory offer".to_owned()));
             }
-            if wish.has_history && !wish.force {
-                conflicts.add("it has impressions or outcomes; archive it, or force the deletion");
+            if row.is_some_and(|row| row.body.emergency_excluded) && !wish.force {
+                conflicts.add_at("force", "it has an emergency exclusion; archive it, or force the deletion");
             }
         }
         EntityKind::Creative => {

@@ -46,11 +46,18 @@ pub(crate) trait Authored: Record + bincode::Encode + Clone + PartialEq {
     /// A readable value for each required member: lets the other members be checked when that one is bad.
     fn stand_in() -> Value;
 
+    /// Removes the stored members that a patch makes obsolete.
+    fn forget(_stored: &mut Members, _patch: &Members) {}
+
     /// Turns a stored body and a patch into the body to read. `patch` holds no read-only members.
     fn merge(stored: &Self, patch: &Members) -> Members {
         let Value::Map(stored) = stored.write() else { unreachable!("records write maps") };
         let mut merged = Arc::unwrap_or_clone(stored);
-        merged.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
+        Self::forget(&mut merged, patch);
+        for (name, sent) in patch {
+            let old = merged.get(name).filter(|_| Self::KIND.merged_members().contains(&&**name));
+            merged.insert(name.clone(), old.map_or_else(|| sent.clone(), |old| old.merge_patch(sent)));
+        }
         merged
     }
 

@@ -109,11 +109,6 @@ impl TenantCatalog {
         for_kind!(kind, Body => Body::table(self).len())
     }
 
-    /// Returns the names of all entities of a kind.
-    pub fn names(&self, kind: EntityKind) -> Vec<&str> {
-        for_kind!(kind, Body => Body::table(self).iter().map(|row| row.body.name.as_str()).collect())
-    }
-
     /// Tenant settings as an object with `revision` and `updatedAt`.
     pub fn settings_value(&self) -> Value {
         let Value::Map(members) = self.state.settings.write() else { unreachable!("records write maps") };

@@ -10,7 +10,8 @@
 //! Map: `command` and `refusal` are the protocol; `tenant` is the state and what can be looked up in it, `api_key` who is let in, `table` one kind
 //! (`by_key` its rows), `index` the reverse references; `apply`, `delete`, `publish`, `tenancy` the transitions; `entity` what the kinds
 //! differ in; `validate` the rules; `caps`, `outcomes` derived lists; `rows` what a row must be, `reference` those that all customers share; `list` what
-//! reads answer; `history` the way back to what it was, `trail` who changed what; `stored` the bytes; `quotas` and `compile_cost` the limits.
+//! reads answer; `history` the way back to what it was, `trail` who changed what; `stored` the bytes; `quotas` and `compile_cost` the limits;
+//! `revocations` the members that never go back; `warnings` and `probes` the likely mistakes of a write.
 
 mod api_key;
 mod apply;
@@ -26,10 +27,12 @@ pub mod list;
 mod mandatory;
 pub mod outcomes;
 pub mod periods;
+pub mod probes;
 mod publish;
 mod quotas;
 pub mod reference;
 pub mod refusal;
+mod revocations;
 pub mod rows;
 mod slug;
 mod spenders;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use immutable_chunkmap::map::Map;
 use immutable_chunkmap::set::Set;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::by_key::ByKey;
+use crate::expr::compare::fold_case;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, CreativeKey, FlowKey, GuardrailKey, MetricKey, ModelKey,
     OfferKey, PlacementKey, PolicyKey, RuleKey, SchemaKey, SiteRowKey, SubCategoryKey,
@@ -89,11 +91,28 @@ pub struct Table<K: TableKey, T> {
     retired: SharedSet<String>,
     ids: SharedMap<String, K>,
     names: SharedSet<(String, K)>,
+    /// Rows by the [`spelling`] of their name.
+    spellings: SharedSet<(u64, K)>,
+}
+
+/// Rows of one spelling that [`Table::other_spelling`] reads. Any number of rules may share a name.
+const SPELLINGS_READ_MAX: usize = 64;
+
+/// Returns a hash that is equal for names that differ only in case, or in the kind and amount of white space around words.
+fn spelling(name: &str) -> u64 {
+    xxh3_64(fold_case(name).split_whitespace().collect::<Vec<_>>().join(" ").as_bytes())
 }
 
 impl<K: TableKey, T> Default for Table<K, T> {
     fn default() -> Self {
-        Table { rows: ByKey::default(), next: 0, retired: Set::new(), ids: Map::new(), names: Set::new() }
+        Table {
+            rows: ByKey::default(),
+            next: 0,
+            retired: Set::new(),
+            ids: Map::new(),
+            names: Set::new(),
+            spellings: Set::new(),
+        }
     }
 }
 
@@ -163,6 +182,23 @@ impl<K: TableKey, T> Table<K, T> {
         self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST)).any(|(_, key)| Some(*key) != except)
     }
 
+    /// Returns the name of a row that differs from `name` only in case or white space.
+    pub(crate) fn other_spelling(&self, name: &str, name_of: impl Fn(&T) -> &str) -> Option<&str> {
+        let hash = spelling(name);
+        let alike = self.spellings.range((hash, K::FIRST)..=(hash, K::LAST)).take(SPELLINGS_READ_MAX);
+        alike.filter_map(|(_, key)| self.rows.get(*key)).map(|row| name_of(&row.body)).find(|other| *other != name)
+    }
+
+    fn add_name(&mut self, name: &str, key: K) {
+        self.names.insert_cow((name.to_owned(), key));
+        self.spellings.insert_cow((spelling(name), key));
+    }
+
+    fn remove_name(&mut self, name: &str, key: K) {
+        self.names.remove_cow(&(name.to_owned(), key));
+        self.spellings.remove_cow(&(spelling(name), key));
+    }
+
     /// Returns true if a row has or ever had this id.
     pub(crate) fn is_id_used(&self, id: &str) -> bool {
         self.ids.get(id).is_some() || self.retired.contains(id)
@@ -184,9 +220,9 @@ impl<K: TableKey, T> Table<K, T> {
         self.next = self.next.max(key.index() + 1);
         if old_name != Some(name) {
             if let Some(old) = old_name {
-                self.names.remove_cow(&(old.to_owned(), key));
+                self.remove_name(old, key);
             }
-            self.names.insert_cow((name.to_owned(), key));
+            self.add_name(name, key);
         }
         if self.rows.get(key).is_none() {
             self.ids.insert_cow(row.id.clone(), key);
@@ -196,20 +232,21 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Puts a row back that was replaced or removed.
     pub(crate) fn put_back(&mut self, row: Arc<Entity<K, T>>, name: impl Fn(&T) -> &str) {
-        if let Some(gone) = self.rows.get(row.key) {
-            self.names.remove_cow(&(name(&gone.body).to_owned(), gone.key));
+        if let Some(gone) = self.rows.get(row.key).cloned() {
+            self.remove_name(name(&gone.body), gone.key);
         }
         self.retired.remove_cow(&row.id);
         self.ids.insert_cow(row.id.clone(), row.key);
-        self.names.insert_cow((name(&row.body).to_owned(), row.key));
+        self.add_name(name(&row.body), row.key);
         self.rows.insert(row.key, row);
     }
 
     /// Forgets the rows from the key of number `next` on, which were added last, as if there had never been any. O(their number).
     pub(crate) fn cut_off(&mut self, next: u32, name: impl Fn(&T) -> &str) {
-        for row in (next..self.next).filter_map(K::from_index).filter_map(|key| self.rows.remove(key)) {
+        for key in (next..self.next).filter_map(K::from_index) {
+            let Some(row) = self.rows.remove(key) else { continue };
             self.ids.remove_cow(&row.id);
-            self.names.remove_cow(&(name(&row.body).to_owned(), row.key));
+            self.remove_name(name(&row.body), row.key);
         }
         self.next = self.next.min(next);
     }
@@ -218,7 +255,7 @@ impl<K: TableKey, T> Table<K, T> {
     pub(crate) fn remove(&mut self, key: K, name: &str) -> Option<Arc<Entity<K, T>>> {
         let row = self.rows.remove(key)?;
         self.ids.remove_cow(&row.id);
-        self.names.remove_cow(&(name.to_owned(), key));
+        self.remove_name(name, key);
         self.retired.insert_cow(row.id.clone());
         Some(row)
     }
@@ -248,7 +285,7 @@ impl<K: TableKey, T> Table<K, T> {
                 return Err(format!("row {:?} has a key or id that cannot be", row.id));
             }
             table.ids.insert_cow(row.id.clone(), row.key);
-            table.names.insert_cow((name(&row.body).to_owned(), row.key));
+            table.add_name(name(&row.body), row.key);
             table.rows.insert(row.key, Arc::new(row));
         }
         Ok(table)

@@ -1,56 +1,58 @@
 //! Things that are valid, and likely not what their author meant.
 
-use std::collections::BTreeSet;
-
+use crate::calendar::Calendar;
 use crate::catalog::command::EntityKind;
 use crate::catalog::entity::{Authored, for_kind};
-use crate::catalog::publish;
+use crate::catalog::revocations::Kept;
 use crate::catalog::tenant::TenantCatalog;
-use crate::catalog::validate::{formula, rule};
 use crate::model::Status;
+use crate::time::Timestamp;
+use crate::value::Value;
 
 impl TenantCatalog {
-    /// Returns a sentence about an entity that will not act as one would think.
-    pub fn warning(&self, kind: EntityKind, id: &str) -> Option<String> {
-        if for_kind!(kind, Body => Body::table(self).by_id(id)?.body.status()) == Status::Draft {
+    /// Returns a sentence for each way in which an entity will not act as its author may think. `sent` is the body that was just written.
+    pub fn warnings(&self, kind: EntityKind, id: &str, sent: &Value, now: Timestamp) -> Vec<String> {
+        let found =
+            for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| (row.body.name(), row.body.status())));
+        let Some((name, status)) = found else { return Vec::new() };
+        let noun = kind.noun();
+        let mut warnings = Vec::new();
+        if status == Status::Draft {
             let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
-            return Some(format!("a draft {} is NOT LIVE: {remedy} to put it in force", kind.noun()));
+            warnings.push(format!("a draft {noun} is NOT LIVE: {remedy} to put it in force"));
+        } else if kind == EntityKind::Collection
+            && self.collections().by_id(id).is_some_and(|row| row.body.is_everything())
+        {
+            warnings.push("a collection without tags and offers holds every offer".to_owned());
         }
-        let is_everything = kind == EntityKind::Collection && self.collections().by_id(id)?.body.is_everything();
-        is_everything.then(|| "a collection without tags and offers holds every offer".to_owned())
+        if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer && status == Status::Active)
+            && let Some(end) = &offer.body.schedule.end_date
+            && Calendar::of(self.settings()).resolve_end(end) <= now
+        {
+            warnings.push(format!("the offer {name:?} is active but NOT LIVE: its endDate {} has passed", end.0));
+        }
+        let Some(sent) = sent.as_map() else { return warnings };
+        for Kept { member, reason } in self.kept(kind, id, sent) {
+            warnings.push(format!("{member} was not changed: the {noun} {name:?} {reason}"));
+        }
+        for (member, kind) in [("name", kind), ("category", EntityKind::Category)] {
+            if let Some(name) = sent.get(member).and_then(Value::as_text)
+                && let Some(twin) = self.other_spelling(kind, name)
+            {
+                let noun = kind.noun();
+                warnings
+                    .push(format!("the {noun} {name:?} differs from the {noun} {twin:?} only in case or white space"));
+            }
+        }
+        warnings
     }
 
-    /// Returns the customer attributes that an entity reads.
-    pub fn attributes_read(&self, kind: EntityKind, id: &str) -> BTreeSet<String> {
-        let names = self.names_read_by(kind, id).unwrap_or_default();
-        names.iter().filter_map(|name| name.strip_prefix("customer.")).map(str::to_owned).collect()
+    /// Returns the name of an entity that differs from `name` only in case or white space. O(log entities).
+    pub fn other_spelling(&self, kind: EntityKind, name: &str) -> Option<&str> {
+        for_kind!(kind, Body => Body::table(self).other_spelling(name, Body::name))
     }
 
-    fn names_read_by(&self, kind: EntityKind, id: &str) -> Option<BTreeSet<String>> {
-        Some(match kind {
-            EntityKind::Rule => rule::names_read(self.rule_config(self.rules().key_of(id)?)?),
-            EntityKind::Guardrail => {
-                formula::names_read(&self.guardrails().by_id(id)?.body.expression).into_iter().collect()
-            }
-            EntityKind::Creative => self.creatives().by_id(id)?.body.names_read(),
-            EntityKind::Flow => {
-                publish::names_read(&self.current_version(self.flows().key_of(id)?)?.config).into_iter().collect()
-            }
-            EntityKind::Category => {
-                let fields = self.categories().by_id(id)?.body.custom_fields.iter();
-                fields.filter_map(|field| field.formula.as_deref()).flat_map(formula::names_read).collect()
-            }
-            EntityKind::SubCategory
-            | EntityKind::Offer
-            | EntityKind::Channel
-            | EntityKind::Placement
-            | EntityKind::Collection
-            | EntityKind::Activity
-            | EntityKind::Site
-            | EntityKind::Policy
-            | EntityKind::Schema
-            | EntityKind::Metric
-            | EntityKind::Model => return None,
-        })
+    pub(super) fn status(&self, kind: EntityKind, id: &str) -> Option<Status> {
+        for_kind!(kind, Body => Some(Body::table(self).by_id(id)?.body.status()))
     }
 }

@@ -12,8 +12,8 @@ record! {
         pub description: String => "description" = String::new(),
         /// Slots of a channel that is not active stay empty.
         pub status: Status => "status" = Status::Active,
-        /// Nature of the channel; no effect on deciding.
-        pub channel_type: String => "channelType" = "email".to_owned(),
+        /// A label for the medium, such as `web` or `email`. It has no effect on decisions.
+        pub channel_type: Option<String> => "channelType" = None,
         /// Decides if a decision already counts as shown.
         pub impression_mode: ImpressionMode => "impressionMode" = ImpressionMode::Explicit,
         /// Decides if one empty placement empties all of the channel's.

@@ -30,7 +30,7 @@ record! {
         pub trust_claimed_ids: bool => "trustClaimedIds" = false,
         /// Merges a visitor into the customer whose token the page shows.
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
-        /// Raise it to end all customer tokens that were issued so far.
+        /// Raise it to end all customer tokens that were issued so far. It never goes down.
         pub token_version: u32 => "tokenVersion" = 0,
         /// Calls a second on each node; further ones get the fallback offers. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 2_000,

@@ -44,6 +44,7 @@ pub mod shard;
 pub mod state;
 pub mod stored;
 pub mod strata;
+pub mod survey;
 pub mod symbols;
 mod take;
 pub mod usage;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use proffer_engine::catalog::EntityKind;
 use serde_json::{Map, Value, json};
 
@@ -41,7 +41,7 @@ enum CatalogCommand {
         /// Publish the flows that the file changes.
         #[arg(long)]
         publish: bool,
-        /// Delete the entities that are missing from the file, unless they are in use.
+        /// Delete the entities that are missing from the file. Nothing is written if customers have a history with one of them.
         #[arg(long)]
         prune: bool,
     },
@@ -62,24 +62,21 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             Ok(writeln!(std::io::stdout().lock(), "{}", serde_json::to_string_pretty(&authored)?)?)
         }
         CatalogCommand::Diff { file, prune } => {
-            let catalogue = read(&file)?;
-            let changes = changes(&client, &file, &catalogue, false).await?;
-            let gone = if prune { missing(&client, &catalogue).await? } else { Vec::new() };
-            say(&changes, &gone)
+            warn(&diff(&client, &file, &read(&file)?, (prune, false)).await?.tried);
+            Ok(())
         }
         CatalogCommand::Apply { file, publish, prune } => {
             let mut catalogue = read(&file)?;
-            let changes = changes(&client, &file, &catalogue, publish).await?;
-            let gone = if prune { missing(&client, &catalogue).await? } else { Vec::new() };
-            say(&changes, &gone)?;
-            // Rules must be deleted before the offers that they name, and an offer in use cannot be deleted at all.
+            let Diff { changes, gone, .. } = diff(&client, &file, &catalogue, (prune, publish)).await?;
+            // Rules must be deleted before the offers that they name, so those offers are paused first.
             for (kind, line) in gone.iter().filter_map(|missing| missing.pause.clone()) {
                 catalogue.entry(kind.as_str().to_owned()).or_default().push(line);
             }
-            client
+            let written = client
                 .post(&format!("/import?replace=true&wait=all&publish={publish}"), &serde_json::to_value(&catalogue)?)
                 .await
                 .map_err(|error| with_line_faults(&file, error))?;
+            warn(&written);
             for Change { id, .. } in changes.iter().filter(|change| !publish && change.kind == EntityKind::Flow) {
                 eprintln!(
                     "warning: the flow {id} is written and NOT LIVE: POST /api/v1/decision-flows/{id}/publish puts it in force"
@@ -144,8 +141,21 @@ struct Change {
     after: Value,
 }
 
-/// Lets the node try the file.
-async fn changes(client: &Client, file: &Path, catalogue: &Catalogue, publish: bool) -> anyhow::Result<Vec<Change>> {
+/// What applying a file would do.
+struct Diff {
+    changes: Vec<Change>,
+    gone: Vec<Missing>,
+    /// The answer of the dry run.
+    tried: Value,
+}
+
+/// Lets the node try the file, and prints the differences.
+async fn diff(
+    client: &Client,
+    file: &Path,
+    catalogue: &Catalogue,
+    (prune, publish): (bool, bool),
+) -> anyhow::Result<Diff> {
     let path = format!("/import?replace=true&dryRun=true&publish={publish}");
     let tried = client.post(&path, &serde_json::to_value(catalogue)?).await;
     let tried = tried.map_err(|error| with_line_faults(file, error))?;
@@ -159,7 +169,41 @@ async fn changes(client: &Client, file: &Path, catalogue: &Catalogue, publish: b
             after: change["after"].clone(),
         }));
     }
-    Ok(changes)
+    let here = authored(client).await?;
+    let gone = if prune { missing(&here, catalogue) } else { Vec::new() };
+    check_deletions(client, &gone).await?;
+    say(&here, &changes, &gone)?;
+    Ok(Diff { changes, gone, tried })
+}
+
+/// Fails if an entity can be deleted only by force. Found later, the offer would stay live after its rules have gone.
+async fn check_deletions(client: &Client, gone: &[Missing]) -> anyhow::Result<()> {
+    let mut refused = String::new();
+    for Missing { path, name, .. } in gone.iter().filter(|missing| missing.may_have_history) {
+        let Err(error) = client.call(Method::DELETE, &format!("/api/v1{path}?dryRun=true"), &Value::Null).await else {
+            continue;
+        };
+        // Other conflicts are references, which the file or an earlier deletion may remove.
+        let conflict = error.downcast_ref::<Problem>().filter(|problem| problem.status == StatusCode::CONFLICT);
+        let Some(conflict) = conflict else { return Err(error.context(format!("{name} cannot be deleted"))) };
+        for fault in conflict.faults().iter().filter_map(|fault| fault.strip_prefix("/force: ")) {
+            refused.push_str(&format!("\n{name}: {fault}"));
+        }
+    }
+    if !refused.is_empty() {
+        bail!(
+            "nothing was written, because --prune cannot delete these. Keep them in the file, or delete them yourself:{refused}"
+        );
+    }
+    Ok(())
+}
+
+/// Prints the warnings of an import.
+fn warn(answer: &Value) {
+    let kinds = answer["kinds"].as_array().into_iter().flatten();
+    for warning in kinds.filter_map(|of| of["warnings"].as_array()).flatten().filter_map(Value::as_str) {
+        eprintln!("warning: {warning}");
+    }
 }
 
 /// The faults of a refused file, each with its place.
@@ -182,11 +226,12 @@ struct Missing {
     name: String,
     /// The line that pauses it, if it is live and rules may bind it.
     pause: Option<(EntityKind, Map<String, Value>)>,
+    /// True for the kinds that customers can see or opt out of.
+    may_have_history: bool,
 }
 
 /// Returns the authored entities that are not in the file. Each comes before the entities it refers to.
-async fn missing(client: &Client, catalogue: &Catalogue) -> anyhow::Result<Vec<Missing>> {
-    let here = authored(client).await?;
+fn missing(here: &Catalogue, catalogue: &Catalogue) -> Vec<Missing> {
     let offers = here.get(EntityKind::Offer.as_str()).into_iter().flatten();
     let competing: BTreeSet<_> =
         offers.filter(|offer| offer["kind"] == "general").map(|offer| offer["id"].as_str()).collect();
@@ -214,13 +259,36 @@ async fn missing(client: &Client, catalogue: &Catalogue) -> anyhow::Result<Vec<M
             let is_shown = matches!(kind, EntityKind::Offer | EntityKind::Creative) && competing.contains(&Some(offer));
             let line = [("id", text("id")), ("status", "paused")].map(|(name, value)| (name.to_owned(), json!(value)));
             let pause = (is_shown && text("status") == "active").then(|| (kind, Map::from_iter(line)));
-            missing.push(Missing { path, name: format!("{word} {:?}", text(name)), pause });
+            let may_have_history = [EntityKind::Offer, EntityKind::Category, EntityKind::Channel].contains(&kind);
+            missing.push(Missing { path, name: format!("{word} {:?}", text(name)), pause, may_have_history });
         }
     }
-    Ok(missing)
+    missing
 }
 
-fn say(changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
+/// Returns `value` with a name in place of each id in members such as `scopeId` and `offerIds`.
+fn with_names(member: &str, value: &Value, names: &BTreeMap<&str, Option<&Value>>) -> Value {
+    match value {
+        Value::String(id) if member.ends_with("Id") || member.ends_with("Ids") => {
+            names.get(id.as_str()).copied().flatten().unwrap_or(value).clone()
+        }
+        Value::Array(items) => items.iter().map(|item| with_names(member, item, names)).collect(),
+        Value::Object(members) => {
+            members.iter().map(|(name, of)| (name.clone(), with_names(name, of, names))).collect()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
+    }
+}
+
+fn say(here: &Catalogue, changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
+    let stored = here.values().flatten().filter_map(|entity| Some((entity.get("id")?.as_str()?, entity.get("name")?)));
+    let created = changes.iter().filter(|change| change.before.is_null());
+    let created = created.filter_map(|change| Some((change.id.as_str(), change.after.get("name")?)));
+    let mut names = BTreeMap::new();
+    for (id, name) in stored.chain(created) {
+        // Entities of two kinds may share an id. Such an id is printed as it is.
+        names.entry(id).and_modify(|known| *known = None).or_insert(Some(name));
+    }
     let mut out = std::io::stdout().lock();
     for Change { kind, id, before, after } in changes {
         let kind = kind.as_str();
@@ -228,18 +296,18 @@ fn say(changes: &[Change], gone: &[Missing]) -> anyhow::Result<()> {
             writeln!(out, "+ {kind} {}", after.get("name").unwrap_or(&Value::Null))?;
             continue;
         };
-        writeln!(out, "~ {kind} {id}")?;
-        let names: BTreeSet<_> = before.keys().chain(after.keys()).collect();
-        for name in names.into_iter().filter(|name| !["revision", "updatedAt"].contains(&name.as_str())) {
-            let [before, after] = [before, after].map(|of| of.get(name).unwrap_or(&Value::Null));
+        let entity = here.get(kind).into_iter().flatten().find(|entity| entity.get("id").is_some_and(|own| own == id));
+        writeln!(out, "~ {kind} {}", entity.and_then(|entity| entity.get("name")).unwrap_or(&json!(id)))?;
+        let members: BTreeSet<_> = before.keys().chain(after.keys()).collect();
+        // An offer's `category` repeats its `categoryId`.
+        for name in members.into_iter().filter(|name| !["revision", "updatedAt", "category"].contains(&name.as_str())) {
+            let [before, after] =
+                [before, after].map(|of| with_names(name, of.get(name).unwrap_or(&Value::Null), &names));
             writeln!(out, "    {name}: {before} -> {after}")?;
         }
     }
-    for Missing { name, path, .. } in gone {
+    for Missing { name, .. } in gone {
         writeln!(out, "- {name}")?;
-        if path.starts_with("/channels/") || path.starts_with("/categories/") {
-            eprintln!("warning: customers' opt-outs of {name} go with it; pause it to keep them");
-        }
     }
     if changes.is_empty() && gone.is_empty() {
         writeln!(out, "nothing differs")?;

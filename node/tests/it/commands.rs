@@ -369,3 +369,35 @@ fn an_exported_trail_is_verified_and_one_that_somebody_else_signed_is_not() {
     let last = run(&node, &["audit", "export", "--after", &signed["number"].to_string()]);
     assert!(last.status.success() && last.stdout.is_empty(), "{}", text(&last.stderr));
 }
+
+#[tokio::test]
+async fn an_older_catalogue_file_undoes_no_revocation() {
+    let (node, files) = (Node::start(None), tempfile::tempdir().expect("a temporary directory"));
+    let (client, file) = (node.client(), files.path().join("catalogue.json").display().to_string());
+    let catalog = |arguments: &[&str]| {
+        let output = run(&node, &[&["catalog"], arguments].concat());
+        (output.status.success(), text(&output.stdout), text(&output.stderr))
+    };
+    let site =
+        json!({"name": "Shop", "kind": "proffer", "siteKey": "shop", "allowedOrigins": ["https://shop.example"]});
+    let offer = json!({"name": "Card", "status": "active", "categoryId": "Cards"});
+    let written = json!({"sites": [site], "categories": [{"name": "Cards"}, {"name": "Loans"}], "offers": [offer]});
+    client.post("/import", &written).await.expect("imported");
+    std::fs::write(&file, catalog(&["export"]).1).expect("written");
+    client.put("/sites/Shop", &json!({"tokenVersion": 1})).await.expect("raised");
+    client.put("/offers/Card", &json!({"categoryId": "Loans"})).await.expect("moved");
+
+    for command in ["diff", "apply"] {
+        let (is_done, diff, warnings) = catalog(&[command, &file]);
+        assert!(is_done && warnings.contains("warning: tokenVersion was not changed"), "{warnings}");
+        assert_eq!(diff, "~ offers \"Card\"\n    categoryId: \"Loans\" -> \"Cards\"\n");
+    }
+    assert_eq!(client.get("/sites/Shop").await.expect("the site")["tokenVersion"], 1);
+
+    let opt_out = json!({"customerId": "ann", "scope": "channel", "id": "sms"});
+    client.post("/import", &json!({"channels": [{"name": "sms"}], "opt-outs": [opt_out]})).await.expect("imported");
+    for command in ["diff", "apply"] {
+        let (is_done, diff, error) = catalog(&[command, &file, "--prune"]);
+        assert!(!is_done && diff.is_empty() && error.contains("channels \"sms\": it has opt-outs"), "{error}");
+    }
+}

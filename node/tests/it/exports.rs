@@ -181,7 +181,7 @@ async fn pruning_the_rule_of_an_offer_that_must_stay_does_not_open_the_offer() {
         "outcome": "impression", "idempotencyKey": "1"});
     client.post("/respond", &seen).await.unwrap();
     shop.write("catalog.json", r#"{"channels": [{"name": "web"}]}"#);
-    assert!(shop.run("proffer catalog apply catalog.json --prune").unwrap_err().contains("still there"));
+    assert!(shop.run("proffer catalog apply catalog.json --prune").unwrap_err().contains("nothing was written"));
     assert!(!shop.offers_to("stranger").await);
 }
 

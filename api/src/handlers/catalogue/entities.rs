@@ -5,9 +5,11 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use proffer_cluster::requests::Changed;
-use proffer_engine::catalog::{EntityKind, Filter, Op};
+use proffer_engine::catalog::probes::CustomerReads;
+use proffer_engine::catalog::{Catalog, EntityKind, Filter, Op, TenantCatalog};
 use proffer_engine::keys::Revision;
 use proffer_engine::model::Status;
+use proffer_engine::profile::command::OptOut;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
@@ -29,7 +31,7 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
         .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
         .on(created(write("POST", all, writers), kind), move |ctx| create(ctx, kind))
         .on(updating(all), move |ctx| update(ctx, kind))
-        .on(deleted(write("DELETE", all, writers)).query(&["id", "force"]).needs(&["id"]), move |ctx| {
+        .on(deleted(write("DELETE", all, writers)).query(&["id", "force", "dryRun"]).needs(&["id"]), move |ctx| {
             delete_named(ctx, kind)
         })
         .on(found(route("GET", one, READ), kind), move |ctx| get(ctx, kind))
@@ -59,15 +61,15 @@ pub const fn updated(route: Route, kind: EntityKind) -> Route {
     let route = route.takes(Takes::Changes(kind));
     if matches!(kind, EntityKind::Offer) {
         let what =
-            "Replaces the members given; null puts back a default; 202: a limit was lowered below what is used already";
+            "Changes the members given; null puts back a default; 202: a limit was lowered below what is used already";
         return route.says(what).answers(&[200, 202], Content::Entity(kind));
     }
-    route.says("Replaces the members given; null puts back a default").answers(&[200], Content::Entity(kind))
+    route.says("Changes the members given; null puts back a default").answers(&[200], Content::Entity(kind))
 }
 
 /// Removes one.
 pub const fn deleted(route: Route) -> Route {
-    route.says("Removes one").query(&["force"])
+    route.says("Removes one").query(&["force", "dryRun"])
 }
 
 async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
@@ -99,17 +101,25 @@ async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     delete_one(&ctx, kind, id).await
 }
 
-/// Deletes; whether an offer has history is asked of all shards first.
+/// Deletes an entity, or with `?dryRun=true` only tries it. Without `force`, the shards are first asked if customers have a history with it.
 pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
-    let force = ctx.query.flag("force")?;
-    let offer = ctx.view.catalog.offers().key_of(&id);
-    let has_history = match offer {
-        Some(offer) if kind == EntityKind::Offer && !force => {
-            ctx.handle().has_history(ctx.tenant(), offer, ctx.deadline).await?
-        }
-        Some(_) | None => false,
+    let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
+    let scope = [
+        (EntityKind::Offer, catalog.offers().key_of(&id).map(OptOut::Offer)),
+        (EntityKind::Category, catalog.categories().key_of(&id).map(OptOut::Category)),
+        (EntityKind::Channel, catalog.channels().key_of(&id).map(OptOut::Channel)),
+    ];
+    let has_history = match scope.into_iter().find_map(|(of, scope)| scope.filter(|_| of == kind && !force)) {
+        Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, ctx.deadline).await?,
+        None => false,
     };
-    let command = ctx.command(Op::Delete { kind, id, force, has_history });
+    let op = Op::Delete { kind, id, force, has_history };
+    if dry_run {
+        let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
+        copy.apply(Revision(ctx.view.revision.0 + 1), &ctx.trial_command(op))?;
+        return Ok(at_revision(no_content(), ctx.view.revision));
+    }
+    let command = ctx.command(op);
     let changed = ctx.handle().change(command, ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
@@ -150,13 +160,17 @@ struct List<'a> {
 
 /// Makes a change and answers with the entity as it is then.
 pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
+    let sent =
+        if let Op::Create { body, .. } | Op::Update { patch: body, .. } = &op { body.clone() } else { Value::Null };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let view = ctx.handle().tenant(ctx.tenant());
     let mut entity = None;
     if let Some(view) = view {
-        let mut found = Vec::from_iter(view.catalog.warning(kind, &changed.id));
-        found.extend(warnings::of_names(ctx, view.catalog.attributes_read(kind, &changed.id)).await);
+        let mut found = view.catalog.warnings(kind, &changed.id, &sent, ctx.now());
+        let mut reads = CustomerReads::default();
+        reads.add(&view.catalog, kind, &changed.id, &sent);
+        found.extend(warnings::of_reads(ctx, &reads).await);
         found.extend(warnings::of_work(ctx, kind, std::slice::from_ref(&changed.id)).await);
         entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
     }

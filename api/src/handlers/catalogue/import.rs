@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use futures_util::future::join_all;
+use proffer_engine::catalog::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, Role, TenantCatalog, TrailEntry};
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
@@ -16,8 +18,8 @@ use proffer_engine::value::Value;
 use crate::auth::access::{Access, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::handlers::catalogue::activation::Activation;
-use crate::handlers::catalogue::matching::{Spellings, existing};
-use crate::handlers::catalogue::patch::patch_of;
+use crate::handlers::catalogue::matching::{check_spelling, existing};
+use crate::handlers::catalogue::patch::{as_copy, patch_of};
 use crate::handlers::catalogue::rows;
 use crate::handlers::catalogue::writing::{part_written, write_entities, write_opt_outs, write_rows};
 use crate::handlers::customers::preferences;
@@ -89,9 +91,9 @@ pub(super) struct Imported {
     /// Things that are valid, and likely not what was meant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// The customer attributes that the lines read.
+    /// What the lines read of customers.
     #[serde(skip)]
-    reads: BTreeSet<String>,
+    reads: CustomerReads,
     /// The entities that the lines change.
     #[serde(skip)]
     ids: Vec<String>,
@@ -117,7 +119,7 @@ struct Tried {
     changes: Vec<Change>,
     warnings: BTreeSet<String>,
     ids: Vec<String>,
-    reads: BTreeSet<String>,
+    reads: CustomerReads,
 }
 
 #[derive(Debug, schemars::JsonSchema, serde::Serialize)]
@@ -272,7 +274,7 @@ impl Plan {
                 updated,
                 unchanged,
                 changes,
-                warnings: warnings.into_iter().collect(),
+                warnings: warnings::first_of(warnings),
                 reads,
                 ids,
             });
@@ -310,11 +312,12 @@ impl Plan {
     /// Writes it, unless it was only to be tried.
     async fn carry_out(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
         let (mut imported, revision) = self.write(ctx).await?;
-        for kind in &mut imported {
+        let found = join_all(imported.iter().map(|kind| warnings::of_reads(ctx, &kind.reads))).await;
+        for (kind, found) in imported.iter_mut().zip(found) {
             if let Some(written) = EntityKind::parse(&kind.kind).filter(|_| !kind.dry_run) {
                 kind.warnings.extend(warnings::of_work(ctx, written, &kind.ids).await);
             }
-            kind.warnings.extend(warnings::of_names(ctx, std::mem::take(&mut kind.reads)).await);
+            kind.warnings.extend(found);
         }
         Ok((imported, revision))
     }
@@ -408,11 +411,11 @@ impl<'a> DryRun<'a> {
                 Tried::default(),
             ),
             Kind::OptOuts if self.replace => {
-                return Err(Problem::invalid("/query/replace", "is not for opt-outs: lift one with optedOut false"));
+                return Err(Problem::invalid("/query/replace", "is not for opt-outs: an import never lifts one"));
             }
             Kind::OptOuts => {
-                plan_opt_outs(self.ctx, self.tenant(), &batch.lines, bad, self.pace);
-                (Writes::OptOuts, Tried::default())
+                plan_opt_outs(self.tenant(), &batch.lines, bad, self.pace);
+                (Writes::OptOuts, Tried { warnings: preferences::warnings_of(&batch.lines), ..Tried::default() })
             }
             Kind::Rows(schema) => {
                 let found = rows::schema(self.ctx, self.tenant(), schema)?;
@@ -426,7 +429,8 @@ impl<'a> DryRun<'a> {
     fn plan_publishing(&mut self, lines: &mut Vec<Line>, tried: &mut Tried, bad: &mut BadLines) -> Vec<Command> {
         let mut commands = Vec::new();
         for (id, line) in tried.ids.iter().zip(&*lines) {
-            if let Some(unpublished) = self.tenant().warning(EntityKind::Flow, id) {
+            let warnings = |plan: &Self| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
+            for unpublished in warnings(self) {
                 tried.warnings.remove(&unpublished);
             }
             let op = Op::PublishFlow { id: id.clone() };
@@ -434,6 +438,7 @@ impl<'a> DryRun<'a> {
             if let Err(refusal) = self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
                 bad.add(line.number, Problem::from(refusal).into_faults());
             }
+            tried.warnings.extend(warnings(self));
         }
         lines.extend_from_within(..);
         commands
@@ -444,7 +449,6 @@ impl<'a> DryRun<'a> {
         let mut commands = Vec::with_capacity(lines.len());
         let mut tried = Tried::default();
         let mut seen = BTreeSet::new();
-        let [mut names, mut categories] = [kind, EntityKind::Category].map(|kind| Spellings::of(self.tenant(), kind));
         for line in std::mem::take(lines) {
             (self.pace)();
             let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
@@ -463,8 +467,9 @@ impl<'a> DryRun<'a> {
                 }
             };
             let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
-            let twin = new_name.and_then(|name| names.check(self.tenant(), "name", name));
-            if let Some(fault) = twin.or_else(|| categories.check(self.tenant(), "category", text("category")?)) {
+            let twin = new_name.and_then(|name| check_spelling(self.tenant(), kind, "name", name));
+            let category = || check_spelling(self.tenant(), EntityKind::Category, "category", text("category")?);
+            if let Some(fault) = twin.or_else(category) {
                 bad.add(line.number, vec![fault]);
                 continue;
             }
@@ -472,7 +477,7 @@ impl<'a> DryRun<'a> {
             let op = match existing {
                 Some(id) => Op::Update {
                     kind,
-                    patch: patch_of(self.tenant(), kind, &id, &line, self.replace, &mut tried.warnings),
+                    patch: patch_of(self.tenant(), kind, &id, &line, self.replace),
                     id,
                     expected: None,
                 },
@@ -485,8 +490,13 @@ impl<'a> DryRun<'a> {
             let command = self.ctx.command(op.clone());
             match self.catalog.apply(self.revision, &self.ctx.trial_command(op)) {
                 Ok(changed) => {
-                    tried.warnings.extend(self.tenant().warning(kind, &changed.id));
-                    tried.reads.extend(self.tenant().attributes_read(kind, &changed.id));
+                    tried.warnings.extend(self.tenant().warnings(
+                        kind,
+                        &changed.id,
+                        &as_copy(&line.value),
+                        self.ctx.now(),
+                    ));
+                    tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
                     let change = self.tenant().trail().last().expect("every change leaves an entry");
                     if !tells_news(&change.before) && !tells_news(&change.after) {
                         tried.unchanged += 1;
@@ -540,7 +550,6 @@ fn plan_profiles(
 }
 
 pub(super) fn plan_opt_outs(
-    ctx: &RequestContext,
     catalog: &TenantCatalog,
     lines: &[Line],
     bad: &mut BadLines,
@@ -549,6 +558,6 @@ pub(super) fn plan_opt_outs(
     lines
         .iter()
         .inspect(|_| pace())
-        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(ctx, catalog, &line.value, faults)))
+        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(catalog, &line.value, faults)))
         .collect()
 }

@@ -1,37 +1,16 @@
 //! Matches the lines of an import to entities.
 
-use std::collections::BTreeMap;
-
 use proffer_engine::catalog::table::{Resolved, Table, TableKey};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
-use proffer_engine::expr::compare::fold_case;
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::model::Ref;
 
-/// The names of one kind, by their folded form. `wine` beside `Wine` would be a second category, and nobody has opted out of that.
-pub struct Spellings {
-    kind: EntityKind,
-    names: BTreeMap<String, String>,
-}
-
-impl Spellings {
-    /// Reads the names. O(entities of the kind).
-    pub fn of(catalog: &TenantCatalog, kind: EntityKind) -> Self {
-        let names = catalog.names(kind).into_iter().map(|name| (fold_case(name).into_owned(), name.to_owned()));
-        Spellings { kind, names: names.collect() }
-    }
-
-    /// Notes `name`, the value of `member`. Returns a fault if it is new and known in another spelling.
-    pub fn check(&mut self, catalog: &TenantCatalog, member: &str, name: &str) -> Option<Fault> {
-        let known = self.names.entry(fold_case(name).into_owned()).or_insert_with(|| name.to_owned());
-        (known != name && catalog.find(self.kind, name).is_none()).then(|| Fault {
-            pointer: format!("/{member}"),
-            message: format!(
-                "{name:?} would make a second {}: write {known:?}, or choose another name",
-                self.kind.noun()
-            ),
-        })
-    }
+/// Returns a fault if `name`, the value of `member`, is new and known in another spelling.
+/// `wine` beside `Wine` would be a second category, and nobody has opted out of that.
+pub fn check_spelling(catalog: &TenantCatalog, kind: EntityKind, member: &str, name: &str) -> Option<Fault> {
+    let known = catalog.other_spelling(kind, name).filter(|_| catalog.find(kind, name).is_none())?;
+    let message = format!("{name:?} would make a second {}: write {known:?}, or choose another name", kind.noun());
+    Some(Fault { pointer: format!("/{member}"), message })
 }
 
 /// The id of the entity that a line means: by id, else by name (flows: by key).

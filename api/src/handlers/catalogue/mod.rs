@@ -30,7 +30,10 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
         .on(listed(route("GET", subs, READ), below).query(&["status", "limit", "cursor"]), sub_categories::list)
         .on(created(write("POST", subs, WRITE), below), sub_categories::create)
         .on(updated(update(subs), below), sub_categories::update)
-        .on(deleted(write("DELETE", subs, WRITE)).query(&["id", "force"]).needs(&["id"]), sub_categories::delete)
+        .on(
+            deleted(write("DELETE", subs, WRITE)).query(&["id", "force", "dryRun"]).needs(&["id"]),
+            sub_categories::delete,
+        )
         .on(found(route("GET", sub, READ), below), sub_categories::get)
         .on(updated(update(sub), below), sub_categories::update)
         .on(deleted(write("DELETE", sub, WRITE)), sub_categories::delete)

@@ -1,25 +1,13 @@
 //! Turns a line of an import into the patch of an existing entity.
 
-use std::collections::BTreeSet;
-
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::fields::record::Field;
 use proffer_engine::value::Value;
 
 use crate::wire::lines::Line;
 
-/// Returns the members that a line sets.
-///
-/// The objects of an offer, a creative or a contact policy are merged: a new `schedule.endDate` keeps `schedule.startDate`.
-/// An emergency exclusion is never lifted: the file may be older than the exclusion.
-pub(super) fn patch_of(
-    tenant: &TenantCatalog,
-    kind: EntityKind,
-    id: &str,
-    line: &Line,
-    replace: bool,
-    warnings: &mut BTreeSet<String>,
-) -> Value {
+/// Returns the members that a line sets. The objects of an offer, a creative or a contact policy are merged with the stored ones, unless `replace`.
+pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line: &Line, replace: bool) -> Value {
     let offer = tenant.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
     let policy = tenant.policies().by_id(id).filter(|policy| {
         let rule_type = line.members().get("ruleType").and_then(Value::as_text);
@@ -31,19 +19,26 @@ pub(super) fn patch_of(
         kind == EntityKind::Creative && content_type.is_none_or(|word| word == creative.body.content_type)
     });
     let stored = stored.or_else(|| creative.map(|creative| creative.body.write()));
-    let stored = stored.as_ref().and_then(Value::as_map).filter(|_| !replace);
-    let lifts = |name: &str, value: &Value| {
-        offer.is_some() && name == "emergencyExcluded" && matches!(value, Value::Bool(false) | Value::Null)
+    let value_of = |name: &str, sent: &Value| {
+        let stored = stored.as_ref().and_then(|stored| stored.as_map()?.get(name));
+        match (stored, kind.merged_members().contains(&name), replace) {
+            (Some(stored), true, true) => replacing(stored, sent),
+            (Some(stored), false, false) => stored.merge_patch(sent),
+            _ => sent.clone(),
+        }
     };
-    if let Some(offer) = offer.filter(|offer| offer.body.emergency_excluded)
-        && line.members().iter().any(|(name, value)| lifts(name, value))
-    {
-        warnings.insert(format!("the offer {:?} stays excluded in an emergency; only PUT lifts that", offer.body.name));
-    }
-    let merged = |name: &str, patch: &Value| match stored {
-        Some(stored) => stored.get(name).unwrap_or(&Value::Null).merge_patch(patch),
-        None => patch.clone(),
-    };
-    let members = line.members().iter().filter(|(name, value)| !lifts(name, value));
-    Value::map(members.map(|(name, patch)| (name, merged(name, patch))))
+    as_copy(&Value::map(line.members().iter().map(|(name, sent)| (name, value_of(name, sent)))))
+}
+
+/// Adds a read-only member. The catalogue then takes even the shortest line for a copy of the entity, which undoes no revocation.
+pub(super) fn as_copy(line: &Value) -> Value {
+    line.merge_patch(&Value::map([("updatedAt", Value::Bool(true))]))
+}
+
+/// Returns the merge patch that turns `stored` into `sent`: it has a null for each member that `sent` lacks.
+fn replacing(stored: &Value, sent: &Value) -> Value {
+    let (Some(stored), Some(members)) = (stored.as_map(), sent.as_map()) else { return sent.clone() };
+    let reset =
+        stored.iter().map(|(name, old)| (name, members.get(name).map_or(Value::Null, |new| replacing(old, new))));
+    Value::map(members.iter().map(|(name, new)| (name, new.clone())).chain(reset))
 }

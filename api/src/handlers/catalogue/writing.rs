@@ -46,7 +46,7 @@ pub(super) async fn write_entities(
 
 pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     let mut bad = BadLines::default();
-    let mut patches = plan_opt_outs(ctx, &ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
+    let mut patches = plan_opt_outs(&ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
     bad.into_result()?;
     let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
     let mut written = write(patches.clone()).await;

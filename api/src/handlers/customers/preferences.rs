@@ -1,5 +1,6 @@
 //! `/profiles/{customerId}/preferences`: opt-outs as data.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -19,6 +20,7 @@ use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_o
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
 use crate::response::{json, no_content};
+use crate::wire::lines::Line;
 use crate::wire::profile::{OptOutLine, OptOutScope, PatchPreferences, Preference, PutPreferences};
 use crate::wire::resolve::find;
 
@@ -110,19 +112,19 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
     }
 }
 
-/// Reads one line of an import of opt-outs.
-pub fn read_line(
-    ctx: &RequestContext,
-    catalog: &TenantCatalog,
-    line: &Value,
-    faults: &mut Faults,
-) -> Option<(CustomerId, ProfilePatch)> {
+/// Reads one line of an import of opt-outs. A line with `optedOut: false` changes nothing, because the file may be older than an opt-out.
+pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, ProfilePatch)> {
     let OptOutLine { customer_id, scope, id, opted_out } = Field::read(line, faults)?;
-    if !opted_out && !ctx.may_write_profiles() {
-        faults.add_at("optedOut", "lifting an opt-out needs the role channel or admin");
-    }
+    let opt_out = resolve(catalog, &Preference { scope, id }, faults)?;
     let mut patch = ProfilePatch::default();
-    let list = if opted_out { &mut patch.opt_outs.add } else { &mut patch.opt_outs.remove };
-    list.push(resolve(catalog, &Preference { scope, id }, faults)?);
+    patch.opt_outs.add.extend(opted_out.then_some(opt_out));
     Some((CustomerId(customer_id.0), patch))
+}
+
+/// Returns the warnings about the lines of an import of opt-outs.
+pub fn warnings_of(lines: &[Line]) -> BTreeSet<String> {
+    let lifts = lines.iter().any(|line| line.members().get("optedOut") == Some(&Value::Bool(false)));
+    let warning =
+        "lines with optedOut false change nothing: lift an opt-out with PATCH /profiles/{customerId}/preferences";
+    BTreeSet::from_iter(lifts.then(|| warning.to_owned()))
 }

@@ -11,6 +11,7 @@ use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::orders::Reported;
 use crate::handlers::decisions::respond::timestamp;
+use crate::handlers::warnings;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::tokens::idempotency;
@@ -28,6 +29,9 @@ pub(super) struct EventAnswer {
     /// Present if a refund asked for more than was left of its order. Only the rest counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
+    /// Says that no metric counts the event's type.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// `POST /api/v1/events`.
@@ -39,8 +43,11 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     ctx.note_customer(&request.customer);
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
+    // A refund changes its order, whatever its type.
+    let is_refund = request.order.as_ref().is_some_and(|order| order.refund.is_some());
+    let warnings = Vec::from_iter(warnings::of_event(&ctx.view.catalog, &request.event_type).filter(|_| !is_refund));
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
-    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate, repeat, exceeds_order }))
+    Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
 }
 
 fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Problem> {

@@ -8,6 +8,7 @@ mod phases;
 mod profiles;
 mod refunds;
 mod retries;
+mod warnings;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! A write removes only what it names.
 
-use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
 use super::{NOTHING, Shop, names};
@@ -73,8 +72,6 @@ async fn opt_outs_come_in_bulk_and_are_lifted_one_by_one() {
     let lines = json!([{"customerId": "ann"}, {"customerId": "ann", "scope": "channel", "id": "sms"}]);
     shop.import(json!({"channels": [{"id": "c", "name": "sms"}], "opt-outs": lines})).await;
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
-    let lift = json!({"customerId": "ann", "optedOut": false}).to_string();
-    assert_eq!(shop.node.call_as(Role::Editor, "POST", "/api/v1/import/opt-outs", &lift).await.status, 400);
 
     let path = "profiles/ann/preferences";
     let left = shop.call("PATCH", path, json!({"optIn": [{"scope": "all"}]})).await;

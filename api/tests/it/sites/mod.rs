@@ -4,6 +4,7 @@ mod entity;
 mod identity;
 mod limits;
 mod protocols;
+mod revocations;
 mod strangers;
 
 use axum::body::Body;

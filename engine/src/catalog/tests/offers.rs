@@ -33,7 +33,7 @@ fn only_the_listed_transitions_are_allowed() {
 }
 
 #[test]
-fn a_patch_replaces_the_members_it_gives_and_null_resets() {
+fn a_patch_changes_the_members_it_gives_and_null_resets() {
     let mut fixture = Fixture::furnished();
     let answer = fixture.update(
         EntityKind::Offer,
@@ -45,7 +45,7 @@ fn a_patch_replaces_the_members_it_gives_and_null_resets() {
     assert_eq!(fixture.member(EntityKind::Offer, "o1", "priority"), Value::Number(50.0));
     assert_eq!(fixture.member(EntityKind::Offer, "o1", "tags"), json("[]"));
     let schedule = fixture.member(EntityKind::Offer, "o1", "schedule");
-    assert_eq!(schedule.as_map().unwrap().get("daysOfWeek"), Some(&json("[]")));
+    assert_eq!(schedule.as_map().unwrap().get("daysOfWeek"), Some(&json("[1]")));
     assert_eq!(fixture.member(EntityKind::Offer, "o1", "id"), Value::text("o1"));
     assert_eq!(fixture.tenant().tags().collect::<Vec<_>>(), [("b", 1)]);
 }
@@ -227,4 +227,19 @@ fn an_edit_says_which_caps_count_from_0() {
     assert!(caps("").is_empty());
     assert_eq!(caps(shown), ["shown"], "gone and made again under its key, it is another cap");
     assert!(fixture.update(EntityKind::Offer, "o1", r#"{"priority":3}"#).unwrap().new_caps.is_empty());
+}
+
+#[test]
+fn an_exclusion_is_lifted_only_by_a_patch_of_that_member_alone() {
+    let mut fixture = Fixture::furnished();
+    for (patch, is_excluded) in [
+        (r#"{"emergencyExcluded":true,"priority":1}"#, true),
+        (r#"{"emergencyExcluded":false,"priority":2}"#, true),
+        (r#"{"emergencyExcluded":null,"revision":1}"#, true),
+        (r#"{"emergencyExcluded":false,"id":"o1"}"#, false),
+    ] {
+        fixture.update(EntityKind::Offer, "o1", patch).unwrap();
+        assert_eq!(fixture.member(EntityKind::Offer, "o1", "emergencyExcluded"), Value::Bool(is_excluded), "{patch}");
+    }
+    assert_eq!(fixture.member(EntityKind::Offer, "o1", "priority"), Value::Number(2.0));
 }

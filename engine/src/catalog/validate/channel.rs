@@ -22,7 +22,9 @@ impl Authored for Channel {
         let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
-        text::check_name("channelType", &self.channel_type, faults);
+        if let Some(channel_type) = &self.channel_type {
+            text::check_name("channelType", channel_type, faults);
+        }
         text::check_reservation_seconds(self.reservation_seconds, faults);
     }
 

@@ -15,7 +15,6 @@ use crate::catalog::validate::category::CATEGORIES_MAX;
 use crate::catalog::validate::pacing;
 use crate::catalog::validate::{algorithm, custom_fields, fallback, text};
 use crate::fields::fault::Faults;
-use crate::fields::record::Field;
 use crate::keys::OfferKey;
 use crate::limits;
 use crate::model::category::{Category, SubCategory};
@@ -41,14 +40,10 @@ impl Authored for Offer {
     }
 
     /// A category given by name alone replaces the stored `categoryId`.
-    fn merge(stored: &Self, patch: &Members) -> Members {
-        let Value::Map(stored) = stored.write() else { unreachable!("records write maps") };
-        let mut merged = std::sync::Arc::unwrap_or_clone(stored);
-        if patch.contains_key("category") && !patch.contains_key("categoryId") {
-            merged.remove("categoryId");
+    fn forget(stored: &mut Members, patch: &Members) {
+        if patch.contains_key("category") {
+            stored.remove("categoryId");
         }
-        merged.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
-        merged
     }
 
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {

@@ -15,7 +15,7 @@ use crate::limits;
 use crate::model::offer::{Enforcement, Offer};
 use crate::model::policy::{ContactPolicy, PolicyConfig};
 use crate::model::rule::{Scope, ScopeKind};
-use crate::value::Value;
+use crate::value::{Members, Value};
 
 impl Authored for ContactPolicy {
     stored_in!(policies: PolicyKey, EntityKind::Policy, at most 10_000);
@@ -25,6 +25,14 @@ impl Authored for ContactPolicy {
 
     fn stand_in() -> Value {
         Value::map([("name", Value::text("-")), ("ruleType", Value::text("allow_override"))])
+    }
+
+    /// The `config` of another rule type is not merged with the stored one.
+    fn forget(stored: &mut Members, patch: &Members) {
+        let is_retyped = patch.get("ruleType").is_some_and(|sent| Some(sent) != stored.get("ruleType"));
+        if is_retyped && patch.contains_key("config") {
+            stored.remove("config");
+        }
     }
 
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
