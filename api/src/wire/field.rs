@@ -41,13 +41,55 @@ impl Field for Name {
     }
 }
 
-/// A customer's id: 1 to 256 bytes, opaque.
+/// The texts that programs, databases and spreadsheets write for a missing id. `0` is not among them: many tables count from it.
+const PLACEHOLDER_IDS: [&str; 22] = [
+    "",
+    "undefined",
+    "null",
+    "(null)",
+    "nil",
+    "<nil>",
+    "none",
+    "nan",
+    "<na>",
+    "n/a",
+    "#n/a",
+    "\\n",
+    "true",
+    "false",
+    "[object object]",
+    "[object promise]",
+    "anonymous",
+    "anonymoususer",
+    "guest",
+    "unknown",
+    "00000000-0000-0000-0000-000000000000",
+    "00000000000000000000000000000000",
+];
+
+/// The error message for a placeholder.
+pub const PLACEHOLDER_ID: &str =
+    "is a placeholder for a missing id, which many people would share: give the customer's own id";
+
+/// Returns true if `id` is the text of a missing value, or a template that was not filled in. Case, spaces and quotes around it do not matter.
+pub fn is_placeholder(id: &str) -> bool {
+    let id = id.trim_matches([' ', '\t', '\r', '\n', '"', '\'']);
+    PLACEHOLDER_IDS.iter().any(|known| known.eq_ignore_ascii_case(id))
+        || id.ends_with('}') && (id.starts_with("{{") || id.starts_with("${"))
+}
+
+/// A customer's id: 1 to 256 bytes, and no [placeholder](is_placeholder).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Customer(pub Arc<str>);
 
 impl Field for Customer {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        bounded(value, CUSTOMER_ID_BYTES_MAX, faults).map(Customer)
+        let id = bounded(value, CUSTOMER_ID_BYTES_MAX, faults)?;
+        if is_placeholder(&id) {
+            faults.add(PLACEHOLDER_ID);
+            return None;
+        }
+        Some(Customer(id))
     }
 
     fn write(&self) -> Value {

@@ -176,7 +176,7 @@ async fn what_takes_no_part_is_not_enrolled_and_a_deleted_profile_is_not_counted
     node.ok("GET", "/api/v1/why-not?customerId=dry&offerId=A&channel=web&decisionFlowKey=spring", "").await;
     // Nothing to propose: nobody would have been treated.
     let nothing =
-        json!({"customerId": "none", "channel": "web", "decisionFlowKey": "spring", "excludeOffers": ["A", "B"]});
+        json!({"customerId": "left-out", "channel": "web", "decisionFlowKey": "spring", "excludeOffers": ["A", "B"]});
     node.ok("POST", "/api/v1/recommend", &nothing.to_string()).await;
     respond(&node, "alone", "1", json!({"offerId": "A", "outcome": "click"})).await;
     let empty = results(&node, "spring").await;

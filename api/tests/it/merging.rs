@@ -126,15 +126,15 @@ async fn an_export_has_the_traces_of_both_ids_and_none_of_who_was_given_the_old_
         let export = node.ok("GET", "/api/v1/profiles/ann/export", "").await;
         export["traces"].as_array().unwrap().len()
     };
-    recommend(&node, "anonymous").await;
+    recommend(&node, "visitor").await;
     recommend(&node, "ann").await;
     assert_eq!(traces().await, 1);
-    assert_eq!(merge(&node, "ann", "anonymous").await.status, StatusCode::OK);
+    assert_eq!(merge(&node, "ann", "visitor").await.status, StatusCode::OK);
     assert_eq!(traces().await, 2);
-    assert_eq!(node.call("DELETE", "/api/v1/profiles/anonymous", "").await.status, StatusCode::NO_CONTENT);
+    assert_eq!(node.call("DELETE", "/api/v1/profiles/visitor", "").await.status, StatusCode::NO_CONTENT);
     assert_eq!(traces().await, 1, "those under an id go with it");
     node.clock.advance(Duration::from_secs(1));
-    recommend(&node, "anonymous").await;
+    recommend(&node, "visitor").await;
     assert_eq!(traces().await, 1, "that is somebody else");
     recommend(&node, "phone").await;
     assert_eq!(merge(&node, "ann", "phone").await.status, StatusCode::OK);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_cluster::requests::CustomerRow;
 use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Role, TenantCatalog};
+use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;
 use proffer_engine::model::schema::{Schema, SchemaEntity};
@@ -23,6 +24,7 @@ use crate::handlers::customers::profiles::TOO_LARGE;
 use crate::handlers::pausing::run_with_pauses;
 use crate::problem::Problem;
 use crate::response::{at_revision, json, no_content};
+use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::value::Json;
 
@@ -140,6 +142,11 @@ pub fn check(
         let value =
             if is_shared && !replace { completed(catalog, schema, line, &mut earlier) } else { line.value.clone() };
         match catalog.check_row(schema.key, &value) {
+            Ok(row) if !is_shared && is_placeholder(&row.key) => {
+                let (mut faults, keys) = (Faults::new(), schema.body.fields.iter().filter(|field| field.is_unique));
+                keys.for_each(|key| faults.add_at(&key.name, PLACEHOLDER_ID));
+                bad.add(line.number, faults.into_vec());
+            }
             Ok(mut row) if are_values_storable(&row.columns) => {
                 // A customer's shard merges the rest.
                 row.columns.retain(|(name, _)| replace || is_shared || line.members().contains_key(name.as_str()));

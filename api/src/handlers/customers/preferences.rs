@@ -16,7 +16,9 @@ use proffer_engine::value::Value;
 
 use crate::auth::access::{self, CHANNEL, Route};
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::customers::profiles::{OptOutEntry, customer, describe_opt_out, patch_and_read, patch_once};
+use crate::handlers::customers::profiles::{
+    OptOutEntry, customer, describe_opt_out, patch_and_read, patch_once, written_customer,
+};
 use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
 use crate::response::{json, no_content};
@@ -55,12 +57,13 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `DELETE …/opt-outs`: lifts all of them.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
-    patch_once(&ctx, &customer(&ctx)?, patch, || Ok(Value::Null)).await?;
+    patch_once(&ctx, &written_customer(&ctx)?, patch, || Ok(Value::Null)).await?;
     Ok(no_content())
 }
 
 async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResult {
-    let found = patch_and_read(ctx, &customer(ctx)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
+    let found =
+        patch_and_read(ctx, &written_customer(ctx)?, ProfilePatch { opt_outs, ..ProfilePatch::default() }).await?;
     Ok(describe(&found))
 }
 

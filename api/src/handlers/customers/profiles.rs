@@ -27,7 +27,7 @@ use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOU
 use crate::problem::Problem;
 use crate::response::{json, no_content};
 use crate::tokens::idempotency;
-use crate::wire::field::Names;
+use crate::wire::field::{Names, PLACEHOLDER_ID, is_placeholder};
 use crate::wire::profile::{MergeProfile, PatchProfile, PutProfile};
 use crate::wire::value::{Json, looks_like};
 
@@ -43,9 +43,15 @@ pub(super) fn customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
     Ok(customer)
 }
 
+/// Returns the customer of the path, for a call that stores something under the id. That refuses a placeholder.
+pub(super) fn written_customer(ctx: &RequestContext) -> Result<CustomerId, Problem> {
+    let customer = customer(ctx)?;
+    if is_placeholder(&customer.0) { Err(Problem::invalid("/path/customerId", PLACEHOLDER_ID)) } else { Ok(customer) }
+}
+
 /// `PUT`: the parts given are replaced whole.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
-    let customer = customer(&ctx)?;
+    let customer = written_customer(&ctx)?;
     let value = ctx.json()?;
     let body: PutProfile = typed(&value)?;
     if body.customer_id.as_ref().is_some_and(|given| *given.0 != *ctx.param("customerId")) {
@@ -136,7 +142,7 @@ fn check_parts(ctx: &RequestContext, attributes: &[(String, Value)], segments: &
 
 /// `PATCH`.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (customer, mut faults) = (customer(&ctx)?, Faults::new());
+    let (customer, mut faults) = (written_customer(&ctx)?, Faults::new());
     let (named, patch) = read_patch(&ctx, &ctx.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
     if named.is_some_and(|named| *named.0 != *ctx.param("customerId")) {
         faults.add_at("customerId", "differs from the path's");
@@ -260,7 +266,7 @@ pub async fn forget_traces(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// `POST …/merge`: what is known of the customer `from` is this one's from now on.
 pub async fn merge(ctx: Arc<RequestContext>) -> HandlerResult {
-    let customer = customer(&ctx)?;
+    let customer = written_customer(&ctx)?;
     let body: MergeProfile = typed(&ctx.json()?)?;
     ctx.handle().merge_profiles(ctx.tenant(), &customer, &CustomerId(body.from.0), ctx.deadline).await?;
     read(&ctx).await
