@@ -61,8 +61,10 @@ pub struct Call {
     pub focus: Option<OfferKey>,
     /// Anybody could have made this call. It is refused well before the tenant's tables or the node's memory are full.
     pub is_anonymous: bool,
-    /// Decides as if every global cap were used up.
+    /// Decides as if every global cap were used up. A dry run leaves out the offers with profile caps too.
     pub spares_budgets: bool,
+    /// If the customer's id is an alias, a decision ends the alias instead of following it.
+    pub ends_alias: bool,
 }
 
 impl Call {
@@ -79,11 +81,12 @@ impl Call {
             focus: None,
             is_anonymous: false,
             spares_budgets: false,
+            ends_alias: false,
         }
     }
 }
 
-// The deadline travels beside a request, and the leader reads only that one.
+// The deadline travels beside a request, and the leader reads only that one. Only the calling node reads `ends_alias`.
 impl Encode for Call {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Call {
@@ -97,6 +100,7 @@ impl Encode for Call {
             focus,
             is_anonymous,
             spares_budgets,
+            ends_alias: _,
         } = self;
         (idempotency, supersedes, dry_run, trace, page, at, focus, is_anonymous, spares_budgets).encode(encoder)
     }
@@ -117,6 +121,7 @@ impl<C> Decode<C> for Call {
             focus,
             is_anonymous,
             spares_budgets,
+            ends_alias: false,
         })
     }
 }

@@ -142,6 +142,7 @@ impl Resolver<'_> {
             explain: if body.explain { Explain::Full { limit: explain_limit } } else { Explain::Off },
             counters: true,
             hides_profile: false,
+            earlier: Vec::new(),
         }
     }
 

@@ -9,7 +9,7 @@ use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::limits::EVENT_STEPS_MAX;
 use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
 use proffer_engine::profile::measuring::{EventRequest, metric_over_budget};
-use proffer_engine::profile::merging::key_scope;
+use proffer_engine::profile::merging::{Merge, MergeId, MergeStep, key_scope};
 use proffer_engine::profile::patch::ProfilePatch;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -65,8 +65,11 @@ impl Handle {
         let founder = inbox.founder();
         loop {
             let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
-            let called =
-                self.call_following_merges(&view, &decide.request.customer, retry, &request, call.deadline).await;
+            let customer = &decide.request.customer;
+            let called = match call.ends_alias {
+                true => self.call_ending_alias(&view, customer, retry, &request, call.deadline).await,
+                false => self.call_following_merges(&view, customer, retry, &request, call.deadline).await,
+            };
             let decided = match called.map_err(|error| if tries > 0 { doubt(error) } else { error })?.1 {
                 CallResult::Decided(draft) => draft.decided,
                 CallResult::DecidedElsewhere(decided) => {
@@ -233,6 +236,17 @@ impl Handle {
         Ok(Found { customer, profile: profile.map(|profile| *profile), view })
     }
 
+    /// Ends the alias that a merge has left. The id gets an empty profile, with the opt-outs that it had before the merge.
+    /// Any other id stays as it is.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
+        let (merge, step) = (MergeId::default(), MergeStep::Unlink);
+        let unlink = Merge { tenant: tenant.clone(), customer: alias.clone(), merge, step };
+        self.write_one(tenant, alias, ShardOp::Merge(Box::new(unlink)), deadline).await
+    }
+
     /// Returns the profile with exactly this id; `None` for a customer never seen, or deleted.
     ///
     /// # Errors
@@ -356,6 +370,25 @@ impl Handle {
                 Err(error) if in_doubt && error.retryable() => return Err(error.in_doubt()),
                 result => return result.map(|result| (customer, result)),
             }
+        }
+    }
+
+    /// As [`Handle::call_following_merges`], but ends an alias instead of following it. The answer is always about `named`.
+    async fn call_ending_alias(
+        &self,
+        view: &TenantView,
+        named: &CustomerId,
+        retry: Retry,
+        request: MakeRequest<'_>,
+        deadline: Instant,
+    ) -> Result<(CustomerId, CallResult), Error> {
+        let mut is_first = true;
+        loop {
+            match self.call(view, named, retry, request, deadline).await {
+                Err(Error::Moved { .. }) if is_first => Box::pin(self.end_alias(&view.tenant, named, deadline)).await?,
+                result => return result.map(|result| (named.clone(), result)),
+            }
+            is_first = false;
         }
     }
 

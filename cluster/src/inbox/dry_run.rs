@@ -198,6 +198,9 @@ impl Inputs {
             self.at = Moment { now, frame: self.view.snapshot.calendar().frame(now) };
         }
         self.request.exclude_offers.extend(offers_on_page(&self.state, &self.profile_id(), call, self.at.now));
+        if call.spares_budgets {
+            self.request.exclude_offers.extend(self.view.snapshot.capped_offers());
+        }
         let (mut decision, trace) = self.decide(call.trace)?;
         if self.request.explain != Explain::Off {
             decision = self.decide_explained();

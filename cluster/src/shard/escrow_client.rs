@@ -105,7 +105,8 @@ impl EscrowClient {
                     | MergeStep::Leave
                     | MergeStep::Settle
                     | MergeStep::Abandon
-                    | MergeStep::Forget => &[],
+                    | MergeStep::Forget
+                    | MergeStep::Unlink => &[],
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
             }

@@ -117,6 +117,20 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_right_after_a_merge_and_a_sign_out_is_whole() {
+    let cluster = Cluster::of("signed-out", 3).await;
+    change(cluster.node(1), command(Op::CreateTenant)).await;
+    let (source, target) = pair(&cluster, 0);
+    let (from, into) = (customer(source), customer(target));
+    cluster.at(1, async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, soon()).await).await.unwrap();
+    cluster.at(1, async |node: &Handle| node.end_alias(&tenant(), &from, soon()).await).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    restored(take(cluster.node(1)).await.0, &disk).await.unwrap();
+    let other = begin("signed-in-again", &disk).await;
+    assert_eq!(other.find_profile(&tenant(), &from, soon()).await.unwrap().customer, from);
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "slow: ops/test-long runs it"]
 async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
     let cluster = Cluster::of("copied-merging", 3).await;

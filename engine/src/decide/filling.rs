@@ -4,14 +4,14 @@
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
-use crate::decide::case::{Case, Chosen, Scratch};
+use crate::decide::case::{Case, Chosen, Scratch, SlotScope};
 use crate::decide::contact::{self, Candidate};
 use crate::decide::explain::{self, Reasons};
 use crate::decide::funnel::STEPS;
 use crate::decide::pools::Pools;
 use crate::decide::qualify::FlowEvaluation;
 use crate::decide::rank::{Ranked, Scorer};
-use crate::decide::request::{Duplicates, Explain};
+use crate::decide::request::{Duplicates, EarlierChoice, Explain};
 use crate::decide::slots::OpenSlot;
 use crate::decide::{mandatory, suppress};
 use crate::keys::{CreativeKey, PolicyKey};
@@ -138,7 +138,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                 let context = self.context(lane);
                 match mandatory::admit(&context, &self.pools.available, *global, &self.chosen) {
                     Ok(creative) => {
-                        self.choose(lane, *global, creative, true);
+                        self.choose(lane.slot_scope, *global, creative, true);
                         let factors = self.unscored(&context, *global);
                         let kind = PropositionKind::Mandatory;
                         filled.picks.push(Pick { global: *global, creative, kind, score: 1.0, factors });
@@ -151,7 +151,18 @@ impl<'a, 'b> Filling<'a, 'b> {
         self.mandatory = mandatory;
     }
 
-    fn choose(&mut self, lane: &OpenSlot, global: u32, creative: CreativeKey, mandatory: bool) {
+    /// Counts a choice of an earlier decision for the same answer.
+    #[cold]
+    pub(crate) fn count_earlier(&mut self, earlier: &EarlierChoice) {
+        if let Some(global) = self.case.snapshot.global(earlier.offer) {
+            let slot_scope = SlotScope { channel: earlier.channel, placement: earlier.placement };
+            self.choose(slot_scope, global, earlier.creative, earlier.mandatory);
+            // The request's limit is for its own propositions.
+            self.filled -= 1;
+        }
+    }
+
+    fn choose(&mut self, slot_scope: SlotScope, global: u32, creative: CreativeKey, mandatory: bool) {
         let case = self.case;
         self.chosen.push(Chosen {
             global,
@@ -159,7 +170,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             category: case.category(global),
             sub_category: case.sub_category(global),
             creative,
-            slot_scope: lane.slot_scope,
+            slot_scope,
             mandatory,
         });
         self.filled += 1;
@@ -291,7 +302,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         }
         let factors =
             self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(context), global, creative)));
-        self.choose(lane, global, creative, false);
+        self.choose(lane.slot_scope, global, creative, false);
         let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
         filled.picks.push(Pick { global, creative, kind, score, factors });
     }

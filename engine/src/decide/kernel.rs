@@ -12,7 +12,7 @@ use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
 use crate::decide::pools::Pools;
 use crate::decide::qualify::{self, FlowEvaluation};
-use crate::decide::request::{Explain, Request};
+use crate::decide::request::{EarlierChoice, Explain, Request};
 use crate::decide::slots::{self, OpenSlot};
 use crate::decide::{contact, effects, screen};
 use crate::keys::OfferKey;
@@ -23,6 +23,7 @@ use crate::profile::decision::{
     Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
 };
 use crate::profile::experiments::ExperimentId;
+use crate::profile::state::Profile;
 use crate::profile::view::{EscrowView, Instant, Subject};
 use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
 use crate::snapshot::{Binding, Snapshot};
@@ -44,6 +45,9 @@ pub fn decide(
     seed: u64,
     scratch: &mut Scratch,
 ) -> Decision {
+    let before = subject.profile.filter(|_| !request.earlier.is_empty());
+    let before = before.map(|profile| before_answer(snapshot, profile, &request.earlier));
+    let subject = Subject { profile: before.as_deref().or(subject.profile), ..subject };
     binding.follow(&snapshot.names, subject.symbols);
     binding.open.follow(snapshot.parts.iter().map(|part| &part.segment.schedules), at);
     let measured = measured(snapshot, subject.profile, request, at);
@@ -83,11 +87,13 @@ pub fn decide(
     qualify::qualify(&case, &mut evaluation, scratch);
     screen::screen(&case, &mut evaluation);
     let lanes = slots::open(&case, flow, flow.active && named.is_some());
-    contact::evaluate_policies(&case, &mut evaluation, lanes.iter().map(|lane| lane.limit).sum(), scratch);
+    let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + request.earlier.len();
+    contact::evaluate_policies(&case, &mut evaluation, most, scratch);
     recheck_excluded_creatives(&case, &mut evaluation);
     let pools = Pools::new(&case, &evaluation, lanes.len(), binding, scratch);
     let mut filling = Filling::new(&case, &evaluation, pools, scratch);
     let mut outcomes: SmallVec<[Filled; 1]> = lanes.iter().map(|_| Filled::default()).collect();
+    request.earlier.iter().for_each(|earlier| filling.count_earlier(earlier));
     filling.prepend_mandatory(&lanes, &mut outcomes);
     filling.pools.fill(&lanes, &filling.mandatory, scratch);
     let arbitration = request.arbitration.unwrap_or(flow.arbitration);
@@ -157,6 +163,24 @@ pub fn decide(
         StrataRead { tau: tau_read(&case, &evaluation), learners: evaluation.facts.models.learners_used() };
     evaluation.recycle(scratch);
     decision
+}
+
+/// Copies the profile without the policy holds and implied impressions of `earlier`. Those would count each choice twice.
+#[cold]
+fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoice]) -> Box<Profile> {
+    let (mut before, mut exposures) = (Box::new(profile.clone()), profile.exposures.to_vec());
+    for choice in earlier {
+        let is_implied = snapshot.shared.channels.get(&choice.channel).is_some_and(|channel| channel.implicit);
+        let own = exposures.iter().rposition(|seen| seen.offer == choice.offer && seen.at() >= choice.at);
+        if let Some(own) = own.filter(|_| is_implied) {
+            exposures.remove(own);
+        }
+        if let Some(interactions) = &mut before.interactions {
+            interactions.policy_holds.retain(|hold| hold.decision != choice.decision);
+        }
+    }
+    before.exposures = exposures.into_iter().collect();
+    before
 }
 
 /// Empties a decision whose rules were not all evaluated.

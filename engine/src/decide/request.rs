@@ -6,6 +6,8 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{ActivityKey, ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, TenantId};
 use crate::model::flow::Arbitration;
+use crate::profile::command::DecisionId;
+use crate::time::Timestamp;
 use crate::value::Value;
 
 /// One decision asked for.
@@ -43,6 +45,27 @@ pub struct Request {
     pub counters: bool,
     /// True if placeholders, computed fields and properties read an empty profile. The caller has not proved who the customer is.
     pub hides_profile: bool,
+    /// Offers that earlier decisions chose for the same answer. Contact policies count them like this decision's own choices.
+    pub earlier: Vec<EarlierChoice>,
+}
+
+/// A proposition of an earlier decision for the same answer. Slots with different contexts need one decision each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct EarlierChoice {
+    /// The decision that chose it.
+    pub decision: DecisionId,
+    /// Time of that decision.
+    pub at: Timestamp,
+    /// The offer.
+    pub offer: OfferKey,
+    /// Its creative.
+    pub creative: CreativeKey,
+    /// The channel of its slot.
+    pub channel: ChannelKey,
+    /// The placement of its slot.
+    pub placement: PlacementKey,
+    /// True if it was chosen as a mandatory offer.
+    pub mandatory: bool,
 }
 
 impl Request {
@@ -65,6 +88,7 @@ impl Request {
             explain: Explain::Off,
             counters: true,
             hides_profile: false,
+            earlier: Vec::new(),
         }
     }
 }

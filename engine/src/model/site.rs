@@ -30,6 +30,8 @@ record! {
         pub trust_claimed_ids: bool => "trustClaimedIds" = false,
         /// Merges a visitor into the customer whose token the page shows.
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
+        /// Crawlers, link scanners and prefetched links count nothing, and bots get no offer that has a cap.
+        pub filter_bots: bool => "filterBots" = true,
         /// Raise it to end all customer tokens that were issued so far. It never goes down.
         pub token_version: u32 => "tokenVersion" = 0,
         /// Calls a second on each node; further ones get the fallback offers. 0 is no limit.

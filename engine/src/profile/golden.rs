@@ -431,7 +431,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let merge = |step| Merge { tenant: TenantId::new("acme"), customer: ann.clone(), merge: MergeId(7), step };
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
     let (expect, seal) = (MergeStep::Expect { from: bob.clone() }, MergeStep::Seal { into: bob });
-    let steps: [(MergeStep, &[u8]); 8] = [
+    let steps: [(MergeStep, &[u8]); 9] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
         (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0"),
@@ -440,16 +440,21 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::Abandon, b"\x05"),
         (MergeStep::Reopen, b"\x06"),
         (MergeStep::Forget, b"\x07"),
+        (MergeStep::Unlink, b"\x08"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0f\x04acme\x03ann\x07", bytes].concat();
         assert_eq!(encode(&merge(step.clone())), bytes);
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
-    let kept: [(&[MergeStep], &[u8]); 3] = [
+    let kept: [(&[MergeStep], &[u8]); 4] = [
         (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0"),
         (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0"),
-        (&[seal.clone(), MergeStep::Leave], b"\x01\x07\x03bob\xfb\xd0\x07\x01\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0"),
+        (&[seal.clone(), MergeStep::Leave], b"\x01\x07\x03bob\xfb\xd0\x07\x01\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0"),
+        (
+            &[seal.clone(), MergeStep::Leave, MergeStep::Unlink],
+            b"\x01\x07\x03bob\xfb\xd0\x07\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0",
+        ),
     ];
     for (steps, bytes) in kept {
         let mut state = ShardState::new();

@@ -13,7 +13,7 @@ use crate::keys::{CustomerId, SchemaKey, Symbol, TenantId};
 use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Names, Outcome, Refusal};
-use crate::profile::command::TakeAccount;
+use crate::profile::command::{OptOut, TakeAccount};
 use crate::profile::draft::Draft;
 use crate::profile::experiments::{Experiments, Participation};
 use crate::profile::metrics::{Metrics, Series};
@@ -65,6 +65,8 @@ pub enum MergeStep {
     Reopen,
     /// At the source: the target is to be forgotten, and the way to it.
     Forget,
+    /// At the source, whatever the merge's id: the alias ends. The id is an empty profile again, with the opt-outs that it had.
+    Unlink,
 }
 
 /// The contents of a profile, in a form that another shard can read.
@@ -136,8 +138,20 @@ pub struct Away {
 pub enum Leaving {
     /// It is sealed, with what it held of global caps.
     Sealed(Vec<Reservation>),
-    /// Nothing is left but the way to the target, until then.
-    Gone(Timestamp),
+    /// The id is an alias of the target until then. It keeps its own opt-outs for [`MergeStep::Unlink`].
+    Gone(Timestamp, Vec<OptOut>),
+    /// The alias has ended early, and the profile is active. This record lasts until then, so that a backup can match the target's.
+    Unlinked(Timestamp),
+}
+
+impl Leaving {
+    /// Returns the expiry time of the record; `None` while the source is sealed.
+    pub fn until(&self) -> Option<Timestamp> {
+        match self {
+            Leaving::Sealed(_) => None,
+            Leaving::Gone(until, _) | Leaving::Unlinked(until) => Some(*until),
+        }
+    }
 }
 
 /// A profile that was, or will be, added to this one.
@@ -219,7 +233,7 @@ impl Merges {
     /// Forgets ids that lead nowhere any more.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let Some(known) = &mut self.0 else { return };
-        known.away.take_if(|away| matches!(away.leaving, Leaving::Gone(until) if until <= now));
+        known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
         let is_over = |arrival: &Arrival| arrival.arriving == Arriving::Settled && arrival.at.plus_ms(MERGED_MS) <= now;
         known.arrivals.retain(|arrival| !is_over(arrival));
         self.tidy();
@@ -227,10 +241,7 @@ impl Merges {
 
     /// Returns the time when [`Merges::lapse`] next has work to do.
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        let gone = self.away().and_then(|away| match away.leaving {
-            Leaving::Gone(until) => Some(until),
-            Leaving::Sealed(_) => None,
-        });
+        let gone = self.away().and_then(|away| away.leaving.until());
         let settled = self.arrivals().iter().filter(|arrival| arrival.arriving == Arriving::Settled);
         gone.into_iter().chain(settled.map(|arrival| arrival.at.plus_ms(MERGED_MS))).min()
     }
@@ -241,7 +252,8 @@ impl Merges {
             away.into.0.len()
                 + match &away.leaving {
                     Leaving::Sealed(held) => size_of_val(held.as_slice()),
-                    Leaving::Gone(_) => 0,
+                    Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
+                    Leaving::Unlinked(_) => 0,
                 }
         });
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
@@ -271,7 +283,7 @@ impl Profile {
     pub fn check_active(&self, now: Timestamp) -> Result<(), Refusal> {
         match self.merges().and_then(Merges::away) {
             Some(Away { leaving: Leaving::Sealed(_), .. }) => Err(Refusal::Moving),
-            Some(Away { leaving: Leaving::Gone(until), into, .. }) if now < *until => {
+            Some(Away { leaving: Leaving::Gone(until, _), into, .. }) if now < *until => {
                 Err(Refusal::Moved { into: into.clone() })
             }
             Some(_) | None => Ok(()),
@@ -292,7 +304,7 @@ impl ProfileTransfer {
         let interactions = profile.interactions.as_deref();
         let held = interactions.and_then(|interactions| match &interactions.merges.away()?.leaving {
             Leaving::Sealed(held) => Some(held.clone()),
-            Leaving::Gone(_) => None,
+            Leaving::Gone(..) | Leaving::Unlinked(_) => None,
         });
         ProfileTransfer {
             attributes: named(&profile.attributes),
@@ -381,13 +393,13 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
             MergeStep::Leave if is_sealed(&profile, merge.merge) => {
-                let InteractionHistory { merges, .. } = *profile.interactions.take().unwrap_or_default();
+                let InteractionHistory { merges, opt_outs, .. } = *profile.interactions.take().unwrap_or_default();
                 let left = InteractionHistory { merges, ..InteractionHistory::default() };
                 profile = Profile::default();
                 let until = self.now().plus_ms(MERGED_MS);
                 profile.interactions.insert(Box::new(left)).merges.change(|known| {
                     if let Some(away) = &mut known.away {
-                        away.leaving = Leaving::Gone(until);
+                        away.leaving = Leaving::Gone(until, opt_outs);
                     }
                 });
             }
@@ -403,6 +415,7 @@ impl<L: StateReader> Draft<'_, L> {
                     interactions.merges.change(|known| known.away = None);
                 }
             }
+            MergeStep::Unlink => unlink(&mut profile)?,
             MergeStep::Leave | MergeStep::Reopen | MergeStep::Forget => {}
         }
         self.store_profile(id, profile);
@@ -426,6 +439,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let (from, at) = (from.clone(), self.now());
         merges.change(|known| {
+            known.away = None;
             known.arrivals.push(Arrival { merge: merge.merge, from, at, arriving: Arriving::Expected })
         });
         Ok(())
@@ -532,6 +546,17 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
     }
+}
+
+fn unlink(profile: &mut Profile) -> Result<(), Refusal> {
+    let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return Ok(()) };
+    let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return Ok(()) };
+    match leaving {
+        Leaving::Sealed(_) => return Err(Refusal::Moving),
+        Leaving::Gone(until, kept) => (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until)),
+        Leaving::Unlinked(_) => {}
+    }
+    Ok(())
 }
 
 fn is_sealed(profile: &Profile, merge: MergeId) -> bool {

@@ -196,6 +196,14 @@ impl Snapshot {
         self.place(key).map_or(&[], |place| self.parts[place.part].segment.caps.of(place.position))
     }
 
+    /// Returns the offers that have a cap of any scope. O(offers).
+    pub fn capped_offers(&self) -> impl Iterator<Item = OfferKey> {
+        self.parts.iter().flat_map(|part| {
+            let is_capped = |position: u32| !part.segment.caps.of(position).is_empty() && part.present.has(position);
+            part.segment.keys.iter().zip(0..).filter(move |(_, position)| is_capped(*position)).map(|(key, _)| *key)
+        })
+    }
+
     /// Returns true if a rule, formula or template reads `context.{path}`.
     pub fn reads_context(&self, path: &str) -> bool {
         self.names.find_fact(slots::CONTEXT, path).is_some()

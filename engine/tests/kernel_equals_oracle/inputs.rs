@@ -8,16 +8,16 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, SoftTerm
 use proffer_engine::budget::worth::{Quote, Worth};
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::request::{Duplicates, Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{Duplicates, EarlierChoice, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
     Symbol, TenantId,
 };
 use proffer_engine::learn::{Learned, Tallies};
-use proffer_engine::model::Entity;
 use proffer_engine::model::algorithm::{AlgorithmModel, ModelConfig, ModelType};
 use proffer_engine::model::flow::Arbitration;
-use proffer_engine::model::offer::{CapPer, CapScope, CapWindow, Enforcement};
+use proffer_engine::model::offer::{CapPer, CapScope, CapWindow, Enforcement, OfferKind};
+use proffer_engine::model::{Entity, Status};
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::access::{ProfileId, StateReader, StateWriter};
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
@@ -549,7 +549,27 @@ pub fn request(catalog: &TenantCatalog, tenant: &TenantId, seed: u64) -> Request
         explain: Explain::Full { limit: dice.pick(&[100, 100, 100, 3, 0]) },
         counters: true,
         hides_profile: dice.below(4) == 0,
+        earlier: if dice.chance(15) { earlier(catalog, &channels, &mut dice) } else { Vec::new() },
     }
+}
+
+/// Choices of a decision that has left nothing in the profile.
+fn earlier(catalog: &TenantCatalog, channels: &[ChannelKey], dice: &mut Dice) -> Vec<EarlierChoice> {
+    let live =
+        catalog.offers().iter().filter(|row| (row.body.status, row.body.kind) == (Status::Active, OfferKind::General));
+    let offers = dice.some_of(20, &keys(live.map(|row| row.key)));
+    let (decision, at, creative, placement) =
+        (DecisionId(u64::MAX), Timestamp::FOREVER, CreativeKey::NONE, PlacementKey::NONE);
+    let choice = |offer| EarlierChoice {
+        decision,
+        at,
+        offer,
+        creative,
+        channel: dice.pick(channels),
+        placement,
+        mandatory: false,
+    };
+    offers.into_iter().map(choice).collect()
 }
 
 fn slots(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<SlotRequest> {

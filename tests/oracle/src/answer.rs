@@ -223,6 +223,18 @@ fn fill(
 ) {
     let most = case.request.limit.map_or(usize::MAX, |limit| limit as usize);
     let mut chosen = Choices::default();
+    for earlier in &case.request.earlier {
+        let Some(offer) = case.catalog.offers().get(earlier.offer) else { continue };
+        chosen.0.push(Choice {
+            offer: earlier.offer,
+            creative: earlier.creative,
+            channel: earlier.channel,
+            placement: earlier.placement,
+            category: case.category_of(&offer.body),
+            sub_category: case.sub_category_of(&offer.body),
+            mandatory: earlier.mandatory,
+        });
+    }
     let mut filled = 0;
     for offer in mandatory(offers, fillings) {
         let row = &offers[offer];

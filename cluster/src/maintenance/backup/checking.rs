@@ -8,7 +8,7 @@ use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
 use proffer_engine::limits::MERGED_MS;
 use proffer_engine::profile::access::StateReader;
-use proffer_engine::profile::merging::{Arriving, Leaving, MergeId, Merges};
+use proffer_engine::profile::merging::{Arriving, MergeId, Merges};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
@@ -150,7 +150,7 @@ impl Checker {
             for merges in state.profiles_of(tenant).filter_map(|(_, profile)| profile.merges()) {
                 if let Some(away) = merges.away() {
                     self.sources.insert(away.merge);
-                    if matches!(away.leaving, Leaving::Gone(until) if until.plus_ms(-MERGED_MS) >= since) {
+                    if away.leaving.until().is_some_and(|until| until.plus_ms(-MERGED_MS) >= since) {
                         self.left.insert(away.merge);
                     }
                 }

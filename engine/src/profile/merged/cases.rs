@@ -45,6 +45,35 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
 }
 
 #[test]
+fn an_alias_that_ends_keeps_only_its_own_opt_outs() {
+    use crate::profile::command::OptOut;
+    use crate::profile::patch::{ProfilePatch, SetPatch};
+
+    let mut state = ShardState::new();
+    for (who, opt_out) in [("anonymous", OptOut::Offer(crate::keys::OfferKey(1))), ("ann", OptOut::All)] {
+        let ProfileId { tenant, customer } = id(who);
+        let patch = ProfilePatch {
+            opt_outs: SetPatch { add: vec![opt_out], ..SetPatch::default() },
+            ..ProfilePatch::default()
+        };
+        run(&mut state, START, ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch) });
+        run(&mut state, START, put(who, &[("age", 1.0)], &[]));
+    }
+    let own = state.profile(&id("anonymous")).unwrap().opt_outs().to_vec();
+    merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
+    // The second step finds no alias, and so changes nothing.
+    for segments in [0, 1] {
+        assert_eq!(run(&mut state, START, step("anonymous", MergeId(0), MergeStep::Unlink)), Outcome::Done);
+        let left = state.profile(&id("anonymous")).unwrap();
+        assert_eq!((left.check_active(START), left.opt_outs()), (Ok(()), &own[..]));
+        assert_eq!((left.attributes.len(), left.segments.len()), (0, segments));
+        run(&mut state, START, put("anonymous", &[], &["new"]));
+    }
+    merge_within(&mut state, START, 2, "phone", "anonymous").unwrap();
+    assert_eq!(ShardState::decode_chunks(state.encode_chunks().collect::<Vec<_>>()).unwrap().hash(), state.hash());
+}
+
+#[test]
 fn a_retry_of_the_old_id_counts_once_and_a_new_call_under_the_same_key_counts() {
     let mut state = ShardState::new();
     let respond = |who: &str, key| ShardOp::Respond(Box::new(responding(who, key, None, 1, IMPRESSION, START)));

@@ -277,7 +277,11 @@ impl Merges {
                 state.send(merge(target, of, MergeStep::Settle));
             }
             MergeStep::Reopen | MergeStep::Abandon => state.opened_again = true,
-            MergeStep::Expect { .. } | MergeStep::Receive(_) | MergeStep::Settle | MergeStep::Forget => {}
+            MergeStep::Expect { .. }
+            | MergeStep::Receive(_)
+            | MergeStep::Settle
+            | MergeStep::Forget
+            | MergeStep::Unlink => {}
         }
     }
 
