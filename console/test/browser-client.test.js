@@ -191,6 +191,19 @@ test("a late answer replaces neither a newer one, nor what a new visitor sees", 
   }
 });
 
+test("a sign-out takes the customer's offers off the page, and empties an answer that is under way", async () => {
+  slots = { hero: [offer("debt")] };
+  const page = await open(HERO, { customer: "pfc_1" });
+  await decide(page);
+  assert.equal(await shown(page), "debt");
+  const late = await page.evaluate(() => {
+    const answer = proffer.decide(["hero"]);
+    proffer.reset();
+    return answer;
+  });
+  assert.deepEqual([await shown(page), late.slots], ["Own", { hero: [] }]);
+});
+
 test("clicks on links and buttons are reported, also if they leave the page", async () => {
   slots = { hero: [offer("a", `<p>Text</p><button data-proffer-dismiss>No</button> <a href="/next"><b>Yes</b></a>`)] };
   const page = await open();

@@ -224,7 +224,7 @@ export function connect(options) {
    * @returns {Promise<Answer>}
    */
   async function decide(slots, { context } = {}) {
-    const requestId = randomId();
+    const [requestId, asker] = [randomId(), visitor];
     const names = slots.map((slot) => (typeof slot === "string" ? slot : slot.name));
     for (const name of names) newest.set(name, requestId);
     /** @type {Answer} */
@@ -234,7 +234,7 @@ export function connect(options) {
       const decided = JSON.parse(await post(`${base}/decide`, message, options.timeout ?? 3000)).slots;
       for (const name of names) {
         if (!decided[name]) console.warn(`proffer: the site has no slot "${name}"`);
-        answer.slots[name] = [...(decided[name] ?? [])];
+        answer.slots[name] = visitor === asker ? [...(decided[name] ?? [])] : [];
       }
     } catch (error) {
       console.warn("proffer:", error);
@@ -261,11 +261,12 @@ export function connect(options) {
     signIn(token) {
       customer = token;
     },
-    /** Forgets customer and visitor. The next decision is for a new visitor, and answers under way are not shown. */
+    /** Signs out: forgets customer and visitor, and takes their offers off the page. Answers that are under way arrive empty. */
     reset() {
       customer = undefined;
       visitor = newVisitor();
       newest.clear();
+      for (const element of document.querySelectorAll("[data-proffer]")) fill(element, "", []);
     },
   };
 }
