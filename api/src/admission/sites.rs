@@ -109,11 +109,14 @@ pub enum Degraded {
     Room,
     /// The cluster did not decide. It got the fallback offers.
     Failure,
+    /// The caller is a bot, so offers with caps were left out and nothing was recorded.
+    Bot,
 }
 
 impl Degraded {
     /// All reasons, in the order of their numbers.
-    pub const ALL: [Degraded; 4] = [Degraded::Reservations, Degraded::Rate, Degraded::Room, Degraded::Failure];
+    pub const ALL: [Degraded; 5] =
+        [Degraded::Reservations, Degraded::Rate, Degraded::Room, Degraded::Failure, Degraded::Bot];
 
     /// Returns the word for headers and metrics.
     pub fn as_str(self) -> &'static str {
@@ -122,6 +125,7 @@ impl Degraded {
             Degraded::Rate => "rate",
             Degraded::Room => "room",
             Degraded::Failure => "failure",
+            Degraded::Bot => "bot",
         }
     }
 }
@@ -163,7 +167,7 @@ pub struct SiteMeters {
     pub degraded: [Counter; Degraded::ALL.len()],
     /// Outcomes that a shard has stored, now or before.
     pub recorded: Counter,
-    /// Notifications with a forged, foreign or expired token, or with an outcome that their caller may not report.
+    /// Notifications with a forged, foreign or expired token, with an outcome that their caller may not report, or from a bot.
     pub ignored: Counter,
     /// Valid outcomes that exceeded a rate, or that no shard took in time.
     pub lost: Counter,

@@ -4,7 +4,7 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 
 use crate::problem::Problem;
-use crate::sites::visit::{Limited, Person, Trust, Visit, too_many_calls};
+use crate::sites::visit::{Limited, Person, Trust, Visit, bot_is_refused, too_many_calls};
 use crate::wire::resolve::channel_of_activity;
 
 impl Visit {
@@ -21,24 +21,22 @@ impl Visit {
     /// Stores or lifts the person's opt-outs of the site's channels.
     ///
     /// # Errors
-    /// 403 if the profile is a known customer's and the caller has no proof. 429 and 503 as for any write.
+    /// 403 if the profile is a known customer's and the caller has no proof, or if the caller is a bot. 429 and 503 as for any write.
     pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
         let (ctx, Person { customer, trust }) = (&self.ctx, person);
-        let unproved =
-            || Problem::Forbidden("a known customer's consent needs a customer token or an API key".to_owned());
         if *trust == Trust::Claimed {
-            return Err(unproved());
+            return Err(Problem::Forbidden(
+                "a known customer's consent needs a customer token or an API key".to_owned(),
+            ));
         }
-        self.admitted.clone()?;
-        let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
+        if self.is_bot {
+            return Err(bot_is_refused());
+        }
+        let found = self.own_profile(person).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
         let mut changes = self.opt_outs();
         changes.retain(|opt_out| stored.clone().any(|known| known == opt_out) == is_given);
-        // After a merge, the visitor's id leads to a known customer.
-        if *trust == Trust::Visitor && found.customer != *customer {
-            return Err(unproved());
-        }
         if changes.is_empty() {
             return Ok(());
         }

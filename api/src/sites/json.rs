@@ -7,7 +7,7 @@ use proffer_engine::snapshot::facts::NULL;
 use proffer_engine::value::Value;
 
 use crate::limits::NAME_BYTES_MAX;
-use crate::wire::field::is_short;
+use crate::wire::field::{is_placeholder, is_short};
 
 /// Accessors that take a value of the wrong type for a missing one.
 pub(super) trait Lenient {
@@ -19,6 +19,11 @@ pub(super) trait Lenient {
 
     /// Returns a text that is not empty, or a whole number as text.
     fn as_id(&self) -> Option<Arc<str>>;
+
+    /// As [`Lenient::as_id`], for the id of a person. A placeholder such as `undefined` is no id.
+    fn as_person_id(&self) -> Option<Arc<str>> {
+        self.as_id().filter(|id| !is_placeholder(id))
+    }
 
     /// Returns a whole number, also one that is written as text.
     fn as_whole(&self) -> Option<u32>;

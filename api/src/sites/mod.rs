@@ -4,6 +4,7 @@
 //! `alloy`, `kevel` and `web` translate one protocol each. `visit`, `offers`, `outcomes` and `consent` do the work for all three.
 
 mod alloy;
+mod bots;
 mod consent;
 mod json;
 mod kevel;
@@ -24,6 +25,7 @@ use axum::response::{IntoResponse, Response};
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::view::TenantView;
 use proffer_engine::model::site::SiteKind;
+use proffer_engine::snapshot::facts::NULL;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
 
@@ -81,6 +83,16 @@ impl Endpoint {
 
     fn method(&self) -> Method {
         if let Endpoint::Kevel(action) = self { action.method() } else { Method::POST }
+    }
+
+    /// Returns true if a browser fetches this address in case that its user wants it later.
+    ///
+    /// A prerendered page never repeats its calls once it is shown. So its decisions and impressions count as usual.
+    fn is_prefetched(&self, headers: &HeaderMap) -> bool {
+        let is_impression = matches!(self, Endpoint::Kevel(kevel::Action::Pixel(kevel::Pixel::Impression)));
+        self.method() == Method::GET
+            && bots::has_purpose(headers, &["prefetch", "preview"])
+            && !(is_impression && bots::has_purpose(headers, &["prerender"]))
     }
 
     /// Serves the call. `parsed` is its body, if the gate has read that already.
@@ -149,25 +161,27 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let (deadline, path) = (Instant::now() + app.config.request_timeout, parts.uri.path());
     let query = QueryParams::read(&parts.uri)?;
     let (endpoint, site_key) = Endpoint::of(path, &query).ok_or_else(|| Problem::not_found(path))?;
-    if parts.method != endpoint.method() {
+    let is_head = parts.method == Method::HEAD && endpoint.method() == Method::GET;
+    if parts.method != endpoint.method() && !is_head {
         return Err(Problem::MethodNotAllowed);
     }
     let reading = timeout_at(deadline, read_body(&parts.headers, body, SITE_BODY_BYTES_MAX));
     let body = reading.await.map_err(|_late| Problem::Timeout)??;
-    let (found, parsed) = match (site_key, endpoint.kind()) {
-        (Some(site_key), kind) => (find_site(app, site_key, kind, deadline).await?, None),
-        (None, SiteKind::Kevel) => {
-            let parsed = value::read(&body)?;
-            (find_site(app, &kevel::network(&parsed)?, SiteKind::Kevel, deadline).await?, Some(parsed))
-        }
+    // Kevel's decision request names its site, and says whether to filter bots.
+    let parsed = matches!(endpoint, Endpoint::Kevel(kevel::Action::Decide)).then(|| value::read(&body)).transpose()?;
+    let asked = parsed.as_ref().unwrap_or(&NULL);
+    let (view, site) = match (site_key, endpoint.kind()) {
+        (Some(site_key), kind) => find_site(app, site_key, kind, deadline).await?,
+        (None, SiteKind::Kevel) => find_site(app, &kevel::network(asked)?, SiteKind::Kevel, deadline).await?,
         (None, SiteKind::Alloy | SiteKind::Proffer) => return Err(Problem::invalid("/query/configId", "is required")),
     };
-    let (view, site) = found;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
     let is_pixel = matches!(&endpoint, Endpoint::Kevel(action) if action.is_pixel());
     let foreign =
         origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text))).filter(|_| !is_pixel);
     let key = (site.body.kind == SiteKind::Kevel && !is_pixel).then(|| kevel::api_key(&parts.headers)).flatten();
+    let filters_bots = site.body.filter_bots && kevel::bot_filtering(asked).unwrap_or(key.is_none());
+    let is_bot = is_head || filters_bots && (bots::is_bot(&parts.headers) || endpoint.is_prefetched(&parts.headers));
     let identity = match key {
         Some(key) => Box::pin(key_holder(app, &view, key, deadline)).await?,
         None => Arc::new(Identity::anonymous(view.tenant.clone())),
@@ -190,7 +204,7 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         ticket: None,
         customer,
     };
-    let mut visit = Visit { ctx, site, address, admitted: Ok(()), degraded: OnceLock::new() };
+    let mut visit = Visit { ctx, site, address, is_bot, admitted: Ok(()), degraded: OnceLock::new() };
     if let Some(foreign) = foreign {
         let shown = foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX).unwrap_or("(unreadable)");
         visit.warn("origin", format_args!("refused the origin {shown:?}"));

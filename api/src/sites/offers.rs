@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proffer_cluster::Error;
 use proffer_cluster::catalogue::view::TenantView;
 use proffer_cluster::requests::{Call, CallKey, Decided};
-use proffer_engine::decide::request::{Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{EarlierChoice, Explain, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey};
 use proffer_engine::model::activity::Activity;
 use proffer_engine::model::creative::Creative;
@@ -38,6 +38,8 @@ pub(super) struct Question<'a> {
     pub(super) request_id: Option<&'a str>,
     /// The number of earlier questions in the same call.
     pub(super) place: usize,
+    /// The answers for other slots of the same page. Their offers are not repeated, and count for contact policies.
+    pub(super) beside: &'a [Offers],
     pub(super) explain: Explain,
     /// Creatives that the page does not want.
     pub(super) blocked: Vec<CreativeKey>,
@@ -55,6 +57,7 @@ impl<'a> Question<'a> {
             context,
             request_id: None,
             place: 0,
+            beside: &[],
             explain: Explain::Off,
             blocked,
             has_consent: true,
@@ -95,29 +98,37 @@ impl Visit {
         by_scope.or_else(|| self.slots().find(|(_, activity)| is_of_activity(activity)))
     }
 
-    /// Decides. Slots beyond the tenant's `maxSlots`, or beyond the size of an answer, stay empty.
-    pub(super) async fn decide(&self, mut question: Question<'_>) -> Offers {
-        let (view, mut room) = (&self.ctx.view, PROPOSITIONS_MAX);
-        question.slots.truncate(view.catalog.settings().max_slots as usize);
-        question.slots.retain_mut(|(_, limit)| {
+    /// Drops the last slots, beyond the tenant's `maxSlots` or the size of an answer.
+    pub(super) fn fit(&self, slots: &mut Vec<(ActivityKey, u32)>) {
+        let mut room = PROPOSITIONS_MAX;
+        slots.truncate(self.ctx.view.catalog.settings().max_slots as usize);
+        slots.retain_mut(|(_, limit)| {
             *limit = room.min(*limit);
             room -= *limit;
             *limit > 0
         });
+    }
+
+    /// Decides. Slots that do not [fit](Visit::fit) stay empty.
+    pub(super) async fn decide(&self, mut question: Question<'_>) -> Offers {
+        let view = &self.ctx.view;
+        self.fit(&mut question.slots);
         if question.slots.is_empty() || self.site.body.status != Status::Active {
             return Offers { view: Arc::clone(view), decided: None, fallbacks: Vec::new(), decision: None };
         }
         if !question.has_consent {
-            return Box::pin(self.fall_back(&question.slots)).await;
+            return Box::pin(self.fall_back(&question)).await;
         }
         let (offers, degraded) = match self.ask_shard(&mut question).await {
             Ok((decided, degraded)) => (self.offers_of(decided, question.person), degraded),
-            Err(reason) => (Box::pin(self.fall_back(&question.slots)).await, Some(reason)),
+            Err(reason) => (Box::pin(self.fall_back(&question)).await, Some(reason)),
         };
         let meters = &self.ctx.app.site_meters;
         degraded.map_or(&meters.decided, |reason| &meters.degraded[reason as usize]).add(1);
         if let Some(reason) = degraded {
             _ = self.degraded.set(reason);
+        }
+        if let Some(reason) = degraded.filter(|reason| *reason != Degraded::Bot) {
             self.warn(reason.as_str(), format_args!("a decision is degraded: {}", reason.as_str()));
         }
         offers
@@ -133,18 +144,30 @@ impl Visit {
         let Person { customer, trust } = question.person;
         let is_anonymous = trust.is_anonymous();
         // The place is taken first, so that concurrent calls cannot all pass the limit.
-        let reservation = self.take(Limited::Reservations, (!is_anonymous).then_some(customer));
+        let reserve = || self.take(Limited::Reservations, (!is_anonymous).then_some(customer));
+        let reservation = if self.is_bot { None } else { reserve() };
+        let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
+        let earlier: Vec<_> = beside.clone().flat_map(choices).collect();
+        let withheld = beside.flat_map(|decided| &decided.decision.ghosts).map(|ghost| ghost.offer);
         let slot = |&(activity, limit)| SlotRequest { target: SlotTarget::Activity(activity), limit };
         let request = Request {
             context: std::mem::take(&mut question.context),
             explain: question.explain,
-            exclude_creatives: std::mem::take(&mut question.blocked),
+            exclude_offers: earlier.iter().map(|choice| choice.offer).chain(withheld).collect(),
+            exclude_creatives: question.blocked.clone(),
+            earlier,
             counters: false,
             hides_profile: is_anonymous,
             ..for_activities(&self.ctx.view, customer.clone(), question.slots.iter().map(slot).collect())
         };
-        let (idempotency, spares_budgets) = (self.call_key(question), reservation.is_none());
-        let call = Call { idempotency, is_anonymous, spares_budgets, ..Call::until(self.ctx.deadline) };
+        let call = Call {
+            idempotency: self.call_key(question).filter(|_| !self.is_bot),
+            dry_run: self.is_bot,
+            is_anonymous,
+            spares_budgets: reservation.is_none(),
+            ends_alias: question.person.is_visitor(),
+            ..Call::until(self.ctx.deadline)
+        };
         let decided = self.ctx.handle().decide(request, call).await;
         let may_take_units = match &decided {
             Ok(decided) => !decided.duplicate && has_global_cap(decided),
@@ -152,7 +175,8 @@ impl Visit {
         };
         reservation.filter(|_| !may_take_units).inspect(|uses| self.give_back(*uses));
         match decided {
-            Ok(decided) => Ok((decided, spares_budgets.then_some(Degraded::Reservations))),
+            Ok(decided) if self.is_bot => Ok((decided, Some(Degraded::Bot))),
+            Ok(decided) => Ok((decided, call.spares_budgets.then_some(Degraded::Reservations))),
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
                 self.warn("error", format_args!("a decision failed: {error}"));
@@ -193,17 +217,18 @@ impl Visit {
             view: Arc::clone(&decided.view),
             decided: Some(decided),
             fallbacks: Vec::new(),
-            decision: Some(decision),
+            // The tokens of a dry run count nothing, whoever sends them back.
+            decision: (!self.is_bot).then_some(decision),
         }
     }
 
     /// Returns the fallback offers without asking a shard. A node without a lease gives none: it may not know of an exclusion.
-    async fn fall_back(&self, slots: &[(ActivityKey, u32)]) -> Offers {
+    async fn fall_back(&self, Question { slots, blocked, .. }: &Question<'_>) -> Offers {
         let (handle, tenant) = (self.ctx.handle(), self.ctx.tenant());
         let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
         let view = handle.tenant(tenant).unwrap_or_else(|| Arc::clone(&self.ctx.view));
         let slots = slots.iter().zip(0..).filter(|_| is_leased);
-        let fallbacks = slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot)).collect();
+        let fallbacks = slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot, blocked)).collect();
         Offers { view, decided: None, fallbacks, decision: None }
     }
 
@@ -215,6 +240,15 @@ impl Visit {
     }
 }
 
+/// Returns the offers that a decision has chosen. A fallback offer is no choice: it may fill several slots.
+fn choices(decided: &Decided) -> impl Iterator<Item = EarlierChoice> {
+    let chosen = decided.decision.propositions.iter().filter(|chosen| chosen.kind != PropositionKind::Fallback);
+    chosen.map(|&Proposition { offer, creative, channel, placement, kind, .. }| {
+        let mandatory = kind == PropositionKind::Mandatory;
+        EarlierChoice { decision: decided.id, at: decided.at, offer, creative, channel, placement, mandatory }
+    })
+}
+
 /// Returns true if an offer of the decision has a global cap. A soft cap reserves nothing, but the offer's outcomes use it up.
 fn has_global_cap(decided: &Decided) -> bool {
     let mut caps = decided.decision.propositions.iter().flat_map(|chosen| decided.view.snapshot.caps(chosen.offer));
@@ -222,7 +256,7 @@ fn has_global_cap(decided: &Decided) -> bool {
 }
 
 /// Returns an activity's fallback offer, with a creative for its placement, or else one for the whole channel.
-fn fallback(view: &TenantView, activity: ActivityKey, slot: u16) -> Option<Proposition> {
+fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[CreativeKey]) -> Option<Proposition> {
     let catalog = &view.catalog;
     let body = &catalog.activities().get(activity)?.body;
     let (placement, offer) =
@@ -239,7 +273,8 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16) -> Option<Propo
             && creative.placement_id.as_ref().is_none_or(|own| own.0 == placement.id)
             && (types.is_empty() || types.contains(&creative.content_type))
     };
-    let creatives = catalog.creatives_of(offer.key).filter(|creative| fits(&creative.body));
+    let creatives =
+        catalog.creatives_of(offer.key).filter(|creative| fits(&creative.body) && !blocked.contains(&creative.key));
     let creative =
         creatives.min_by_key(|creative| (creative.body.placement_id.is_none(), creative.body.split == 0.0))?;
     Some(Proposition {

@@ -74,7 +74,7 @@ impl Visit {
         let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return Vec::new() };
         let is_lost = ctx.handle().lost_time().is_some_and(|lost| lost.contains(decision.at));
         let is_allowed = !decision.is_claimed || [IMPRESSION, CLICK].contains(outcome);
-        if ctx.now() >= decision.expires_at || is_lost || !is_allowed {
+        if ctx.now() >= decision.expires_at || is_lost || !is_allowed || self.is_bot {
             ctx.app.site_meters.ignored.add(1);
             return Vec::new();
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use proffer_cluster::requests::Found;
 use proffer_engine::keys::{CustomerId, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
@@ -41,6 +42,8 @@ pub(super) struct Visit {
     pub(super) site: Arc<SiteRow>,
     /// The visitor's address; `None` if a proxy hides it.
     pub(super) address: Option<IpAddr>,
+    /// True if no person makes the call: it is a bot's, a prefetch or a `HEAD`. It stores and counts nothing.
+    pub(super) is_bot: bool,
     /// An error if the call exceeds a rate of its site, or the tenant's share of the node.
     pub(super) admitted: Result<(), Problem>,
     /// The first reason why the answer has less than it could have had.
@@ -53,6 +56,13 @@ pub(super) struct Person {
     /// The id of their profile.
     pub(super) customer: CustomerId,
     pub(super) trust: Trust,
+}
+
+impl Person {
+    /// Returns true if the profile is that of a browser. Such an id never leads a site to the customer that it was merged into.
+    pub(super) fn is_visitor(&self) -> bool {
+        self.customer.0.starts_with(VISITOR)
+    }
 }
 
 /// The proof that a caller has given of who the person is.
@@ -146,7 +156,7 @@ impl Visit {
 
     /// Merges a visitor into the customer who has signed in, if the site says so. A merge that fails leaves both as they are.
     pub(super) async fn sign_in(&self, visitor: &str, person: &Person) {
-        if !self.site.body.merge_on_sign_in || person.trust.is_anonymous() || self.admitted.is_err() {
+        if !self.site.body.merge_on_sign_in || person.trust.is_anonymous() || self.is_bot || self.admitted.is_err() {
             return;
         }
         let (ctx, from) = (&self.ctx, self.visitor(visitor).customer);
@@ -164,6 +174,22 @@ impl Visit {
         let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, ctx.deadline);
         if Box::pin(merging).await.is_err_and(|error| error.retryable()) {
             ctx.app.site_rates.give_back(attempt);
+        }
+    }
+
+    /// Returns the person's profile. If it is a visitor's that was merged into a customer, this ends the link first.
+    ///
+    /// # Errors
+    /// 429 and 503 as for any call.
+    pub(super) async fn own_profile(&self, person: &Person) -> Result<Found, Problem> {
+        self.admitted.clone()?;
+        let (ctx, customer) = (&self.ctx, &person.customer);
+        loop {
+            let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
+            if found.customer == *customer || !person.is_visitor() {
+                return Ok(found);
+            }
+            ctx.handle().end_alias(ctx.tenant(), customer, ctx.deadline).await?;
         }
     }
 
@@ -223,6 +249,11 @@ impl Visit {
         let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
         self.note(Fault::UnknownSlot, format_args!("the site has no slot for {shown:?}"));
     }
+}
+
+/// Returns the 403 of a bot that tries to change a profile.
+pub(super) fn bot_is_refused() -> Problem {
+    Problem::Forbidden("a bot or a prefetch changes no profile: see the site's filterBots".to_owned())
 }
 
 /// Returns the 429 of a call that has no fallback to answer with.

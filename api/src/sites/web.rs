@@ -21,7 +21,7 @@ use crate::sites::offers::Question;
 use crate::sites::outcomes::Notice;
 use crate::sites::visit::Visit;
 use crate::wire::answer::Content;
-use crate::wire::field::{Limit, Name};
+use crate::wire::field::{Limit, Name, is_placeholder};
 
 /// The last part of the path.
 #[derive(Clone, Copy)]
@@ -141,12 +141,16 @@ pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> Handle
 }
 
 async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
-    let request_id = body.request_id.as_ref().map(|id| &*id.0);
-    let visitor =
-        body.visitor.as_ref().map_or_else(|| format!("{:032x}", visit.draw_visitor(request_id)), |id| id.0.to_string());
-    let named = body.customer.as_deref().filter(|id| !id.is_empty()).and_then(|id| visit.named(id));
+    if !body.context.is_null() && body.context.as_map().is_none() {
+        return Err(Problem::invalid("/context", format!("must be an object, not {}", body.context.kind())));
+    }
+    // A new visitor's id derives from the request's, so a placeholder there would be shared too.
+    let [request_id, known] =
+        [&body.request_id, &body.visitor].map(|id| id.as_ref().map(|id| &*id.0).filter(|id| !is_placeholder(id)));
+    let visitor = known.map_or_else(|| format!("{:032x}", visit.draw_visitor(request_id)), str::to_owned);
+    let named = body.customer.as_deref().filter(|id| !is_placeholder(id)).and_then(|id| visit.named(id));
     let person = named.unwrap_or_else(|| visit.visitor(&visitor));
-    if body.visitor.is_some() {
+    if known.is_some() {
         visit.sign_in(&visitor, &person).await;
     }
     let (mut names, mut slots) = (Vec::new(), Vec::new());

@@ -160,6 +160,20 @@ for (const version of [NEW_ALLOY, OLD_ALLOY]) {
     assert.equal((await shop.profile(await ann.customer())).customerId, "ann");
   });
 
+  const debt = { offers: [{ name: "Debt advice" }], site: { mergeOnSignIn: true } };
+  visit("after a sign-out the browser gets nothing of the customer", debt, async (shop, browser) => {
+    await shop.call("/guardrails?wait=all", { name: "In debt", expression: "customer.inDebt == true" });
+    await shop.call("/profiles/ann", { attributes: { inDebt: true } }, "PUT");
+    const [id, visitor] = [await shop.token("ann"), await browser.customer()];
+    assert.deepEqual(contents(await browser.ask(["hero"], { xdm: signedIn(id) })), ["<b>Debt advice</b>"]);
+    assert.equal((await shop.profile(visitor)).customerId, "ann");
+
+    await browser.alloy("sendEvent", { xdm: { identityMap: { CRMID: [{ id, primary: true, authenticatedState: "loggedOut" }] } } });
+    assert.notEqual((await shop.profile(visitor))?.customerId, "ann");
+    await browser.load();
+    assert.deepEqual([await browser.view(), await browser.customer()], ["Our shop", visitor]);
+  });
+
   const greeting = { name: "Greeting", content: "Hi {{customer.firstName|there}}" };
   visit("only a token opens a customer's profile to content", { offers: [greeting] }, async (shop, ann) => {
     await shop.call("/profiles/ann", { attributes: { firstName: "Ann" } }, "PUT");

@@ -98,6 +98,26 @@ test("Kevel: properties reach the content as context", async () => {
   assert.deepEqual(bodies(decisions.div0), ["sale XL"]);
 });
 
+test("Kevel: each placement has its own properties", async () => {
+  const shop = await openShop("kevel", { offers: TWO_OFFERS });
+  await shop.call("/guardrails?wait=all", { name: "Topic", expression: "offer.name == context.topic" });
+  const placements = ["Book", "Bike", "Book"].map((topic) => ({ adTypes: [5], properties: { topic } }));
+  const { decisions } = await kevelClient(shop).decisions.get({ placements });
+  assert.deepEqual(Object.values(decisions).flatMap(bodies), ["<b>Book</b>", "<b>Bike</b>", "<b>Our shop</b>"]);
+});
+
+test("Kevel: a placement that names one of Kevel's flights is refused", async () => {
+  await assert.rejects(ask(kevelClient(await openShop("kevel")), "ann", { flightId: 7 }), { status: 400 });
+});
+
+test("Kevel: a server filters bots if it asks for that", async () => {
+  const shop = await openShop("kevel");
+  const client = kevelClient(shop, { apiKey: await shop.channelKey() });
+  const crawl = async (more) => (await client.decisions.get({ placements: [{ adTypes: [5] }], ...more }, { userAgent: "Googlebot/2.1" })).decisions;
+  const answers = [await crawl({ enableBotFiltering: true }), await crawl()];
+  assert.deepEqual(bodies(answers.flatMap(({ div0 }) => div0)), ["<b>Our shop</b>", "<b>Free delivery</b>"]);
+});
+
 test("Kevel: UserDB with a key reads and writes the profile", async () => {
   const shop = await openShop("kevel");
   const client = kevelClient(shop, { apiKey: await shop.channelKey() });

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::limits::IDENTITIES_MAX;
 use crate::sites::json::{Lenient, members};
 use crate::sites::visit::{Person, Visit};
+use crate::wire::field::is_placeholder;
 
 /// The namespace of the id that a browser keeps in its cookie.
 pub(super) const ECID: &str = "ECID";
@@ -45,9 +46,11 @@ pub(super) struct Browser<'a> {
 impl<'a> Browser<'a> {
     /// Takes the ECID that Adobe's older libraries pass on, or else the cookie's, or else a new one.
     pub(super) fn of(visit: &'a Visit, body: &'a Value, request_id: Option<&str>) -> Self {
-        let stored = cookie(visit, body, "identity").and_then(|cookie| decode_identity(&cookie));
+        let stored = cookie(visit, body, "identity")
+            .and_then(|cookie| decode_identity(&cookie))
+            .filter(|id| !is_placeholder(id));
         let in_map = |xdm: &Value| {
-            let id = xdm.at("identityMap").at(ECID).items().first()?.at("id").as_id();
+            let id = xdm.at("identityMap").at(ECID).items().first()?.at("id").as_person_id();
             id.filter(|id| id.len() <= ECID_BYTES_MAX)
         };
         let event = body.at("events").items().first().unwrap_or_else(|| body.at("event"));
@@ -77,7 +80,7 @@ impl<'a> Browser<'a> {
     /// Returns the customer of a token in any namespace; or else the primary identity, the first one, or the browser's own visitor.
     pub(super) fn person(&self, identity_map: &Value) -> Person {
         let all = members(identity_map).filter(|(namespace, _)| *namespace != ECID).flat_map(|(_, ids)| ids.items());
-        let current = all.filter(|identity| identity.at("authenticatedState").as_text() != Some("loggedOut"));
+        let current = all.filter(|identity| !is_logged_out(identity) && identity.at("id").as_person_id().is_some());
         let current: Vec<_> = current.take(IDENTITIES_MAX).collect();
         let signed = current.iter().find_map(|identity| self.visit.signed(identity.at("id").as_text()?));
         let is_primary = |identity: &Value| *identity.at("primary") == Value::Bool(true);
@@ -88,6 +91,15 @@ impl<'a> Browser<'a> {
         };
         signed.or_else(named).unwrap_or_else(|| self.visit.visitor(&self.ecid))
     }
+}
+
+/// Returns true if the page says that somebody has signed out.
+pub(super) fn has_signed_out(identity_map: &Value) -> bool {
+    members(identity_map).flat_map(|(_, ids)| ids.items()).any(is_logged_out)
+}
+
+fn is_logged_out(identity: &Value) -> bool {
+    identity.at("authenticatedState").as_text() == Some("loggedOut")
 }
 
 /// Returns the full name of one of the site's cookies.

@@ -18,6 +18,7 @@ use crate::response::{json, no_content};
 use crate::sites::json::{Lenient, context};
 use crate::sites::offers::{Offers, Question};
 use crate::sites::visit::Visit;
+use crate::wire::field::is_placeholder;
 
 /// The end of the path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,7 +86,7 @@ struct Warning {
 }
 
 pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> HandlerResult {
-    let request_id = visit.ctx.query.get("requestId").filter(|id| !id.is_empty());
+    let request_id = visit.ctx.query.get("requestId").filter(|id| !is_placeholder(id));
     let browser = Browser::of(visit, body, request_id);
     let mut cookies = Vec::from_iter(browser.identity_cookie(action == Action::SetConsent));
     let mut decisions = Vec::new();
@@ -138,8 +139,13 @@ async fn handle_events<'a>(
         if !notices.is_empty() {
             Box::pin(visit.record(notices)).await;
         }
-        let person = browser.person(event.at("xdm").at("identityMap"));
+        let identity_map = event.at("xdm").at("identityMap");
+        let person = browser.person(identity_map);
         if browser.is_known {
+            if person.trust.is_anonymous() && identity::has_signed_out(identity_map) {
+                // If this fails, the visitor's next decision ends the link.
+                _ = Box::pin(visit.own_profile(&visit.visitor(&browser.ecid))).await;
+            }
             visit.sign_in(&browser.ecid, &person).await;
         }
         let asked =

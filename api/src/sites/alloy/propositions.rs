@@ -21,6 +21,8 @@ pub(super) struct Scopes<'a> {
     asked: Vec<Asked<'a>>,
     /// Scopes that no slot matches.
     pub(super) unknown: Vec<&'a str>,
+    /// The schemas of the items that the caller reads; empty if it names none.
+    schemas: &'a [Value],
 }
 
 struct Asked<'a> {
@@ -48,7 +50,8 @@ impl<'a> Scopes<'a> {
     /// Reads `query.personalization`. An activity is asked for once in each placement, by the first scope that names it.
     pub(super) fn read(visit: &'a Visit, personalization: &'a Value) -> Self {
         let names = ["decisionScopes", "surfaces"].into_iter().flat_map(|list| personalization.at(list).items());
-        let (mut scopes, mut is_view) = (Scopes::default(), false);
+        let (mut scopes, mut is_view) =
+            (Scopes { schemas: personalization.at("schemas").items(), ..Scopes::default() }, false);
         for scope in names.take(PROPOSITIONS_MAX as usize).filter_map(Value::as_text) {
             match Asked::of(visit, scope) {
                 _ if scope == VIEW => is_view = true,
@@ -86,9 +89,23 @@ impl<'a> Scopes<'a> {
         self.asked.iter().map(|asked| (asked.activity.key, asked.limit)).collect()
     }
 
+    /// Returns true if the caller reads the item's schema. The other shapes follow from the scope: alloy does not list all of them.
+    fn accepts(&self, item: &Item<'_>, shape: Shape<'_>) -> bool {
+        let is_listed = |schema| self.schemas.iter().any(|listed| listed.as_text() == Some(schema));
+        let both = [HTML_ITEM, JSON_ITEM];
+        !matches!(shape, Shape::Content)
+            || self.schemas.is_empty()
+            || both.into_iter().all(is_listed)
+            || is_listed(data(item, shape).0)
+    }
+
     /// Returns a proposition for each slot that is not empty.
     pub(super) fn propositions(&'a self, visit: &Visit, offers: &'a Offers) -> Vec<Proposition<'a>> {
-        let filled = self.asked.iter().enumerate().map(|(slot, asked)| (asked, offers.items(slot)));
+        let filled = self.asked.iter().enumerate().map(|(slot, asked)| {
+            let mut items = offers.items(slot);
+            items.retain(|item| self.accepts(item, asked.shape));
+            (asked, items)
+        });
         let propositions = filled.filter(|(_, items)| !items.is_empty()).map(|(asked, items)| {
             let id = visit.seal(offers, &items, None);
             let is_alone = items.len() == 1;
@@ -232,6 +249,9 @@ macro_rules! schema {
     };
 }
 
+const HTML_ITEM: &str = schema!("html-content-item");
+const JSON_ITEM: &str = schema!("json-content-item");
+
 /// Returns an item's schema and data.
 fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
     let (content, content_type) = (item.content.value(), item.creative.body.content_type.as_str());
@@ -258,16 +278,10 @@ fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
                 "text/html",
                 Body::DomAction { r#type: "setHtml", selector, content: Some(html) },
             ),
-            (Some(html), _) => {
-                (schema!("html-content-item"), "text/html", Body::Content { content: Value::text(html) })
-            }
+            (Some(html), _) => (HTML_ITEM, "text/html", Body::Content { content: Value::text(html) }),
             (None, _) => {
                 let parsed = content.as_text().and_then(|text| value::read(text.as_bytes()).ok());
-                (
-                    schema!("json-content-item"),
-                    "application/json",
-                    Body::Content { content: parsed.unwrap_or_else(|| content.clone()) },
-                )
+                (JSON_ITEM, "application/json", Body::Content { content: parsed.unwrap_or_else(|| content.clone()) })
             }
         },
     };

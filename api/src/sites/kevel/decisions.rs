@@ -1,73 +1,73 @@
 //! `POST /api/v2`: placements in, ads out.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::{ActivityKey, CreativeKey};
+use proffer_engine::model::channel::CouplingMode;
 use proffer_engine::model::site::{SiteSlot, normal_origin};
 use proffer_engine::value::Value;
 use serde_json::json;
 
 use crate::context::request::HandlerResult;
-use crate::limits::{CLICK_TARGET_BYTES_MAX, EXCLUDES_MAX, HOST_BYTES_MAX, PROPOSITIONS_MAX};
+use crate::limits::{CLICK_TARGET_BYTES_MAX, HOST_BYTES_MAX};
 use crate::problem::Problem;
 use crate::response::json;
 use crate::sites::json::{Lenient, context, members};
 use crate::sites::kevel::EXPLAIN;
+use crate::sites::kevel::request::{self, FACTS};
 use crate::sites::offers::{Item, Offers, Question};
 use crate::sites::visit::Visit;
 use crate::wire::answer::Words;
+use crate::wire::resolve::channel_of_activity;
 use crate::wire::value::Json;
 
 /// Kevel's limit of `count`.
 const COUNT_MAX: u32 = 20;
 
+/// Neighboring placements that one decision fills, because the catalogue reads the same context in all of them.
+struct Group {
+    context: Vec<(Arc<str>, Value)>,
+    slots: Vec<(ActivityKey, u32)>,
+}
+
+/// The numbers of a placement's group, and of its slot in that group.
+type Position = (usize, usize);
+
 pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
+    request::check(body, visit.has_key())?;
     let placements = body.at("placements").items();
-    if !(1..=PROPOSITIONS_MAX as usize).contains(&placements.len()) {
-        return Err(Problem::invalid("/placements", format!("must have 1 to {PROPOSITIONS_MAX} items")));
-    }
-    let key = body
-        .at("user")
-        .at("key")
-        .as_id()
-        .unwrap_or_else(|| format!("{NEW_USER}{:032x}", visit.draw_visitor(None)).into());
+    let key = body.at("user").at("key").as_person_id();
+    let key = key.unwrap_or_else(|| format!("{NEW_USER}{:032x}", visit.draw_visitor(None)).into());
     let person = super::users::person(visit, &key);
-    let activities: Vec<_> = placements.iter().map(|placement| activity_of(visit, placement)).collect();
-    let count = |placement: &Value| placement.at("count").as_whole().map(|count| count.clamp(1, COUNT_MAX));
-    let slots = activities
-        .iter()
-        .zip(placements)
-        .filter_map(|(activity, placement)| Some(((*activity)?, count(placement).unwrap_or(1))));
-    let properties = placements.iter().flat_map(|placement| members(placement.at("properties")));
-    let facts: BTreeMap<_, _> = properties
-        .chain(["keywords", "url", "referrer"].map(|name| (name, body.at(name))))
-        .filter(|(_, value)| !value.is_null())
-        .collect();
     let explains = visit.has_key() && visit.ctx.headers.contains_key(EXPLAIN);
     let explain =
         if explains { Explain::Full { limit: visit.ctx.view.catalog.settings().explain_limit } } else { Explain::Off };
-    let blocked = body.at("blockedCreatives").items().iter().take(EXCLUDES_MAX);
-    let question = Question {
-        context: context(&visit.ctx.view.snapshot, facts),
-        explain,
-        blocked: blocked.filter_map(|id| id.as_whole()?.checked_sub(1)).map(CreativeKey).collect(),
-        has_consent: *body.at("consent").at("gdpr") != Value::Bool(false),
-        ..Question::new(&person, slots.collect())
-    };
-    let offers = visit.decide(question).await;
+    let blocked = body.at("blockedCreatives").items().iter();
+    let blocked: Vec<_> = blocked.filter_map(|id| id.as_whole()?.checked_sub(1)).map(CreativeKey).collect();
+    let has_consent = *body.at("consent").at("gdpr") != Value::Bool(false) && *body.at("notrack") != Value::Bool(true);
+    let (groups, positions) = group(visit, body)?;
+    let mut answers = Vec::with_capacity(groups.len());
+    for (place, Group { context, slots }) in groups.into_iter().enumerate() {
+        let (beside, blocked) = (&answers[..], blocked.clone());
+        let question =
+            Question { context, place, beside, explain, blocked, has_consent, ..Question::new(&person, slots) };
+        let offers = visit.decide(question).await;
+        answers.push(offers);
+    }
 
-    let (base, mut next_slot) = (pixel_base(visit), 0..);
+    let base = pixel_base(visit);
     let (mut decisions, mut explanations) = (serde_json::Map::new(), serde_json::Map::new());
-    for (index, (placement, activity)) in placements.iter().zip(&activities).enumerate() {
-        let name = placement.at("divName").as_id().map_or_else(|| format!("div{index}"), |name| name.to_string());
-        let items = activity.and_then(|_| next_slot.next()).map(|slot| offers.items(slot)).unwrap_or_default();
+    for (index, (placement, position)) in placements.iter().zip(positions).enumerate() {
+        let (name, offers) = (request::div_name(index, placement), position.map(|(group, _)| &answers[group]));
+        let items = position.map(|(group, slot)| answers[group].items(slot)).unwrap_or_default();
         if explains {
-            explanations.insert(name.clone(), explanation(&offers, &items, activity.is_some()));
+            explanations.insert(name.clone(), explanation(offers, &items));
         }
-        let mut ads = items.iter().map(|item| ad(visit, &offers, item, placement, &base));
+        let mut ads = items.iter().filter_map(|item| Some(ad(visit, offers?, item, placement, &base)));
         decisions.insert(name, if count(placement).is_some() { ads.collect() } else { ads.next().unwrap_or_default() });
     }
     let mut answer = json!({"user": {"key": &*key}, "decisions": decisions});
@@ -75,6 +75,45 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
         answer["explain"] = explanations.into();
     }
     Ok(json(StatusCode::OK, &answer))
+}
+
+fn count(placement: &Value) -> Option<u32> {
+    placement.at("count").as_whole().map(|count| count.clamp(1, COUNT_MAX))
+}
+
+/// Groups the placements, and returns the position of each. One that matches no slot, or does not fit into the answer, has none.
+///
+/// # Errors
+/// 400 if the placements of an atomic channel are in two groups. Only one decision can fill all of them or none.
+fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position>>), Problem> {
+    let (placements, view) = (body.at("placements").items(), &visit.ctx.view);
+    let slot = |(index, placement)| Some((index, (activity_of(visit, placement)?, count(placement).unwrap_or(1))));
+    let (indexes, mut slots): (Vec<_>, Vec<_>) = placements.iter().enumerate().filter_map(slot).unzip();
+    visit.fit(&mut slots);
+    let facts =
+        FACTS.into_iter().map(|name| (name, body.at(name))).chain([("user.group", body.at("user").at("group"))]);
+    let shared: BTreeMap<_, _> = context(&view.snapshot, facts).into_iter().collect();
+    let (mut groups, mut positions, mut atomic) = (Vec::<Group>::new(), vec![None; placements.len()], BTreeMap::new());
+    for (index, slot) in indexes.into_iter().zip(slots) {
+        let mut facts = shared.clone();
+        facts.extend(context(&view.snapshot, members(placements[index].at("properties"))));
+        let context = Vec::from_iter(facts);
+        match groups.last_mut() {
+            Some(last) if last.context == context => last.slots.push(slot),
+            Some(_) | None => groups.push(Group { context, slots: vec![slot] }),
+        }
+        let number = groups.len() - 1;
+        positions[index] = Some((number, groups[number].slots.len() - 1));
+        let channel =
+            channel_of_activity(&view.catalog, slot.0).and_then(|channel| view.catalog.channels().get(channel));
+        if let Some(channel) = channel.filter(|channel| channel.body.coupling_mode == CouplingMode::Atomic)
+            && *atomic.entry(channel.key).or_insert(number) != number
+        {
+            let message = "must not change between the placements of an atomic channel";
+            return Err(Problem::invalid(&format!("/placements/{index}/properties"), message));
+        }
+    }
+    Ok((groups, positions))
 }
 
 /// The beginning of the keys that Proffer makes for new users.
@@ -179,11 +218,11 @@ fn origin_of(url: &str) -> Option<String> {
 }
 
 /// Returns the winners of a placement, and the reason why each other offer is not in the answer.
-fn explanation(offers: &Offers, items: &[Item<'_>], has_slot: bool) -> serde_json::Value {
+fn explanation(offers: Option<&Offers>, items: &[Item<'_>]) -> serde_json::Value {
     let winners = items.iter().map(|item| {
         json!({"phase": "selection", "offerId": item.offer.id, "offerName": item.offer.body.name, "info": "selected"})
     });
-    let removed = offers.decided.iter().filter(|_| has_slot).flat_map(|decided| {
+    let removed = offers.into_iter().flat_map(|offers| &offers.decided).flat_map(|decided| {
         let entries = Words { catalog: &decided.view.catalog, compact: false }.removed(decided);
         entries.into_iter().map(|entry| {
             let mut result = json!(entry);
@@ -191,6 +230,8 @@ fn explanation(offers: &Offers, items: &[Item<'_>], has_slot: bool) -> serde_jso
             result
         })
     });
-    let unmatched = (!has_slot).then(|| json!({"phase": "placement", "info": "no slot of the site has these numbers"}));
+    let unmatched = offers
+        .is_none()
+        .then(|| json!({"phase": "placement", "info": "no slot of the site has these numbers, or the answer is full"}));
     json!({"buckets": [], "results": winners.chain(removed).chain(unmatched).collect::<Vec<_>>()})
 }

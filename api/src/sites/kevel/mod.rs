@@ -2,6 +2,7 @@
 
 mod decisions;
 mod pixels;
+mod request;
 mod users;
 
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use proffer_engine::value::Value;
 
-use self::pixels::Pixel;
+pub(super) use self::pixels::Pixel;
 use self::users::UserCall;
 use crate::context::request::HandlerResult;
 use crate::problem::Problem;
@@ -63,6 +64,11 @@ pub(super) fn network(body: &Value) -> Result<Arc<str>, Problem> {
     let mut networks = body.at("placements").items().iter().filter_map(|placement| placement.at("networkId").as_id());
     let advice = "is required, unless the SDK's host ends with /kevel/{siteKey}";
     networks.next().ok_or_else(|| Problem::invalid("/placements/0/networkId", advice))
+}
+
+/// Returns a decision request's `enableBotFiltering`. The SDKs set it in a browser, and clear it on a server.
+pub(super) fn bot_filtering(body: &Value) -> Option<bool> {
+    if let Value::Bool(is_enabled) = body.at("enableBotFiltering") { Some(*is_enabled) } else { None }
 }
 
 pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> HandlerResult {

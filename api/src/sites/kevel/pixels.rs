@@ -7,6 +7,7 @@ use proffer_engine::keys::{Micros, OutcomeKey};
 
 use crate::context::request::HandlerResult;
 use crate::response::no_content;
+use crate::sites::bots::is_speculative_navigation;
 use crate::sites::outcomes::Notice;
 use crate::sites::visit::Visit;
 
@@ -39,6 +40,10 @@ pub(super) fn image() -> Response {
 
 /// Records the outcome. A click leads on even after its token has expired.
 pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
+    if visit.is_bot && is_speculative_navigation(&visit.ctx.headers) {
+        // The browser discards an error, and asks again at the real click.
+        return Ok(StatusCode::FORBIDDEN.into_response());
+    }
     let query = &visit.ctx.query;
     let token = visit.open(query.get("e").unwrap_or_default());
     let target = token.as_ref().and_then(|token| HeaderValue::from_str(token.target.as_deref()?).ok());

@@ -15,8 +15,9 @@ use crate::response::{json, no_content};
 use crate::sites::json::Lenient;
 use crate::sites::kevel::decisions::NEW_USER;
 use crate::sites::kevel::pixels::image;
-use crate::sites::visit::{Person, Trust, Visit};
+use crate::sites::visit::{Person, Trust, Visit, bot_is_refused};
 use crate::tokens::site::{CustomerToken, Sealed};
+use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::value::Json;
 
 /// The path after `/udb/{network}`.
@@ -69,8 +70,11 @@ pub(super) fn person(visit: &Visit, key: &str) -> Person {
 pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> HandlerResult {
     let (ctx, query) = (&visit.ctx, &visit.ctx.query);
     let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
-    let key = query.get("userKey").filter(|key| !key.is_empty()).or(in_body.as_deref());
-    let key = key.ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
+    let in_query = query.get("userKey").filter(|key| !key.is_empty());
+    let key = in_query.or(in_body.as_deref()).ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
+    if is_placeholder(key) && !matches!(call, UserCall::Read | UserCall::Forget) {
+        return Err(Problem::invalid(if in_query.is_some() { "/query/userKey" } else { "/userKey" }, PLACEHOLDER_ID));
+    }
     let is_token = key.starts_with(CustomerToken::PREFIX);
     if is_token && visit.named(key).is_none() {
         return Err(Problem::Unauthenticated("userKey is a customer token that is not valid, or not any more"));
@@ -88,6 +92,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         Ok(())
     };
     match call {
+        // A link scanner must find the address in order, and must not opt anybody out.
+        UserCall::OptOut | UserCall::Interest | UserCall::Retarget(_) if visit.is_bot => Ok(image()),
+        UserCall::Forget | UserCall::Custom if visit.is_bot => Err(bot_is_refused()),
         UserCall::OptOut => set_consent(false).await.map(|()| image()),
         UserCall::Consent => {
             let Value::Bool(is_given) = body.at("consent").at("gdpr") else {
@@ -133,8 +140,7 @@ fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
 
 async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
     admit(visit, person)?;
-    let ctx = &visit.ctx;
-    let found = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?;
+    let found = visit.own_profile(person).await?;
     let (is_new, profile) = (found.profile.is_none(), found.profile.unwrap_or_default());
     let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect();
     let (mut stored, own) = (profile.interactions.iter().flat_map(|history| &history.opt_outs), visit.opt_outs());
@@ -150,5 +156,8 @@ async fn patch(visit: &Visit, person: &Person, changes: Value) -> Result<(), Pro
     let (ctx, mut faults) = (&visit.ctx, Faults::new());
     let read = read_patch(ctx, &changes, Replaces::Nothing, &mut faults);
     let (_, patch) = read.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
+    if person.is_visitor() {
+        visit.own_profile(person).await?;
+    }
     Ok(ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, ctx.deadline).await?)
 }

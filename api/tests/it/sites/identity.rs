@@ -147,8 +147,8 @@ async fn a_merged_visitor_neither_reads_nor_opts_out_the_customer() {
         shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": visitor}).to_string()).await;
     }
     assert_eq!(content(&shop, json!({"visitor": "v"})).await, ANONYMOUS);
-    assert_eq!(shop.get("/udb/23/optout/i.gif?userKey=v").await.status, StatusCode::FORBIDDEN);
-    assert!(shop.opt_outs("ann").await.is_empty());
+    assert_eq!(shop.get("/udb/23/optout/i.gif?userKey=v").await.status, StatusCode::OK);
+    assert_eq!((shop.opt_outs("ann").await.len(), shop.opt_outs("visitor:23:v").await.len()), (0, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,10 +1,14 @@
 //! The routes that browsers call without a key. `clients/sdks` runs the real SDKs against them.
 
+mod bots;
 mod entity;
 mod identity;
 mod limits;
+mod narrowing;
+mod placeholders;
 mod protocols;
 mod revocations;
+mod sign_out;
 mod strangers;
 
 use axum::body::Body;
@@ -17,6 +21,7 @@ use crate::node::{Node, Reply};
 
 const ORIGIN: &str = "https://www.shop.example";
 const ORG: &str = "ABC@AdobeOrg";
+const INTERACT: &str = "/ee/or2/v1/interact?configId=stream";
 
 /// A shop with the sites `web`, `stream` (alloy) and `23` (Kevel). Its slot `hero` shows Bike, then Book, then the fallback Hello.
 struct Shop {
@@ -116,6 +121,16 @@ impl Shop {
         self.post("/api/v2", json!({"placements": [placement], "user": {"key": user}})).await.json()["decisions"]["div0"].clone()
     }
 
+    /// Asks for `hero` as alloy does, in the browser with the ECID 42. Returns the name of the offer, or "" for none.
+    async fn alloy(&self, headers: &[(&str, &str)], identity_map: Value) -> String {
+        let event =
+            json!({"xdm": {"identityMap": identity_map}, "query": {"personalization": {"decisionScopes": ["hero"]}}});
+        let body = json!({"events": [event], "xdm": {"identityMap": {"ECID": [{"id": "42"}]}}});
+        let answer = browse(&self.node, "POST", INTERACT, headers, &body).await.json();
+        let data = &answer["handle"][1]["payload"][0]["items"][0]["data"];
+        if data.is_null() { String::new() } else { name(data).to_owned() }
+    }
+
     /// Returns a customer token of Ann.
     async fn token(&self, site: &str, more: Value) -> String {
         let body = with(json!({"customerId": "ann"}), &more).to_string();
@@ -147,6 +162,12 @@ impl Shop {
         let stored = self.node.ok("GET", &format!("/api/v1/profiles/{customer}/preferences"), "").await;
         stored["optOuts"].as_array().unwrap().iter().map(|one| one["scope"].as_str().unwrap().to_owned()).collect()
     }
+}
+
+/// Returns the name of the offer in one of Kevel's ads, or "" for none.
+fn ad_name(ad: &Value) -> &str {
+    let content = &ad["contents"][0];
+    content["data"]["title"].as_str().or(content["body"].as_str()).unwrap_or_default().split(' ').next().unwrap()
 }
 
 /// Returns the first word of an offer's content, which is its name.

@@ -11,8 +11,6 @@ use tokio::time::sleep;
 
 use super::*;
 
-const INTERACT: &str = "/ee/or2/v1/interact?configId=stream";
-
 /// Returns the propositions for these scopes, of the visitor with this ECID.
 async fn propositions(shop: &Shop, ecid: &str, scopes: Value) -> Value {
     let event = json!({"query": {"personalization": {"decisionScopes": scopes}}});

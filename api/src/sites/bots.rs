@@ -1,0 +1,59 @@
+//! Recognizes machines that say what they are: crawlers, link scanners, and browsers that prefetch (docs/adr/0051).
+//!
+//! HTTP libraries, headless browsers and the image proxies of mail services are not bots. They call on behalf of people, or of tests.
+
+use axum::http::{HeaderMap, header};
+
+/// Bytes of `User-Agent` that are read.
+const AGENT_BYTES_MAX: usize = 512;
+
+/// Returns true if the `User-Agent` is that of a bot. O(length), without an allocation.
+pub(super) fn is_bot(headers: &HeaderMap) -> bool {
+    let Some(given) = headers.get(header::USER_AGENT) else { return false };
+    let mut lowercase = [0; AGENT_BYTES_MAX];
+    let agent = &mut lowercase[..given.len().min(AGENT_BYTES_MAX)];
+    agent.copy_from_slice(&given.as_bytes()[..agent.len()]);
+    agent.make_ascii_lowercase();
+    // By convention, a crawler poses as a browser and adds its operator's address. HTTP libraries give only the address.
+    let has_contact = agent.starts_with(b"mozilla/") && agent.windows(5).any(|part| part == b"+http");
+    // A link preview begins with the app's name. The app's browser has it at the end.
+    has_contact || agent.starts_with(b"whatsapp/") || agent.split(|byte| !byte.is_ascii_alphabetic()).any(is_bot_word)
+}
+
+fn is_bot_word(word: &[u8]) -> bool {
+    match word {
+        // A maker of phones, and an app with a browser.
+        b"cubot" | b"camscanner" => false,
+        // Crawlers.
+        b"slurp" | b"googleother" | b"inspectiontool" | b"mediapartners" | b"externalagent" | b"scrapy"
+        | b"archiver" => true,
+        // Link previews and mail security.
+        b"facebookexternalhit"
+        | b"embedly"
+        | b"barracuda"
+        | b"mimecast"
+        | b"proofpoint"
+        | b"safelinks"
+        | b"urlscan"
+        | b"virustotal" => true,
+        _ => {
+            let endings = ["bot", "crawl", "crawler", "spider", "scraper", "fetcher", "scanner", "checker", "preview"];
+            endings.iter().any(|ending| word.ends_with(ending.as_bytes()))
+        }
+    }
+}
+
+/// Returns true for a prefetch whose answer the browser reuses when the person does click (findings/prefetch-swallows-click.sh).
+pub(super) fn is_speculative_navigation(headers: &HeaderMap) -> bool {
+    has_purpose(headers, &["prefetch"]) && headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate")
+}
+
+/// Returns true if a header gives one of `purposes`. `Sec-Purpose` is the standard; older browsers and link previews send the others.
+pub(super) fn has_purpose(headers: &HeaderMap, purposes: &[&str]) -> bool {
+    let given = ["sec-purpose", "purpose", "x-purpose", "x-moz"]
+        .into_iter()
+        .filter_map(|name| headers.get(name)?.to_str().ok());
+    given
+        .flat_map(|value| value.split(';'))
+        .any(|part| purposes.iter().any(|purpose| purpose.eq_ignore_ascii_case(part.trim())))
+}

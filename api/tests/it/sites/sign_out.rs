@@ -1,0 +1,102 @@
+//! After a sign-out, nothing on a browser depends on the customer's profile.
+
+use super::*;
+use crate::node::key_of;
+
+/// Opens a shop that merges at sign-in. Only Ann qualifies for Bike.
+async fn shop() -> Shop {
+    let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true})).await;
+    let only_ann = json!({"name": "Only Ann", "expression": r#"offer.name != "Bike" || customer.name == "Ann""#});
+    shop.node.create("guardrails?wait=all", &only_ann.to_string()).await;
+    shop
+}
+
+async fn merge(shop: &Shop, visitor: &str) {
+    shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": visitor}).to_string()).await;
+}
+
+async fn is_ann(shop: &Shop, visitor: &str) -> bool {
+    shop.export(visitor).await["customerId"] == "ann"
+}
+
+#[tokio::test(start_paused = true)]
+async fn alloys_logged_out_ends_the_link() {
+    let shop = shop().await;
+    let token = shop.token("stream", json!({})).await;
+    assert_eq!(shop.alloy(&[], json!({"CRM": [{"id": token}]})).await, "Bike");
+    assert!(is_ann(&shop, "visitor:stream:42").await);
+    let identities = json!({"CRM": [{"id": token, "authenticatedState": "loggedOut"}], "ECID": [{"id": "42"}]});
+    shop.post(INTERACT, json!({"events": [{"xdm": {"identityMap": identities}}]})).await;
+    assert!(!is_ann(&shop, "visitor:stream:42").await);
+    assert_eq!(shop.alloy(&[], json!({})).await, "Book");
+    assert_eq!(shop.alloy(&[], json!({"CRM": [{"id": token}]})).await, "Bike");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_that_only_stops_sending_the_token_is_signed_out_too() {
+    let shop = shop().await;
+    let before = shop.hero(json!({"visitor": "v"})).await;
+    assert_eq!(name(&shop.hero(json!({"visitor": "v", "customer": shop.token("web", json!({})).await})).await), "Bike");
+    shop.report(&before["token"], "impression").await;
+    let after = shop.hero(json!({"visitor": "v"})).await;
+    assert_eq!(name(&after), "Book");
+    shop.report(&after["token"], "click").await;
+    assert_eq!(shop.history("ann").await, (1, vec![]), "a late outcome from before the sign-in is Ann's");
+    assert_eq!(shop.history("visitor:web:v").await.1, ["click"]);
+
+    shop.alloy(&[], json!({"CRM": [{"id": shop.token("stream", json!({})).await}]})).await;
+    assert_eq!(shop.alloy(&[], json!({})).await, "Book");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merged_kevel_key_is_a_visitor_again_for_pages_and_for_servers() {
+    let (shop, key) = (shop().await, key_of(Role::Channel));
+    for visitor in ["visitor:23:v", "visitor:23:pfv_1", "visitor:23:pfv_2", "visitor:23:pfv_3"] {
+        merge(&shop, visitor).await;
+    }
+    assert_eq!(ad_name(&shop.ads("v", json!({})).await[0]), "Book");
+    let call = async |method, path, body| browse(&shop.node, method, path, &[("X-Adzerk-ApiKey", &key)], &body).await;
+    let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "pfv_1"}});
+    assert_eq!(ad_name(&call("POST", "/api/v2", request).await.json()["decisions"]["div0"]), "Book");
+    assert_eq!(call("GET", "/udb/23/read?userKey=pfv_2", Value::Null).await.json()["custom"], json!({}));
+    call("POST", "/udb/23/custom?userKey=pfv_3", json!({"name": "Eve"})).await;
+    assert_eq!(shop.node.ok("GET", "/api/v1/profiles/ann", "").await["attributes"]["name"], "Ann");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_customer_on_the_browser_gets_nothing_of_the_first() {
+    for browses_between in [false, true] {
+        let shop = shop().await;
+        let (ann, bob) = (shop.token("web", json!({})).await, shop.token("web", json!({"customerId": "bob"})).await);
+        shop.report(&shop.hero(json!({"visitor": "v", "customer": ann})).await["token"], "impression").await;
+        if browses_between {
+            shop.report(&shop.hero(json!({"visitor": "v"})).await["token"], "impression").await;
+        }
+        assert_eq!(name(&shop.hero(json!({"visitor": "v", "customer": bob})).await), "Book");
+        assert_eq!((shop.history("ann").await.0, shop.history("bob").await.0), (1, usize::from(browses_between)));
+        assert_eq!(name(&shop.hero(json!({"visitor": "v"})).await), "Book");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_browser_keeps_its_own_opt_out_and_does_not_get_the_customers() {
+    let shop = shop().await;
+    shop.get("/udb/23/optout/i.gif?userKey=out").await;
+    for visitor in ["visitor:23:out", "visitor:23:in"] {
+        merge(&shop, visitor).await;
+    }
+    assert_eq!(shop.ads("out", json!({})).await, json!([]));
+    assert_eq!(ad_name(&shop.ads("in", json!({})).await[0]), "Book");
+    assert_eq!(shop.opt_outs("ann").await, ["channel"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_while_signed_in_holds_after_the_sign_out() {
+    let shop = shop().await;
+    let token = shop.token("stream", json!({})).await;
+    shop.alloy(&[], json!({"CRM": [{"id": token}]})).await;
+    let identities = json!({"CRM": [{"id": token}], "ECID": [{"id": "42"}]});
+    let out = json!({"consent": [{"value": {"general": "out"}}], "identityMap": identities});
+    shop.post("/ee/v1/privacy/set-consent?configId=stream", out).await;
+    assert_eq!((shop.alloy(&[], json!({})).await, shop.opt_outs("ann").await.len()), (String::new(), 1));
+}
