@@ -67,7 +67,7 @@ const STAGES = {
   mandatory_per_day: "Mandatory limit",
   contact_policy: "Contact policy",
   score: "Zero score",
-  rank: "Outscored",
+  rank: "Outranked",
   paced: "Paced budget",
   coupling: "Coupled slot",
   contention: "Last unit taken",

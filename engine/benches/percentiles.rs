@@ -13,7 +13,7 @@ use std::time::Instant as Clock;
 use hdrhistogram::Histogram;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::{Scratch, decide};
-use proffer_engine::keys::OfferKey;
+use proffer_engine::keys::{CustomerId, OfferKey};
 use proffer_engine::learn::{Learned, NOTHING, Tallies};
 use proffer_engine::model::offer::Pacing;
 use proffer_engine::profile::access::StateReader;
@@ -48,7 +48,7 @@ struct Row {
 }
 
 /// Rows over the same catalogue follow each other.
-const ROWS: [Row; 28] = [
+const ROWS: [Row; 30] = [
     row("wide slot", 1_000, Workload::wide, None),
     row("30 activities, dedup", 1_000, Workload::thirty, None),
     row("wide slot", 10_000, Workload::wide, Some(6.0)),
@@ -74,6 +74,8 @@ const ROWS: [Row; 28] = [
     Row { extra: Extra::Models, ..row("the model, every offer scored", 10_000, every_apart, None) },
     Row { extra: Extra::Models, learned: true, ..row("Thompson", 10_000, thompson, Some(1_200.0)) },
     Row { extra: Extra::Models, learned: true, ..row("Thompson, every offer drawn", 10_000, every_thompson, None) },
+    Row { extra: Extra::Alike, ..row("wide slot, offers alike", 10_000, Workload::wide, None) },
+    Row { extra: Extra::Alike, ..row("30 activities, offers alike", 10_000, Workload::thirty, None) },
     row("wide slot", 100_000, Workload::wide, Some(35.0)),
     row("wide slot, no counters", 100_000, uncounted, None),
     Row { learned: true, ..row("wide slot, P learned", 100_000, Workload::wide, None) },
@@ -161,7 +163,9 @@ impl Bench {
     fn measure(&self, row: &Row, decisions: usize) {
         let (mut binding, mut scratch, at) = (Binding::new(), Scratch::new(), self.load.at());
         let mut times = Histogram::<u64>::new_with_bounds(1, LONGEST_NS, 3).expect("the bounds are in order");
-        let request = (row.ask)(&self.load);
+        // The order of tied offers depends on the customer's id.
+        let request = |number| Request { customer: CustomerId::new(format!("c{number}")), ..(row.ask)(&self.load) };
+        let requests: Vec<Request> = (0..CUSTOMERS).map(request).collect();
         let customers = if row.strangers { &self.strangers } else { &self.customers };
         let evidence = row.learned.then(|| evidence(&self.load));
         let learned = evidence.as_ref().unwrap_or(&NOTHING);
@@ -170,11 +174,11 @@ impl Bench {
         let reader = overlay.view(&self.shard);
         let (escrow, mut last) = (reader.escrow(0), None);
         let mut run = |times: &mut Histogram<u64>| {
-            for customer in customers.iter().cycle().take(decisions) {
+            for (customer, request) in customers.iter().zip(&requests).cycle().take(decisions) {
                 let subject = Subject { profile: Some(customer), symbols: &self.load.symbols };
                 let start = Clock::now();
                 let decision =
-                    decide(&self.snapshot, subject, &mut binding, &escrow, learned, &request, &at, 0, &mut scratch);
+                    decide(&self.snapshot, subject, &mut binding, &escrow, learned, request, &at, 0, &mut scratch);
                 times.saturating_record(start.elapsed().as_nanos() as u64);
                 last = Some(decision);
             }

@@ -218,6 +218,8 @@ pub const MODEL_VALUES_MAX: usize = 200;
 pub const METRIC_CONDITIONS_MAX: usize = 50;
 /// Slots in one request that a tenant may allow.
 pub const SLOTS_MAX: u32 = 100;
+/// The `split` of an offer or a creative.
+pub const SPLIT_MAX: f64 = 1e6;
 /// Removed offers in one explanation.
 pub const EXPLAIN_MAX: u32 = 10_000;
 /// Candidates that a rank node may keep.

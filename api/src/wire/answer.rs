@@ -503,6 +503,7 @@ impl<'a> Words<'a> {
             },
             RemovalReason::ZeroFactor => ("score", None, "a factor of its score is 0".into()),
             RemovalReason::Outscored => ("rank", None, "others scored higher".into()),
+            RemovalReason::LostTie => ("rank", None, "lost a tie".into()),
             RemovalReason::Paced(cap) => ("paced", None, self.cap(removed.offer, cap)),
             RemovalReason::Coupled => ("coupling", None, "another slot of its atomic channel stayed empty".into()),
             RemovalReason::Filter { flow, node } => {

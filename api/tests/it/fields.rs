@@ -138,6 +138,16 @@ async fn every_field_of_an_offer_has_its_type_default_and_range() {
         text("/productType", json!(""), 255),
         percent("/priority"),
         percent("/businessValue"),
+        line(
+            "/split",
+            &[json!({"split": 0}), json!({"split": 2.5}), json!({"split": 1_000_000})],
+            json!(1),
+            &[
+                (json!({"split": -1}), "/split"),
+                (json!({"split": 1_000_001}), "/split"),
+                (json!({"split": "1"}), "/split"),
+            ],
+        ),
         money("/margin"),
         money("/revenueValue"),
         line(

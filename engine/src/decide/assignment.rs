@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::expr::Meter;
 use crate::keys::OfferKey;
+use crate::limits::SLOTS_MAX;
 
 /// Steps between a score of nothing and the largest score of a request.
 const SCORE_STEPS: f64 = (1u64 << 46) as f64;
@@ -18,6 +19,8 @@ const PLACES: i128 = 1 << 23;
 const FILLED: i128 = 1 << 15;
 /// More than the tie breakers of all chosen offers add up to.
 const TIES: i128 = 1 << 48;
+/// More than the hashes of all chosen offers add up to.
+const HASHES: i128 = 1 << 26;
 /// Most candidates of one slot, and most propositions together, so that sums stay apart.
 pub const CHOSEN_MAX: usize = 150;
 /// Edges that one step of the work budget looks at.
@@ -168,14 +171,16 @@ impl Solver {
     }
 }
 
-/// Returns the value of a candidate in a slot. In order of significance: its score, that it fills the slot, its rank, and a tie breaker.
+/// Returns the value of a candidate in a slot. In order of significance: its score, that it fills the slot, its rank, that earlier slots get
+/// the better ranks, and a hash.
 fn worth(candidate: &Candidate, index: usize, slot: u16, largest: f64) -> i128 {
     let share = if largest > 0.0 { candidate.score / largest } else { 0.0 };
     let steps = libm::floor(share * SCORE_STEPS) as i128;
     let (OfferKey(offer), copy) = candidate.thing;
     let named: SmallVec<[u8; 8]> =
         offer.to_le_bytes().into_iter().chain(slot.to_le_bytes()).chain(copy.to_le_bytes()).collect();
-    let tie = i128::from(xxh3_64(&named) >> 24);
+    let early = i128::from(SLOTS_MAX.saturating_sub(u32::from(slot))) * (CHOSEN_MAX - index) as i128;
+    let tie = early * HASHES + i128::from(xxh3_64(&named) >> 46);
     (steps * PLACES + FILLED - index as i128) * TIES + tie
 }
 
@@ -222,12 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn of_equal_ones_those_that_stand_first_are_chosen() {
+    fn of_equal_ones_those_that_stand_first_are_chosen_and_the_first_slot_gets_the_first() {
         let alike = [(1, 0.5), (2, 0.5), (3, 0.5)];
         let places = [place(0, 1, &alike), place(1, 1, &alike)];
-        let mut chosen = offers(&places, &assign(&places, 2)).concat();
-        chosen.sort_unstable();
-        assert_eq!(chosen, [1, 2]);
+        assert_eq!(offers(&places, &assign(&places, 2)), [vec![1], vec![2]]);
+        let places =
+            places.map(|place| RankedSlot { candidates: place.candidates.into_iter().rev().collect(), ..place });
+        assert_eq!(offers(&places, &assign(&places, 2)), [vec![3], vec![2]]);
     }
 
     #[test]

@@ -105,6 +105,7 @@ fn is_emptied_by_silence<'a>(
                 | RemovalReason::Policy(_)
                 | RemovalReason::ZeroFactor
                 | RemovalReason::Outscored
+                | RemovalReason::LostTie
                 | RemovalReason::Paced(_)
                 | RemovalReason::Coupled
                 | RemovalReason::Contended => false,

@@ -25,6 +25,8 @@ pub(crate) struct Pick {
     pub(crate) creative: CreativeKey,
     pub(crate) kind: PropositionKind,
     pub(crate) score: f64,
+    /// The place of a regular pick in the ranking.
+    ranked: Option<Ranked>,
     pub(crate) factors: Option<Box<Factors>>,
 }
 
@@ -141,7 +143,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                         self.choose(lane.slot_scope, *global, creative, true);
                         let factors = self.unscored(&context, *global);
                         let kind = PropositionKind::Mandatory;
-                        filled.picks.push(Pick { global: *global, creative, kind, score: 1.0, factors });
+                        filled.picks.push(Pick { global: *global, creative, kind, score: 1.0, ranked: None, factors });
                         break;
                     }
                     Err(reason) => self.note(*global, reason),
@@ -252,7 +254,12 @@ impl<'a, 'b> Filling<'a, 'b> {
                     if !explained {
                         return;
                     }
-                    self.note(candidate.global, RemovalReason::Outscored);
+                    let is_tied =
+                        filled.picks.iter().flat_map(|pick| &pick.ranked).any(|pick| pick.ties_with(candidate));
+                    self.note(
+                        candidate.global,
+                        if is_tied { RemovalReason::LostTie } else { RemovalReason::Outscored },
+                    );
                 } else {
                     self.consider(lane, context, *candidate, filled);
                 }
@@ -304,7 +311,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(context), global, creative)));
         self.choose(lane.slot_scope, global, creative, false);
         let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
-        filled.picks.push(Pick { global, creative, kind, score, factors });
+        filled.picks.push(Pick { global, creative, kind, score, ranked: Some(ranked), factors });
     }
 
     /// Puts the fallback offer of an empty slot in, if it may be shown: it obeys status, opt-outs, exclusion and what the request
@@ -341,7 +348,14 @@ impl<'a, 'b> Filling<'a, 'b> {
             return;
         };
         let factors = self.unscored(context, global);
-        filled.picks.push(Pick { global, creative, kind: PropositionKind::Fallback, score: 0.0, factors });
+        filled.picks.push(Pick {
+            global,
+            creative,
+            kind: PropositionKind::Fallback,
+            score: 0.0,
+            ranked: None,
+            factors,
+        });
         self.filled += 1;
     }
 }

@@ -6,9 +6,9 @@ use crate::decide::contact::{self, Candidate};
 use crate::decide::suppress;
 use crate::keys::{CreativeKey, OfferKey};
 use crate::profile::decision::RemovalReason;
-use crate::snapshot::{bitset, tie};
+use crate::snapshot::bitset;
 
-/// Offers that are mandatory now, in the order they are prepended.
+/// Offers that are mandatory now, in the order they are prepended: by priority, business value and id.
 pub(crate) fn now_mandatory(case: &Case<'_>) -> Vec<u32> {
     let mut found = Vec::new();
     for part in &case.snapshot.parts {
@@ -18,11 +18,10 @@ pub(crate) fn now_mandatory(case: &Case<'_>) -> Vec<u32> {
         });
         found.extend(current.map(|(position, _)| part.first() + position));
     }
-    let row = |global: u32| {
-        let (part, position) = case.locate(global);
-        &part.segment.offers[position as usize]
-    };
-    found.sort_by(|left, right| tie(row(*left), row(*right)));
+    found.sort_by_key(|global| {
+        let (part, position) = case.locate(*global);
+        (part.segment.standings[position as usize], &part.segment.offers[position as usize].id)
+    });
     found
 }
 

@@ -1,7 +1,7 @@
 //! The decision: which offers, for this customer, here, now.
 //!
 //! [`decide`] is the fast evaluation, [`take_of`] what it takes. One stage a file, in the order they are applied:
-//! `slots`, `candidates`, `qualify`, `suppress`, `contact`, `mandatory`, `rank`, `pacing`, `compute`, `explain`, `effects`. Of what calls
+//! `slots`, `candidates`, `qualify`, `suppress`, `contact`, `mandatory`, `rank`, `ties`, `pacing`, `compute`, `explain`, `effects`. Of what calls
 //! them, `pools` finds what survives, `filling` chooses from it slot by slot, `sharing` for all slots at once, and `kernel` is the whole.
 
 pub mod assignment;
@@ -31,6 +31,7 @@ mod sharing;
 mod situation;
 mod slots;
 mod suppress;
+mod ties;
 pub mod trace;
 pub mod variant;
 pub mod what_if;

@@ -91,7 +91,7 @@ impl Scorer<'_, '_, '_> {
         scratch.give(unpaced);
         if want == usize::MAX {
             self.each_paced(left, |global, (_, worth)| best.extend(self.after_pacing(global, worth)));
-            best.sort_by(|left, right| self.compare(left, right));
+            self.sort(&mut best);
         } else {
             for (part, list) in self.short_lists() {
                 self.add_best(part, list, &left[part.range()], &mut best, want);
@@ -136,7 +136,9 @@ impl Scorer<'_, '_, '_> {
     }
 
     fn after_pacing(&self, global: u32, worth: Worth) -> Option<Ranked> {
-        Some(Ranked { log_score: score::after_pacing(self.before_pacing(global), worth.score())?, global })
+        let log_score = score::after_pacing(self.before_pacing(global), worth.score())?;
+        let (part, position) = self.context.case.locate(global);
+        Some(Ranked::new(log_score, global, part.segment.standings[position as usize]))
     }
 
     fn describe(&self, global: u32, (cap, unit_worth): Stocked) -> PacedScore {

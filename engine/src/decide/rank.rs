@@ -1,7 +1,7 @@
 //! Ranking: the best of a slot's survivors, found from blocks in the order of their bounds.
 //!
-//! Exact: a block is skipped only if the best it could hold comes after the last of the wanted; equal scores are compared to the end
-//! (priority, business value, id), which is where their offers come among all of a segment.
+//! Exact: a block is skipped only if the best offer that it could hold comes after the last of the wanted. Equal scores rank by priority, then
+//! business value. Offers that can at most tie with the last of the wanted are left to `ties`.
 
 use std::cmp::Ordering;
 
@@ -22,14 +22,31 @@ use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::flows::Plan;
 use crate::snapshot::models::is_unbounded;
 use crate::snapshot::rules::{Effect, Rule};
-use crate::snapshot::segment::Segment;
-use crate::snapshot::{Part, tie};
+use crate::snapshot::segment::{Segment, Standing};
 
 /// A survivor with its log-score.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ranked {
     pub(crate) log_score: f64,
     pub(crate) global: u32,
+    pub(super) standing: Standing,
+    /// Its arrival time divided by its split. NaN until the offer ties with another.
+    pub(super) turn: f64,
+}
+
+impl Ranked {
+    pub(super) fn new(log_score: f64, global: u32, standing: Standing) -> Self {
+        Ranked { log_score, global, standing, turn: f64::NAN }
+    }
+
+    /// Orders two offers by score, priority and business value, best first.
+    pub(super) fn compare(&self, other: &Ranked) -> Ordering {
+        other.log_score.total_cmp(&self.log_score).then(self.standing.cmp(&other.standing))
+    }
+
+    pub(super) fn ties_with(&self, other: &Ranked) -> bool {
+        self.compare(other).is_eq()
+    }
 }
 
 /// Scores the offers that survive for a slot.
@@ -44,6 +61,12 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
 }
 
 const WORDS: usize = BLOCK / 64;
+
+/// Returns the positions of a block that are set in `words`.
+pub(super) fn survivors(words: &[u64], block: u32) -> impl Iterator<Item = u32> {
+    let first = block as usize * WORDS;
+    (first..(first + WORDS).min(words.len())).flat_map(|index| ones_of(words[index], index as u32 * 64))
+}
 
 impl Scorer<'_, '_, '_> {
     /// The best `want` of `left` (`usize::MAX`: all), best first.
@@ -66,19 +89,21 @@ impl Scorer<'_, '_, '_> {
         }
         let all = want == usize::MAX;
         // The last of the wanted, once there are so many: what is worse is passed by.
-        let mut least = f64::NEG_INFINITY;
+        let (mut least, mut last) = (f64::NEG_INFINITY, Standing::AFTER_ALL);
         for part in &case.snapshot.parts {
             let segment = &part.segment;
             let columns = &segment.plans[self.plan_number];
             let lift = self.lift(segment, columns);
-            let (words, scores, ties) = (&left[part.range()], &columns.scores[..], &segment.ties[..]);
-            let mut last = self.last_tie(part, &best, want);
-            for ((block, bound), first_tie) in columns.order.iter().zip(&columns.bounds).zip(&columns.first_ties) {
+            let (words, scores, standings) = (&left[part.range()], &columns.scores[..], &segment.standings[..]);
+            // True if an offer that was passed by may tie with the last of the wanted.
+            let mut is_tied = false;
+            for ((block, bound), standing) in columns.order.iter().zip(&columns.bounds).zip(&columns.standings) {
                 if bound + lift < least {
                     break;
                 }
-                if (bound + lift).total_cmp(&least).is_eq() && *first_tie > last {
-                    continue;
+                if (bound + lift).total_cmp(&least).is_eq() && *standing >= last {
+                    is_tied |= *standing == last;
+                    break;
                 }
                 let first = *block as usize * WORDS;
                 let block_words = &words[first..(first + WORDS).min(words.len())];
@@ -87,63 +112,56 @@ impl Scorer<'_, '_, '_> {
                     // Most offers are passed by. A loop of their own keeps its values in registers.
                     while let Some(position) = positions.find(|position| {
                         let most = scores[*position as usize] + lift;
-                        !(most < least || most.total_cmp(&least).is_eq() && ties[*position as usize] > last)
+                        if most < least {
+                            return false;
+                        }
+                        let (is_level, standing) = (most.total_cmp(&least).is_eq(), standings[*position as usize]);
+                        is_tied |= is_level && standing == last;
+                        !is_level || standing < last
                     }) {
                         let global = part.first() + position;
                         let log_score = self.log_score(segment, columns, global, position);
-                        if all {
-                            best.push(Ranked { log_score, global });
-                            continue;
-                        }
                         if log_score < least {
                             continue;
                         }
-                        self.insert(&mut best, want, Ranked { log_score, global });
-                        if best.len() == want {
-                            least = best[want - 1].log_score;
-                            last = self.last_tie(part, &best, want);
+                        let ranked = Ranked::new(log_score, global, standings[position as usize]);
+                        if all {
+                            best.push(ranked);
+                            continue;
+                        }
+                        self.insert(&mut best, want, ranked);
+                        if let Some(Ranked { log_score, standing, .. }) = best.get(want - 1) {
+                            is_tied &= (*log_score, *standing) == (least, last);
+                            (least, last) = (*log_score, *standing);
                         }
                     }
                 }
             }
+            if is_tied {
+                self.settle_tie((part, columns), words, lift, &mut best);
+            }
         }
         if all {
-            best.sort_by(|left, right| self.compare(left, right));
+            self.sort(&mut best);
         }
         best
-    }
-
-    /// Returns the tie-break rank of the last of the `want` best offers. Returns a rank after all others if there are fewer offers so far, or if that
-    /// offer belongs to another part.
-    fn last_tie(&self, part: &Part, best: &[Ranked], want: usize) -> u32 {
-        let position = best.get(want - 1).and_then(|last| part.position(last.global));
-        position.map_or(u32::MAX, |position| part.segment.ties[position as usize])
     }
 
     /// Puts an offer among the `want` best, if it belongs there.
     #[inline(always)]
     pub(super) fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
         let full = best.len() == want;
-        if full && self.compare(&ranked, &best[want - 1]).is_gt() {
+        if full && ranked.compare(&best[want - 1]).is_gt() {
             return;
         }
-        let place = best.partition_point(|other| self.compare(other, &ranked).is_lt());
+        let place = best.partition_point(|other| other.compare(&ranked).is_lt());
+        if best.get(place).is_some_and(|other| other.ties_with(&ranked)) {
+            return self.insert_tied(best, want, place, ranked);
+        }
         if full {
             best.pop();
         }
         best.insert(place, ranked);
-    }
-
-    /// Compares two offers by ranking order.
-    pub(super) fn compare(&self, left: &Ranked, right: &Ranked) -> Ordering {
-        right.log_score.total_cmp(&left.log_score).then_with(|| {
-            let [(part, left), (other, right)] = [left, right].map(|ranked| self.context.case.locate(ranked.global));
-            let (left, right) = (left as usize, right as usize);
-            if part.offset == other.offset {
-                return part.segment.ties[left].cmp(&part.segment.ties[right]);
-            }
-            tie(&part.segment.offers[left], &other.segment.offers[right])
-        })
     }
 
     /// By how much boosts, P and τ can raise a log-score above what the columns say.

@@ -2,6 +2,7 @@
 //! evaluated in whatever order, and however often, draws the same.
 
 use crate::keys::OfferKey;
+use crate::primitives::stable_hash::{GAMMA, mix};
 
 /// The purpose of a random draw. Different purposes of one decision draw independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl Draws {
     }
 
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        self.0 = self.0.wrapping_add(GAMMA);
         mix(self.0)
     }
 
@@ -110,13 +111,6 @@ impl Draws {
         let (x, y) = (self.log_gamma(a, first), self.log_gamma(b, second));
         1.0 / (1.0 + libm::exp(y - x))
     }
-}
-
-/// The finaliser of SplitMix64.
-fn mix(mut bits: u64) -> u64 {
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    bits ^ (bits >> 31)
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ record! {
         pub priority: Percent => "priority" = Percent(50),
         /// Impact I, 0–100.
         pub business_value: Percent => "businessValue" = Percent(50),
+        /// Share of the traffic among offers that tie in score, priority and business value, 0–1,000,000.
+        pub split: f64 => "split" = 1.0,
         /// Profit per conversion.
         pub margin: f64 => "margin" = 0.0,
         /// Expected revenue per conversion.

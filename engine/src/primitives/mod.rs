@@ -1,5 +1,6 @@
 //! Pure functions that the catalogue, the snapshot, the kernel and the oracle share: scores, windows, opening hours and stable draws.
 
+pub mod arrivals;
 pub mod challenge;
 pub mod counting;
 pub mod schedule;

@@ -20,6 +20,17 @@ pub fn draw(tenant: &TenantId, purpose: &str, subject: &str, customer: &Customer
     hasher.digest() as f64 / TWO_POW_64
 }
 
+/// The increment of SplitMix64 (Steele, Lea and Flood, 2014).
+pub(crate) const GAMMA: u64 = 0x9E37_79B9_7F4A_7C15;
+
+/// The finalizer of SplitMix64.
+#[inline]
+pub(crate) fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+    bits ^ (bits >> 31)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -301,6 +301,8 @@ pub enum RemovalReason {
     Guardrail(GuardrailKey),
     /// A unit of this cap is worth its whole score, or so much that it lost its place.
     Paced(CapKey),
+    /// It equals a chosen offer in score, priority and business value, and the tie went to that offer for this customer.
+    LostTie,
 }
 
 impl Explanation {
@@ -352,9 +354,10 @@ pub(crate) fn depth(reason: &RemovalReason) -> u8 {
         RemovalReason::Policy(_) => 11,
         RemovalReason::ZeroFactor => 12,
         RemovalReason::Outscored => 13,
-        RemovalReason::Paced(_) => 14,
-        RemovalReason::Coupled => 15,
-        RemovalReason::Contended => 16,
+        RemovalReason::LostTie => 14,
+        RemovalReason::Paced(_) => 15,
+        RemovalReason::Coupled => 16,
+        RemovalReason::Contended => 17,
     }
 }
 

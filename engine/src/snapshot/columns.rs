@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::bitset::Bits;
 use super::facts::OfferFacts;
 use super::flows::{Plan, WeightSet};
-use super::segment::Segment;
+use super::segment::{Segment, Standing};
 use super::slots::FACTORS_FROM;
 use crate::calendar::Calendar;
 use crate::expr::{Environment, Meter, Program};
@@ -236,9 +236,9 @@ pub struct PlanColumns {
     pub uplifted: bool,
     /// Upper bound by block, in `order`.
     pub bounds: Box<[f64]>,
-    /// By block, in `order`, where the first of those that may reach the bound comes among equals (`Segment::ties`).
-    pub first_ties: Box<[u32]>,
-    /// Blocks by descending bound, and by who comes first.
+    /// By block, in `order`, the best standing of the offers that may reach the bound.
+    pub standings: Box<[Standing]>,
+    /// Blocks by descending bound, and then by that standing.
     pub order: Box<[u32]>,
 }
 
@@ -274,13 +274,13 @@ impl PlanColumns {
             }
             scores[position as usize] = plan.terms(offer, category, Personal::NEUTRAL, FULL_WEIGHT, largest);
         }
-        let best = |(scores, ties): (&[f64], &[u32])| {
+        let best = |(scores, standings): (&[f64], &[Standing])| {
             let bound = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-            let reaching = scores.iter().zip(ties).filter(|(score, _)| **score >= bound);
-            (bound, reaching.map(|(_, tie)| *tie).min().unwrap_or(0))
+            let reaching = scores.iter().zip(standings).filter(|(score, _)| **score >= bound);
+            (bound, reaching.map(|(_, standing)| *standing).min().unwrap_or(Standing::AFTER_ALL))
         };
-        let blocks = scores.chunks(BLOCK).zip(segment.ties.chunks(BLOCK));
-        let mut blocks: Vec<((f64, u32), u32)> = blocks.map(best).zip(0..).collect();
+        let blocks = scores.chunks(BLOCK).zip(segment.standings.chunks(BLOCK));
+        let mut blocks: Vec<((f64, Standing), u32)> = blocks.map(best).zip(0..).collect();
         blocks.sort_by(|((left, first), _), ((right, other), _)| right.total_cmp(left).then(first.cmp(other)));
         PlanColumns {
             zero: Bits::of(len, zero).if_any(),
@@ -290,7 +290,7 @@ impl PlanColumns {
             modelled: plan.models().next().is_some(),
             uplifted,
             bounds: blocks.iter().map(|((bound, _), _)| *bound).collect(),
-            first_ties: blocks.iter().map(|((_, first), _)| *first).collect(),
+            standings: blocks.iter().map(|((_, first), _)| *first).collect(),
             order: blocks.iter().map(|block| block.1).collect(),
             linear: scores.iter().filter(|_| segment.has_paced_caps).map(|score| libm::exp(*score)).collect(),
             scores: scores.into(),

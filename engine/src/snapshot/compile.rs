@@ -1,7 +1,6 @@
 //! From the catalogue to a segment: the columns that follow from the offers alone. Offers are walked by key, which is how
 //! they lie in memory, and what is found is put in its position.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,7 +12,7 @@ use super::columns::FULL_WEIGHT;
 use super::rules::{Effect, Question, Rule, program, require_segments};
 use super::schedule::Schedules;
 use super::segment::{
-    CapPlan, ChannelContent, Collected, Content, Lists, Placeholders, Positions, Segment, TypedContent,
+    CapPlan, ChannelContent, Collected, Content, Lists, Placeholders, Positions, Segment, Standing, TypedContent,
 };
 use super::shared::Shared;
 use super::slots::Names;
@@ -22,7 +21,7 @@ use crate::catalog::{CapDefinition, TenantCatalog};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
 use crate::model::creative::Creative;
 use crate::model::offer::{CapScope, CountOn, Enforcement, Offer, OfferKind, Pacing};
-use crate::model::{Entity, Percent, Status, template};
+use crate::model::{Entity, Status, template};
 use crate::primitives::score::Personal;
 use crate::profile::command::CountEvent;
 
@@ -37,6 +36,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
     let positions = inverse(&order);
     let facts = Facts::new(catalog, names, rows, &positions);
     let keys: Vec<OfferKey> = rows.iter().map(|row| row.key).collect();
+    let standings: Vec<Standing> = rows.iter().map(|row| Standing::of(&row.body)).collect();
     let (contents, rules, rules_of) = users(catalog, names, &keys);
     let contents = contents.arrange(&order);
     let content_of = places(&contents, |content| Some(content.key));
@@ -54,7 +54,9 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         len,
         offers: order.iter().map(|row| Arc::clone(&rows[*row as usize])).collect(),
         keys: order.iter().map(|row| keys[*row as usize]).collect(),
-        ties: ties(rows, &order),
+        key_range: keys.first().copied().unwrap_or_default()..=keys.last().copied().unwrap_or_default(),
+        standings: order.iter().map(|row| standings[*row as usize]).collect(),
+        split_order: split_order(rows, &positions),
         positions: Positions::new(keys.iter().copied().zip(positions).collect()),
         by_category: Arc::new(members_by(len, &categories)),
         by_sub_category: Arc::new(members_by(len, &sub_categories)),
@@ -103,7 +105,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
 }
 
 /// Rows by position: best first by the tenant's default flow, so that blocks of positions have falling bounds. What ties
-/// goes by [`standing`]; who comes first in the end is not decided here.
+/// goes by [`Standing`]; who comes first in the end is not decided here.
 fn in_score_order(
     shared: &Shared,
     rows: &[OfferRow],
@@ -113,7 +115,7 @@ fn in_score_order(
     let score = |(row, (category, _)): (&OfferRow, &(Option<CategoryKey>, _))| {
         let offer = &row.body;
         let score = plan.terms(offer, *category, Personal::NEUTRAL, FULL_WEIGHT, &shared.largest);
-        (score, standing(offer))
+        (score, Standing::of(offer))
     };
     let mut scored: Vec<_> = rows.iter().zip(homes).map(score).zip(0..).collect();
     scored.sort_unstable_by(|((left_score, left), left_row), ((right_score, right), right_row)| {
@@ -122,20 +124,12 @@ fn in_score_order(
     scored.into_iter().map(|(_, row)| row).collect()
 }
 
-/// Returns, for each position, the rank of its offer in the order of [`tie`].
-fn ties(rows: &[OfferRow], order: &[u32]) -> Arc<[u32]> {
-    // Offers lie apart: what decides nearly always is beside the position.
-    let ranked = (0..).zip(order).map(|(position, row)| {
-        let offer = &rows[*row as usize].body;
-        (standing(offer), *row, position)
-    });
-    let mut ranked: Vec<(_, u32, u32)> = ranked.collect();
-    let id = |row: u32| &rows[row as usize].id;
-    ranked.sort_by(|(left, left_row, _), (right, right_row, _)| {
-        left.cmp(right).then_with(|| id(*left_row).cmp(id(*right_row)))
-    });
-    let in_turn: Vec<u32> = ranked.into_iter().map(|(_, _, position)| position).collect();
-    inverse(&in_turn).into()
+/// Returns the positions by standing, and then by falling split.
+fn split_order(rows: &[OfferRow], positions: &[u32]) -> Arc<[u32]> {
+    let keyed = rows.iter().zip(positions).map(|(row, position)| (Standing::of(&row.body), row.body.split, *position));
+    let mut keyed: Vec<_> = keyed.collect();
+    keyed.sort_unstable_by(|left, right| left.0.cmp(&right.0).then(right.1.total_cmp(&left.1)));
+    keyed.into_iter().map(|(_, _, position)| position).collect()
 }
 
 /// Returns the index of each number in `order`.
@@ -187,16 +181,6 @@ impl Facts {
         let tagged = tags.into_iter().map(|(tag, positions)| (Box::from(tag), Members::new(len, positions))).collect();
         Facts { general, live, excluded, tagged, required, preferred }
     }
-}
-
-/// Orders two offers with equal scores.
-pub(crate) fn tie(left: &Entity<OfferKey, Offer>, right: &Entity<OfferKey, Offer>) -> std::cmp::Ordering {
-    standing(&left.body).cmp(&standing(&right.body)).then_with(|| left.id.cmp(&right.id))
-}
-
-/// Returns the sort key for offers with equal scores, which applies before their ids are compared. The smallest key comes first.
-fn standing(offer: &Offer) -> Reverse<(Percent, Percent)> {
-    Reverse((offer.priority, offer.business_value))
 }
 
 fn category(catalog: &TenantCatalog, offer: &Offer) -> Option<CategoryKey> {

@@ -46,7 +46,6 @@ mod stress;
 mod tests;
 mod update;
 
-pub(crate) use compile::tie;
 pub use segment::CapPlan;
 pub use slots::Binding;
 

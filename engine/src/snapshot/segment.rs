@@ -2,6 +2,7 @@
 //! large one and a small one of what changed since.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -245,6 +246,19 @@ pub struct TypedContent {
     pub open: Members,
 }
 
+/// An offer's priority and business value as one number, which orders offers of equal score. The smallest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Standing(u32);
+
+impl Standing {
+    /// Comes after the standing of every offer.
+    pub(crate) const AFTER_ALL: Standing = Standing(u32::MAX);
+
+    pub(crate) fn of(offer: &Offer) -> Self {
+        Standing(u32::from(!u16::from_be_bytes([offer.priority.0, offer.business_value.0])))
+    }
+}
+
 /// A set of compiled offers.
 /// Columns are shared: a clone copies pointers, and a snapshot that differs in some columns has the others
 /// in common with the last one.
@@ -253,8 +267,11 @@ pub struct Segment {
     pub(crate) len: usize,
     pub(crate) offers: Arc<[Arc<Entity<OfferKey, Offer>>]>,
     pub(crate) keys: Arc<[OfferKey]>,
-    /// By position, where the offer comes among those of the segment that score as much as it does.
-    pub(crate) ties: Arc<[u32]>,
+    /// From the smallest key to the largest.
+    pub(crate) key_range: RangeInclusive<OfferKey>,
+    pub(crate) standings: Arc<[Standing]>,
+    /// The positions by standing, and then by falling split.
+    pub(crate) split_order: Arc<[u32]>,
     pub(crate) positions: Positions,
     pub(crate) categories: Arc<[Option<CategoryKey>]>,
     pub(crate) sub_categories: Arc<[Option<SubCategoryKey>]>,
@@ -332,6 +349,13 @@ impl Segment {
     #[inline]
     pub fn position(&self, offer: OfferKey) -> Option<u32> {
         self.positions.get(offer)
+    }
+
+    /// Returns the positions of one standing, largest split first. O(log offers).
+    pub(crate) fn by_split(&self, standing: Standing) -> &[u32] {
+        let of = |position: &u32| self.standings[*position as usize];
+        let rest = &self.split_order[self.split_order.partition_point(|position| of(position) < standing)..];
+        &rest[..rest.partition_point(|position| of(position) == standing)]
     }
 
     /// Positions with their offers, by key: the order in which offers lie in memory.

@@ -59,7 +59,11 @@ impl Scene {
 fn each_offer_is_as_likely_as_it_was_among_customers_like_this_one() {
     let mut scene = Scene::new();
     let model = scene.learner("who");
-    scene.offer("a", &[("priority", number(60.0))]).offer("b", &[]).offer("c", &[]).ranks_by("who");
+    scene
+        .offer("a", &[("priority", number(60.0))])
+        .offer("b", &[])
+        .offer("c", &[("split", number(0.0))])
+        .ranks_by("who");
     let mut expected = vec![("a".to_owned(), 0.5, false), ("b".to_owned(), 0.5, false), ("c".to_owned(), 0.5, false)];
     assert_eq!(scene.likely(), expected, "nothing is known");
     // Whether somebody is young makes no difference; of young gold customers nobody was asked.

@@ -16,6 +16,7 @@ mod regressions;
 mod scenarios;
 mod scene;
 mod slots;
+mod ties;
 mod uplift;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -557,6 +558,7 @@ fn random_catalogues_are_rich() {
         "Policy",
         "ZeroFactor",
         "Outscored",
+        "LostTie",
         "Paced",
         "Coupled",
         "Filter",

@@ -65,8 +65,8 @@ fn without_a_model_an_offer_changes_the_same_for_everybody() {
     scene
         .offer("a", &[("priority", number(60.0))])
         .offer("b", &[])
-        .offer("c", &[])
-        .offer("d", &[])
+        .offer("c", &[("split", number(1e-9))])
+        .offer("d", &[("split", number(0.0))])
         .ranks_by_uplift(None);
     assert_scored(&scene, &[("a", 0.6), ("b", 0.5), ("c", 0.5), ("d", 0.5)]);
     scene.counted(None, "b", 0, changes(0.05)).counted(None, "a", 0, changes(-0.05)).counted(

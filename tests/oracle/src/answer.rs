@@ -30,6 +30,8 @@ struct Pick {
     creative: Option<CreativeRow>,
     kind: PropositionKind,
     score: f64,
+    /// Of a regular pick.
+    log_score: Option<f64>,
     factors: Factors,
 }
 
@@ -251,7 +253,14 @@ fn fill(
                     chosen.0.push(choice(case, row, creative.as_ref(), &filling.slot, true));
                     let factors = case.unscored(row, &filling.slot);
                     let kind = PropositionKind::Mandatory;
-                    filling.picks.push(Pick { offer: Arc::clone(row), creative, kind, score: 1.0, factors });
+                    filling.picks.push(Pick {
+                        offer: Arc::clone(row),
+                        creative,
+                        kind,
+                        score: 1.0,
+                        log_score: None,
+                        factors,
+                    });
                     filled += 1;
                     break;
                 }
@@ -271,7 +280,7 @@ fn fill(
             continue;
         }
         let had_room = choosing.filled < most;
-        for competing in ranked(offers, &filling.standings) {
+        for competing in ranked(case, offers, &filling.standings) {
             choosing.consider(filling, competing);
         }
         if filling.picks.is_empty() {
@@ -285,7 +294,8 @@ fn fill(
 fn share(choosing: &mut Choosing<'_, '_>, fillings: &mut [Filling]) {
     let case = choosing.case;
     let competing = |filling: &Filling| -> Vec<Competing> {
-        let mut ranked = if filling.slot.is_active { ranked(choosing.offers, &filling.standings) } else { Vec::new() };
+        let mut ranked =
+            if filling.slot.is_active { ranked(case, choosing.offers, &filling.standings) } else { Vec::new() };
         let is_open = |offer: usize| !choosing.bars(filling, &choosing.offers[offer]);
         ranked.retain(|competing| is_open(competing.offer));
         ranked
@@ -366,7 +376,9 @@ impl Choosing<'_, '_> {
         let Competing { offer, creative, scored } = competing;
         let (case, row) = (self.case, &self.offers[offer]);
         if self.filled == self.most || filling.picks.len() == filling.slot.limit {
-            return (self.note)(offer, RemovalReason::Outscored);
+            let ties = |pick: &Pick| pick.log_score == Some(scored.log_score) && by_standing(&pick.offer, row).is_eq();
+            let is_tied = filling.picks.iter().any(ties);
+            return (self.note)(offer, if is_tied { RemovalReason::LostTie } else { RemovalReason::Outscored });
         }
         if self.bars(filling, row) {
             return;
@@ -376,7 +388,14 @@ impl Choosing<'_, '_> {
         }
         self.chosen.0.push(choice(case, row, creative.as_ref(), &filling.slot, false));
         let (score, kind) = (score::score(scored.log_score), PropositionKind::Regular);
-        filling.picks.push(Pick { offer: Arc::clone(row), creative, kind, score, factors: scored.factors });
+        filling.picks.push(Pick {
+            offer: Arc::clone(row),
+            creative,
+            kind,
+            score,
+            log_score: Some(scored.log_score),
+            factors: scored.factors,
+        });
         self.filled += 1;
     }
 }
@@ -402,6 +421,7 @@ fn fall_back(case: &Case<'_>, filling: &mut Filling, has_room: bool) -> usize {
         creative: Some(creative),
         kind: PropositionKind::Fallback,
         score: 0.0,
+        log_score: None,
         factors: case.unscored(offer, &filling.slot),
     });
     1
@@ -413,12 +433,14 @@ fn mandatory(offers: &[Arc<OfferRow>], fillings: &[Filling]) -> Vec<usize> {
         fillings.iter().any(|filling| matches!(filling.standings.get(*offer), Some(Standing::Admitted)))
     };
     let mut admitted: Vec<usize> = (0..offers.len()).filter(is_admitted).collect();
-    admitted.sort_by(|left, right| tie(&offers[*left], &offers[*right]));
+    admitted.sort_by(|left, right| {
+        by_standing(&offers[*left], &offers[*right]).then(offers[*left].id.cmp(&offers[*right].id))
+    });
     admitted
 }
 
 /// Those that compete, best first.
-fn ranked(offers: &[Arc<OfferRow>], standings: &[Standing]) -> Vec<Competing> {
+fn ranked(case: &Case<'_>, offers: &[Arc<OfferRow>], standings: &[Standing]) -> Vec<Competing> {
     let mut competing: Vec<Competing> = standings
         .iter()
         .enumerate()
@@ -431,16 +453,17 @@ fn ranked(offers: &[Arc<OfferRow>], standings: &[Standing]) -> Vec<Competing> {
         .collect();
     competing.sort_by(|left, right| {
         let by_score = right.scored.log_score.total_cmp(&left.scored.log_score);
-        by_score.then_with(|| tie(&offers[left.offer], &offers[right.offer]))
+        let (left, right) = (&offers[left.offer], &offers[right.offer]);
+        let by_turn = || case.turn(left).total_cmp(&case.turn(right)).then(left.key.cmp(&right.key));
+        by_score.then(by_standing(left, right)).then_with(by_turn)
     });
     competing
 }
 
-/// Orders two offers with equal scores.
-fn tie(left: &OfferRow, right: &OfferRow) -> std::cmp::Ordering {
+/// Orders two offers by priority, then business value.
+fn by_standing(left: &OfferRow, right: &OfferRow) -> std::cmp::Ordering {
     let by_priority = right.body.priority.cmp(&left.body.priority);
-    let by_value = || right.body.business_value.cmp(&left.body.business_value);
-    by_priority.then_with(by_value).then_with(|| left.id.cmp(&right.id))
+    by_priority.then(right.body.business_value.cmp(&left.body.business_value))
 }
 
 fn choice(case: &Case<'_>, offer: &OfferRow, creative: Option<&CreativeRow>, slot: &Slot, mandatory: bool) -> Choice {

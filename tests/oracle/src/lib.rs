@@ -20,6 +20,7 @@ mod rules;
 mod scoring;
 mod slots;
 mod stages;
+mod ties;
 mod uplift;
 
 use proffer_engine::catalog::TenantCatalog;

@@ -47,9 +47,10 @@ pub(super) fn depth(reason: &RemovalReason) -> u8 {
         RemovalReason::Policy(_) => 11,
         RemovalReason::ZeroFactor => 12,
         RemovalReason::Outscored => 13,
-        RemovalReason::Paced(_) => 14,
-        RemovalReason::Coupled => 15,
-        RemovalReason::Contended => 16,
+        RemovalReason::LostTie => 14,
+        RemovalReason::Paced(_) => 15,
+        RemovalReason::Coupled => 16,
+        RemovalReason::Contended => 17,
     }
 }
 

@@ -250,6 +250,11 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
         RemovalReason::Outscored => {
             "The customer qualifies, but other offers score higher and fill all places.".to_owned()
         }
+        RemovalReason::LostTie => format!(
+            "The customer qualifies, but the offer lost a tie with one of the same score, priority and business value. \
+             Tied offers share the customers in proportion to their splits. Its split is {}.",
+            offer.split
+        ),
         RemovalReason::EmergencyExcluded
         | RemovalReason::Inventory
         | RemovalReason::Creative

@@ -10,7 +10,7 @@ use proffer_cluster::requests::{Gathered, Spending};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{Offer, OfferKind};
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::profile::decision::RemovalReason::{Contended, Coupled, Outscored, Paced};
+use proffer_engine::profile::decision::RemovalReason::{Contended, Coupled, LostTie, Outscored, Paced};
 use proffer_engine::time::Timestamp;
 
 use super::delivery::{DeliveryReason, is_running, reasons, sum};
@@ -139,7 +139,7 @@ impl LastDay {
             return None;
         }
         let ranked = sum(counts, |fate| {
-            matches!(fate, Fate::Withheld | Fate::Removed(Outscored | Paced(_) | Coupled | Contended))
+            matches!(fate, Fate::Withheld | Fate::Removed(Outscored | LostTie | Paced(_) | Coupled | Contended))
         });
         Some(if ranked.samples == 0 { TroubleKind::NeverQualifies } else { TroubleKind::NeverChosen })
     }

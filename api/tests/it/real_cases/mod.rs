@@ -6,6 +6,7 @@ mod explaining;
 mod importing;
 mod phases;
 mod profiles;
+mod ranking;
 mod refunds;
 mod retries;
 mod warnings;

@@ -40,7 +40,7 @@ impl Authored for Creative {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         text::check_name("contentType", &self.content_type, faults);
-        text::check_range("split", self.split, 0.0, 1e6, faults);
+        text::check_range("split", self.split, 0.0, limits::SPLIT_MAX, faults);
         text::check_words("personalization", &self.personalization, limits::LIST_ITEMS_MAX, faults);
         let offer = faults.within("offerId", |faults| resolve::<Offer>(tenant, &mut self.offer_id, faults));
         let channel = faults.within("channelId", |faults| resolve::<Channel>(tenant, &mut self.channel_id, faults));

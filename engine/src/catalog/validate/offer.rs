@@ -54,6 +54,7 @@ impl Authored for Offer {
         text::check_description(&self.description, faults);
         text::check_length("shortDesc", &self.short_desc, limits::TEXT_CHARS_MAX, faults);
         text::check_length("productType", &self.product_type, limits::WORD_CHARS_MAX, faults);
+        text::check_range("split", self.split, 0.0, limits::SPLIT_MAX, faults);
         text::check_words("tags", &self.tags, limits::TAGS_MAX, faults);
         let mut seen = BTreeSet::new();
         self.tags.retain(|tag| seen.insert(tag.clone()));

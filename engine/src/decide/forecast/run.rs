@@ -8,7 +8,7 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::request::{Explain, Request};
 use crate::decide::what_if::Under;
 use crate::decide::{Scratch, Taking, decide, take_of};
-use crate::keys::{CapKey, CustomerId, OfferKey};
+use crate::keys::{CapKey, OfferKey};
 use crate::limits::EXPLANATION_BUDGETS;
 use crate::model::settings::Sentiment;
 use crate::profile::access::{ProfileId, StateReader, StateWriter};
@@ -37,6 +37,13 @@ pub(super) struct Visit<'a> {
     pub(super) day: usize,
     /// Differs from visit to visit.
     pub(super) seed: u64,
+}
+
+impl Visit<'_> {
+    /// Returns the recorded request under the simulated customer's id, so that those behind one visitor draw ties and holdouts independently.
+    fn request(&self) -> Request {
+        Request { customer: self.id.customer.clone(), ..self.visitor.request.clone() }
+    }
 }
 
 pub(super) struct Run {
@@ -71,7 +78,7 @@ impl Run {
     /// Counts the reason of each offer that a visit would not get. Takes nothing. O(offers).
     pub(super) fn explain(&mut self, under: Under<'_>, visit: &Visit<'_>) {
         let (Visitor { trace, symbols, .. }, profile) = (visit.visitor, self.profile(visit));
-        let request = Request { explain: Explain::Full { limit: u32::MAX }, ..visit.visitor.request.clone() };
+        let request = Request { explain: Explain::Full { limit: u32::MAX }, ..visit.request() };
         let at = Instant { now: visit.now, frame: under.snapshot.calendar().frame(visit.now) };
         let (subject, mut scratch) = (Subject { profile: Some(&profile), symbols }, Scratch::new());
         scratch.steps = Some(under.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
@@ -87,7 +94,8 @@ impl Run {
     ///
     /// If an offer's units suffice only for some of those customers, it decides again for the others.
     pub(super) fn visit(&mut self, under: Under<'_>, visit: &Visit<'_>, weight: u64) -> BTreeMap<OfferKey, u64> {
-        let (Visitor { trace, symbols, request, .. }, profile, now) = (visit.visitor, self.profile(visit), visit.now);
+        let (Visitor { trace, symbols, .. }, profile, now) = (visit.visitor, self.profile(visit), visit.now);
+        let request = &visit.request();
         let (snapshot, subject) = (under.snapshot, Subject { profile: Some(&profile), symbols });
         let (at, binding) = (Instant { now, frame: snapshot.calendar().frame(now) }, &mut Binding::new());
         let (mut delivered, mut waiting, mut take) = (BTreeMap::new(), weight, None);
@@ -143,7 +151,6 @@ impl Run {
     fn record(&mut self, under: Under<'_>, visit: &Visit<'_>, profile: Profile, mut take: Take, at: &Instant) {
         let (Profile { exposures, interactions, .. }, ProfileId { tenant, customer }) = (profile, &visit.id);
         self.histories.put_profile(&visit.id, Profile { exposures, interactions, ..Profile::default() });
-        take.customer = CustomerId::clone(customer);
         for units in take.propositions.iter_mut().map(|chosen| &mut chosen.takes).chain([&mut take.counts]) {
             units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
         }

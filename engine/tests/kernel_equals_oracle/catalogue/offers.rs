@@ -143,6 +143,9 @@ fn offer_members(dice: &mut Dice) -> Vec<(&'static str, Value)> {
         members.push(("margin", number(dice, &[-1.0, 3.0, 10.0])));
         members.push(("revenueValue", number(dice, &[-2.0, 5.0, 7.0])));
     }
+    if dice.chance(30) {
+        members.push(("split", number(dice, &[0.0, 0.5, 3.0, 1e6])));
+    }
     if dice.chance(35) {
         members.push(("schedule", schedule(dice)));
     }

@@ -1,0 +1,138 @@
+//! Arrival times, which order tied offers (docs/adr/0054-ties-and-calibration.md).
+//!
+//! For each customer, every offer key has an independent, exponentially distributed time with mean 1. The times are the first arrivals of a
+//! Poisson process. So one offer's time takes a few hashes, and the earliest of many offers are found without visiting the others.
+
+use std::ops::RangeInclusive;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::keys::{CustomerId, OfferKey, TenantId};
+use crate::primitives::stable_hash::{GAMMA, mix};
+
+/// A cell of the first round has 2^14 keys. The low 14 bits of a random number choose the key, and the others the time.
+const KEY_BITS: u32 = 14;
+/// 2^−50, the distance between uniform numbers.
+const STEP: f64 = 1.0 / (1u64 << (64 - KEY_BITS)) as f64;
+/// 1/e. A cell has no more arrivals in its round once the product of its uniform numbers is below this (Knuth's Poisson sampler).
+const ROUND_END: f64 = 0.367_879_441_171_442_33;
+
+/// A stretch of time in which each cell of keys expects one arrival.
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    /// A cell has 2^bits keys, and the round lasts 2^−bits.
+    bits: u32,
+    start: f64,
+}
+
+impl Round {
+    const fn new(bits: u32) -> Self {
+        // The sum of the earlier rounds' lengths, each a quarter of the next.
+        let earlier = ((1u32 << (KEY_BITS - bits)) - 1) / 3;
+        Round { bits, start: earlier as f64 / (1u32 << KEY_BITS) as f64 }
+    }
+
+    /// Returns the time at which the round ends.
+    pub fn end(self) -> f64 {
+        self.start + 1.0 / f64::from(1u32 << self.bits)
+    }
+
+    /// Returns the cells that hold these keys.
+    pub fn cells(self, keys: &RangeInclusive<OfferKey>) -> RangeInclusive<u32> {
+        keys.start().0 >> self.bits..=keys.end().0 >> self.bits
+    }
+
+    /// Returns the time of an arrival in this round.
+    pub fn time(self, arrival: Arrival) -> f64 {
+        self.start - libm::log(arrival.product) / f64::from(1u32 << self.bits)
+    }
+}
+
+/// The rounds, earliest first.
+pub const ROUNDS: [Round; 7] =
+    [Round::new(14), Round::new(12), Round::new(10), Round::new(8), Round::new(6), Round::new(4), Round::new(2)];
+/// The time after the rounds. Each key is a cell, and only its first arrival is drawn.
+const REST: Round = Round::new(0);
+
+/// One arrival of a key. A key can arrive several times; its first arrival is its time.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    /// The key, which need not belong to an offer.
+    pub offer: OfferKey,
+    product: f64,
+}
+
+/// One customer's arrival times.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrivals(u64);
+
+impl Arrivals {
+    /// Returns the times of a customer. They depend on nothing but the two ids.
+    pub fn of(tenant: &TenantId, customer: &CustomerId) -> Self {
+        Arrivals(xxh3_64_with_seed(customer.0.as_bytes(), xxh3_64(tenant.0.as_bytes())))
+    }
+
+    /// Returns the arrival after `previous` others in a cell, whose product was `product`. It reads one position of the customer's SplitMix64 sequence.
+    #[inline(always)]
+    fn next(self, round: Round, cell: u32, previous: u64, product: f64) -> Arrival {
+        let position = (u64::from(round.bits) << 56) + (previous << 32) + u64::from(cell);
+        let random = mix(self.0.wrapping_add(position.wrapping_mul(GAMMA)));
+        let offer = OfferKey(cell << round.bits | random as u32 & ((1 << round.bits) - 1));
+        Arrival { offer, product: product * (((random >> KEY_BITS) as i64 as f64 + 0.5) * STEP) }
+    }
+
+    /// Returns the arrivals in one cell during a round, earliest first.
+    #[inline(always)]
+    pub fn in_cell(self, round: Round, cell: u32) -> impl Iterator<Item = Arrival> {
+        let (mut previous, mut product) = (0, 1.0);
+        std::iter::from_fn(move || {
+            let arrival = self.next(round, cell, previous, product);
+            (previous, product) = (previous + 1, arrival.product);
+            (product > ROUND_END).then_some(arrival)
+        })
+    }
+
+    /// Returns an offer's time. It may return infinity instead of a time after `latest`, which saves work.
+    pub fn time(self, offer: OfferKey, latest: f64) -> f64 {
+        for round in ROUNDS {
+            if round.start > latest {
+                return f64::INFINITY;
+            }
+            if let Some(first) = self.in_cell(round, offer.0 >> round.bits).find(|arrival| arrival.offer == offer) {
+                return round.time(first);
+            }
+        }
+        REST.time(self.next(REST, offer.0, 0, 1.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn customers(count: u32) -> impl Iterator<Item = Arrivals> {
+        (0..count).map(|number| Arrivals::of(&TenantId::new("t"), &CustomerId::new(format!("c{number}"))))
+    }
+
+    #[test]
+    fn times_are_exponential_in_every_round() {
+        let times = customers(200).flat_map(|of| (0..1_000).map(move |key| of.time(OfferKey(key * 37), f64::INFINITY)));
+        let times: Vec<f64> = times.collect();
+        for before in [0.000_2, 0.001, 0.004, 0.015, 0.06, 0.25, 0.5, 1.0, 4.0] {
+            let expected = times.len() as f64 * (1.0 - libm::exp(-before));
+            let found = times.iter().filter(|time| **time < before).count() as f64;
+            assert!((found - expected).abs() < 4.0 * expected.sqrt(), "{found} before {before}, not {expected}");
+        }
+    }
+
+    #[test]
+    fn neighboring_and_distant_keys_are_first_equally_often() {
+        let keys = [0, 1, 2, 3, 4, 64, 16_384, u32::MAX].map(OfferKey);
+        let mut wins = [0_u32; 8];
+        for arrivals in customers(24_000) {
+            let times = keys.map(|key| arrivals.time(key, f64::INFINITY));
+            wins[(0..8).min_by(|left, right| times[*left].total_cmp(&times[*right])).unwrap()] += 1;
+        }
+        assert!(wins.iter().all(|wins| wins.abs_diff(3_000) < 200), "{wins:?}");
+    }
+}
