@@ -120,7 +120,7 @@ pub const PROPOSITION_REQUESTS_MAX: usize = 30;
 /// Largest `xdm:itemCount` of one.
 pub const ADOBE_ITEMS_MAX: u32 = 30;
 /// Longest `recommendationId`, in characters.
-pub const RECOMMENDATION_ID_BYTES_MAX: usize = 4 * 1024;
+pub const RECOMMENDATION_ID_BYTES_MAX: usize = 8 * 1024;
 /// Longest idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 /// Most attributes, and as many context values, in one request or profile.

@@ -60,6 +60,8 @@ pub const REACTIONS_PER_EXPERIMENT: usize = 512;
 pub const STRATA_PER_TENANT: usize = 8_192;
 /// Places (model, offer, group) that a shard counts apart for online learners, of one tenant. All of them are sent from node to node.
 pub const RECEPTIONS_PER_TENANT: usize = 8_192;
+/// Further counters in a full table, which calibration shares between offers.
+pub const RECEPTIONS_SPARE: usize = 1_024;
 /// Regular expressions in one flow. Each takes milliseconds to compile, and the catalogue's leader checks them.
 pub const FLOW_PATTERNS_MAX: usize = 16;
 /// Counters of deleted offers and categories that a shard may keep, however small the catalogue is.

@@ -235,7 +235,11 @@ impl Visit {
     /// Returns the event token of `items`.
     pub(super) fn seal(&self, offers: &Offers, items: &[Item<'_>], target: Option<String>) -> String {
         let shown = items.iter().map(|item| (item.rank, item.proposition.into())).collect();
-        let token = EventToken { decision: offers.decision.clone(), offers: shown, target };
+        let mut decision = offers.decision.clone();
+        if let Some(decision) = &mut decision {
+            decision.feature_bins.retain(|bins| items.iter().any(|item| bins.is_about(item.proposition.offer)));
+        }
+        let token = EventToken { decision, offers: shown, target };
         self.cipher().seal(&token, &*self.ctx.app.config.entropy)
     }
 }

@@ -50,7 +50,7 @@ pub struct Token {
     pub propositions: Vec<TokenProposition>,
     /// The offers that were withheld.
     pub ghosts: Vec<Ghost>,
-    /// The customer, as online learners saw them.
+    /// The customer, as online learners and calibrated models saw them.
     pub feature_bins: Vec<FeatureBins>,
 }
 
@@ -241,7 +241,7 @@ pub fn customer_hash(customer: &CustomerId) -> u128 {
 mod tests {
     use proffer_engine::keys::ModelKey;
     use proffer_engine::limits::LEARNERS_PER_FLOW;
-    use proffer_engine::profile::receptions::Groups;
+    use proffer_engine::profile::receptions::{Groups, Level};
     use proptest::prelude::*;
 
     use super::*;
@@ -302,11 +302,14 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_answer_fits_into_four_kibibytes() {
+    fn the_largest_answer_fits_into_eight_kibibytes() {
         let mut largest = token(PROPOSITIONS_MAX as usize);
         largest.tenant = TenantId::new("t".repeat(64));
         let groups = Groups::of([0; 8]);
-        largest.feature_bins = vec![FeatureBins { model: ModelKey(u32::MAX), groups }; LEARNERS_PER_FLOW];
+        let learner = FeatureBins { model: ModelKey(u32::MAX), offer: None, groups };
+        let groups = Groups::of_level(Level { version: u16::MAX, step: i8::MAX });
+        let calibrated = FeatureBins { offer: Some(OfferKey(u32::MAX)), groups, ..learner };
+        largest.feature_bins = [vec![learner; LEARNERS_PER_FLOW], vec![calibrated; PROPOSITIONS_MAX as usize]].concat();
         assert!(keys().seal(largest).len() <= RECOMMENDATION_ID_BYTES_MAX);
     }
 

@@ -41,7 +41,7 @@ pub struct Scratch {
 pub struct StrataRead {
     /// For τ.
     pub tau: TauRead,
-    /// For P: of these online learners, ascending.
+    /// For P: of these online learners and calibrated models, ascending.
     pub learners: Vec<ModelKey>,
 }
 

@@ -23,10 +23,12 @@ use crate::profile::decision::{
     Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
 };
 use crate::profile::experiments::ExperimentId;
+use crate::profile::receptions::FeatureBins;
 use crate::profile::state::Profile;
 use crate::profile::view::{EscrowView, Instant, Subject};
+use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::flows::{CompiledExperiment, Flow, Plan};
-use crate::snapshot::{Binding, Snapshot};
+use crate::snapshot::{Binding, Part, Snapshot};
 
 /// Decides `request` for `subject` at `at`. Deterministic: the same arguments give the same bytes. `binding` belongs to the
 /// shard and tenant, `scratch` to the thread; both only save work. `seed` is what random draws of models derive from.
@@ -118,7 +120,7 @@ pub fn decide(
         compute_without_profile(&case, &evaluation, subject, binding, &mut propositions, &mut scratch.rows);
     }
     let is_evidence = control.is_none() && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let feature_bins = if is_evidence { evaluation.facts.feature_bins(&flow.learners) } else { Vec::new() };
+    let feature_bins = if is_evidence { feature_bins(&case, &evaluation, &lanes, &outcomes) } else { Vec::new() };
     let explanation = filling.reasons.take().map(|reasons| {
         let answered = |offer: OfferKey| {
             propositions.iter().any(|proposition| proposition.offer == offer)
@@ -181,6 +183,31 @@ fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoic
     }
     before.exposures = exposures.into_iter().collect();
     before
+}
+
+/// Returns the groups in which outcomes will count: the customer's for each online learner, then each regular pick's for a calibrated model.
+fn feature_bins(
+    case: &Case<'_>,
+    evaluation: &FlowEvaluation<'_>,
+    lanes: &[OpenSlot],
+    outcomes: &[Filled],
+) -> Vec<FeatureBins> {
+    let mut all = evaluation.facts.feature_bins(&evaluation.flow.learners);
+    if case.shared.models.iter().all(|model| model.calibrated.is_none()) {
+        return all;
+    }
+    for (lane, filled) in lanes.iter().zip(outcomes) {
+        let plan = &case.shared.parts.plans.values()[evaluation.plan_on(case, lane.slot_scope)];
+        for pick in filled.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular) {
+            let (Part { segment, .. }, position) = case.locate(pick.global);
+            let set = plan.weights(&segment.offers[position as usize].body, segment.categories[position as usize]);
+            let at = OfferFacts::new(&evaluation.facts, case.shared, segment, position);
+            let bins = set.model.and_then(|model| at.calibration_bins(model));
+            // An offer that is in several slots has one entry, so that each of its outcomes counts once.
+            all.extend(bins.filter(|bins| !all.contains(bins)));
+        }
+    }
+    all
 }
 
 /// Empties a decision whose rules were not all evaluated.

@@ -20,7 +20,6 @@ use crate::snapshot::bitset::{self, ones_of};
 use crate::snapshot::columns::{BLOCK, BOUND_SLACK, FULL_WEIGHT, PlanColumns};
 use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::flows::Plan;
-use crate::snapshot::models::is_unbounded;
 use crate::snapshot::rules::{Effect, Rule};
 use crate::snapshot::segment::{Segment, Standing};
 
@@ -173,7 +172,7 @@ impl Scorer<'_, '_, '_> {
         };
         // A sum of scores is a logarithm again, and not every rounding keeps their order.
         let lift = if self.plan.objectives.is_some() { boosts + BOUND_SLACK } else { boosts };
-        let lift = if self.is_adapted(columns) { lift + self.plan.lift(self.ceiling()) } else { lift };
+        let lift = if self.is_adapted(columns) { lift + self.plan.lift(self.ceiling(columns)) } else { lift };
         match self.is_uplifted(columns) {
             true => lift + self.plan.uplift_lift(self.context.evaluation.facts.uplift().highest()),
             false => lift,
@@ -186,13 +185,8 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// No P is above this.
-    fn ceiling(&self) -> f64 {
-        let case = self.context.case;
-        match self.plan.models().map(|model| is_unbounded(case.shared, model)).max() {
-            None => case.learned.ceiling(),
-            Some(false) => case.learned.modelled_ceiling(),
-            Some(true) => 1.0,
-        }
+    fn ceiling(&self, columns: &PlanColumns) -> f64 {
+        if columns.modelled { 1.0 } else { self.context.case.learned.ceiling() }
     }
 
     /// Returns true if scores are other than with P = 0.5.

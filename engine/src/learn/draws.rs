@@ -13,6 +13,8 @@ pub enum Purpose {
     Explores,
     /// P of an offer in a decision that does.
     Explored,
+    /// The rounding of a model's value for calibration.
+    Rounding,
 }
 
 /// An endless sequence of numbers: SplitMix64 (Steele, Lea and Flood, *Fast splittable pseudorandom number generators*, OOPSLA
@@ -44,6 +46,7 @@ impl Draws {
             Purpose::Posterior => 1,
             Purpose::Explores => 2,
             Purpose::Explored => 3,
+            Purpose::Rounding => 4,
         };
         // Neighbouring offers of neighbouring seeds have nothing in common after being mixed twice.
         Draws(mix(seed ^ mix(purpose << 32 | u64::from(offer))))

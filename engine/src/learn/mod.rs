@@ -2,6 +2,7 @@
 //!
 //! Pure, as everything here: who counts, sends and adds up is told in docs/adr/0020.
 
+mod calibration;
 mod draws;
 mod experiment;
 mod index;
@@ -13,6 +14,7 @@ pub mod statistics;
 mod tallies;
 mod uplift;
 
+pub use calibration::{Calibrations, calibration_step};
 pub use draws::{Draws, Purpose};
 pub use experiment::{ArmResult, ExperimentResult};
 pub use online_regression::{FeatureEffects, OnlineRegressions, Regression, shift_log_odds};

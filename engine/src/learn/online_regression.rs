@@ -25,7 +25,7 @@ pub fn shift_log_odds(whole: f64, offset: f64) -> f64 {
     1.0 / (1.0 + libm::exp(-(log_odds(whole) + offset)))
 }
 
-fn log_odds(probability: f64) -> f64 {
+pub(super) fn log_odds(probability: f64) -> f64 {
     libm::log(probability / (1.0 - probability))
 }
 
@@ -237,6 +237,7 @@ impl OnlineRegressions {
     /// Fits the regressions to the counts, which are ordered by key. `whole` returns an offer's P for all customers.
     pub(super) fn new(counted: &[(Reception, Tally)], whole: impl Fn(OfferKey) -> f64) -> Self {
         let by_model = counted.chunk_by(|(one, _), (other, _)| one.model == other.model);
+        let by_model = by_model.filter(|counted| counted[0].0.groups.level().is_none());
         OnlineRegressions(by_model.map(|counted| (counted[0].0.model, Table::new(counted, &whole))).collect())
     }
 
@@ -375,7 +376,7 @@ mod tests {
     fn learned(seen: &[Seen], shards: usize) -> Learned {
         let mut counted = vec![Evidence::default(); shards];
         for (shard, model, offer, groups, positive) in seen {
-            let feature_bins = FeatureBins { model: ModelKey(*model), groups: Groups::of(*groups) };
+            let feature_bins = FeatureBins { model: ModelKey(*model), offer: None, groups: Groups::of(*groups) };
             counted[shard % shards].observe(&Observation {
                 offer: OfferKey(*offer),
                 category: None,

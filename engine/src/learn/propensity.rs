@@ -1,8 +1,9 @@
 //! P of an offer: how often such a proposition has come to something.
 //!
 //! `P = (k + 10 · prior) / (n + 10)` for n ≥ 1. The prior is that of the offer's category where its n ≥ 20, else that of all offers
-//! where their n ≥ 10, else what a model says, else 0.5; each is smoothed with 10 times the next.
+//! where their n ≥ 10, else 0.5; each is smoothed with 10 times the next.
 
+use super::calibration::Calibrations;
 use super::index::Index;
 use super::online_regression::OnlineRegressions;
 use super::uplift::Uplifts;
@@ -47,11 +48,12 @@ impl Propensity {
 pub struct Learned {
     tallies: Tallies,
     offers: Index<Tally>,
-    /// Categories that are priors, ascending, with what was counted of them and their P without a model.
-    categories: Vec<(CategoryKey, Tally, Propensity)>,
+    /// Categories that are priors, ascending, with their P.
+    categories: Vec<(CategoryKey, Propensity)>,
     all: Propensity,
-    /// No P is above these: without a model, and whatever a model says.
-    ceilings: (f64, f64),
+    /// No P without a model is above this.
+    ceiling: f64,
+    calibrations: Calibrations,
     uplifts: Uplifts,
     regressions: OnlineRegressions,
 }
@@ -83,7 +85,8 @@ impl Learned {
             offers: Index::EMPTY,
             categories: Vec::new(),
             all: Propensity::NEUTRAL,
-            ceilings: (NEUTRAL_PROPENSITY, 1.0),
+            ceiling: NEUTRAL_PROPENSITY,
+            calibrations: Calibrations::NONE,
             uplifts: Uplifts::NONE,
             regressions: OnlineRegressions::NONE,
         }
@@ -91,24 +94,31 @@ impl Learned {
 
     /// Builds the statistics from the tallies of all shards ([`Tallies::sum`]). O(entries), plus a fit for each offer that an online learner knows.
     pub fn new(tallies: Tallies) -> Self {
-        let all = of_all(tallies.all, Propensity::NEUTRAL);
+        let all = match tallies.all.shown {
+            ALL_LEAST.. => Propensity::learned(tallies.all, NEUTRAL_PROPENSITY, PropensitySource::Global),
+            0..ALL_LEAST => Propensity::NEUTRAL,
+        };
         let priors = tallies.categories.iter().filter(|(_, tally)| tally.shown >= CATEGORY_LEAST);
         let categories: Vec<_> = priors
-            .map(|(key, tally)| (*key, *tally, Propensity::learned(*tally, all.value, PropensitySource::Category)))
+            .map(|(key, tally)| (*key, Propensity::learned(*tally, all.value, PropensitySource::Category)))
             .collect();
         let shown = || tallies.offers.iter().filter(|(_, tally)| tally.shown > 0);
-        let ceiling = |all: f64| {
-            let category = |tally: Tally| Propensity::learned(tally, all, PropensitySource::Category).value;
-            let highest = categories.iter().fold(all, |highest, (_, tally, _)| highest.max(category(*tally)));
-            let offer = |tally: Tally| Propensity::learned(tally, highest, PropensitySource::Offer).value;
-            shown().fold(highest, |ceiling, (_, tally)| ceiling.max(offer(*tally)))
-        };
-        let certain = Propensity { value: 1.0, source: PropensitySource::Model };
-        let ceilings = (ceiling(all.value), ceiling(of_all(tallies.all, certain).value));
+        let highest = categories.iter().fold(all.value, |highest, (_, prior)| highest.max(prior.value));
+        let offers = shown().map(|(_, tally)| Propensity::learned(*tally, highest, PropensitySource::Offer).value);
+        let ceiling = offers.fold(highest, f64::max);
+        let calibrations = Calibrations::new(&tallies.receptions);
         let uplifts = Uplifts::new(&tallies.strata);
         let offers = Index::new(shown().copied());
-        let mut learned =
-            Learned { offers, categories, all, ceilings, uplifts, regressions: OnlineRegressions::NONE, tallies };
+        let mut learned = Learned {
+            offers,
+            categories,
+            all,
+            ceiling,
+            calibrations,
+            uplifts,
+            regressions: OnlineRegressions::NONE,
+            tallies,
+        };
         let whole = |offer| learned.propensity(offer, None).value;
         learned.regressions = OnlineRegressions::new(&learned.tallies.receptions, whole);
         learned
@@ -134,26 +144,14 @@ impl Learned {
         &self.regressions
     }
 
+    /// Returns the shifts of calibrated models.
+    pub fn calibrations(&self) -> &Calibrations {
+        &self.calibrations
+    }
+
     /// P of an offer that is in `category` now. One look-up by key, and one by category (binary). Allocates nothing.
     pub fn propensity(&self, offer: OfferKey, category: Option<CategoryKey>) -> Propensity {
         let prior = self.prior(category);
-        match self.offers.find(offer) {
-            Some(tally) => Propensity::learned(tally, prior.value, PropensitySource::Offer),
-            None => prior,
-        }
-    }
-
-    /// The same where a model says `modelled` in the place of 0.5.
-    pub fn propensity_over(&self, modelled: f64, offer: OfferKey, category: Option<CategoryKey>) -> Propensity {
-        let base = Propensity { value: modelled, source: PropensitySource::Model };
-        if self.is_neutral() {
-            return base;
-        }
-        let all = of_all(self.tallies.all, base);
-        let prior = match self.place(category) {
-            Some(place) => Propensity::learned(self.categories[place].1, all.value, PropensitySource::Category),
-            None => all,
-        };
         match self.offers.find(offer) {
             Some(tally) => Propensity::learned(tally, prior.value, PropensitySource::Offer),
             None => prior,
@@ -177,29 +175,16 @@ impl Learned {
 
     /// Returns the prior of an offer, which does not use the offer's own outcomes.
     fn prior(&self, category: Option<CategoryKey>) -> Propensity {
-        self.place(category).map_or(self.all, |place| self.categories[place].2)
+        self.place(category).map_or(self.all, |place| self.categories[place].1)
     }
 
     fn place(&self, category: Option<CategoryKey>) -> Option<usize> {
-        self.categories.binary_search_by_key(&category?, |(key, _, _)| *key).ok()
+        self.categories.binary_search_by_key(&category?, |(key, _)| *key).ok()
     }
 
-    /// No offer's P is above this.
+    /// No offer's P without a model is above this.
     pub fn ceiling(&self) -> f64 {
-        self.ceilings.0
-    }
-
-    /// No offer's P is above this, whatever a model says of it.
-    pub fn modelled_ceiling(&self) -> f64 {
-        self.ceilings.1
-    }
-}
-
-/// Returns the propensity learned from the tally of all offers, with `below` as its prior. Returns `below` if there are too few observations.
-fn of_all(tally: Tally, below: Propensity) -> Propensity {
-    match tally.shown {
-        ALL_LEAST.. => Propensity::learned(tally, below.value, PropensitySource::Global),
-        0..ALL_LEAST => below,
+        self.ceiling
     }
 }
 
@@ -255,27 +240,6 @@ mod tests {
     }
 
     #[test]
-    fn a_model_is_the_last_prior() {
-        use PropensitySource::{Category, Global, Model, Offer};
-        let over = |learned: &Learned, offer, category: Option<u32>| {
-            let Propensity { value, source } = learned.propensity_over(0.9, OfferKey(offer), category.map(CategoryKey));
-            (value, source)
-        };
-        assert_eq!(over(&NOTHING, 1, Some(1)), (0.9, Model));
-        // One proposition of the offer: (0 + 9) / 11. Others have what the model says.
-        let first = learned(tally(0, 1), &[(1, tally(0, 1))], &[]);
-        assert_eq!(over(&first, 1, None), (9.0 / 11.0, Offer));
-        assert_eq!(over(&first, 2, None), (0.9, Model));
-        // All: (0 + 9) / 40. Category: (9 + 10 · that) / 30. Offer: (9 + 10 · that) / 30.
-        let all = 9.0 / 40.0;
-        let category = (9.0 + 10.0 * all) / 30.0;
-        let twenty = learned(tally(0, 30), &[(1, tally(9, 20))], &[(1, tally(9, 20))]);
-        assert_eq!(over(&twenty, 2, None), (all, Global));
-        assert_eq!(over(&twenty, 2, Some(1)), (category, Category));
-        assert_eq!(over(&twenty, 1, Some(1)), ((9.0 + 10.0 * category) / 30.0, Offer));
-    }
-
-    #[test]
     fn more_good_news_than_showings_are_no_certainty() {
         let strange = learned(tally(90, 10), &[(1, tally(u64::MAX, 5)), (2, tally(1, 0))], &[]);
         let (value, _) = of(&strange, 1, None);
@@ -302,12 +266,6 @@ mod tests {
                 let is_shown = offers.get(&offer).is_some_and(|(_, shown)| *shown > 0);
                 prop_assert_eq!(source == PropensitySource::Offer, is_shown);
                 prop_assert!(!learned.is_neutral() || value == NEUTRAL_PROPENSITY);
-                // 0.5 of a model is what 0.5 of none is; more of it makes no P less, and 1 none more than the ceiling.
-                let over = |modelled| learned.propensity_over(modelled, OfferKey(offer), Some(CategoryKey(category)));
-                let ceiling = learned.modelled_ceiling();
-                prop_assert_eq!(over(NEUTRAL_PROPENSITY).value, value);
-                prop_assert_eq!(over(0.9).source == PropensitySource::Model, source == PropensitySource::Default);
-                prop_assert!(over(0.1).value <= value && value <= over(0.9).value && over(1.0).value <= ceiling);
             }
         }
     }

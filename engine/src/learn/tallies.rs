@@ -18,7 +18,7 @@ pub struct Tallies {
     pub categories: Vec<(CategoryKey, Tally)>,
     /// For uplift, by place; likewise.
     pub strata: Vec<(StratumKey, Cohorts)>,
-    /// For online learners, by place; likewise.
+    /// For online learners and calibration, by place; likewise.
     pub receptions: Vec<(Reception, Tally)>,
 }
 
@@ -58,7 +58,7 @@ impl Tallies {
         &strata[..strata.partition_point(|(place, _)| place.model == model)]
     }
 
-    /// Returns the counts for this online learner. O(log places).
+    /// Returns the counts for this online learner or calibrated model. O(log places).
     pub fn receptions_of(&self, model: ModelKey) -> &[(Reception, Tally)] {
         let first = self.receptions.partition_point(|(place, _)| place.model < model);
         let receptions = &self.receptions[first..];
@@ -109,7 +109,7 @@ mod tests {
             for (shard, offer, category, positive) in seen {
                 let category = category.map(CategoryKey);
                 let groups = Groups::of([offer as u8 % 2, shard % 2]);
-                let feature_bins = (0..offer % 3).map(|model| FeatureBins { model: ModelKey(model), groups }).collect();
+                let feature_bins = (0..offer % 3).map(|model| FeatureBins { model: ModelKey(model), offer: None, groups }).collect();
                 let (offer, at) = (OfferKey(offer), Timestamp(0));
                 // Each was shown, and maybe came to something.
                 let one = Observation { offer, category, feature_bins, at, shown: true, positive };

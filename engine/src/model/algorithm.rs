@@ -1,6 +1,9 @@
-//! Models: an offer's propensity before outcomes are known (docs/adr/0021), its propensity by customer learned from outcomes (docs/adr/0026), and its
+//! Models: an offer's propensity as estimated outside (docs/adr/0021), its propensity by customer learned from outcomes (docs/adr/0026), and its
 //! uplift by customer (docs/adr/0024).
 
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::codec;
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, choice, record};
 use crate::model::Status;
@@ -14,7 +17,7 @@ record! {
         pub name: String => "name",
         /// Free text.
         pub description: String => "description" = String::new(),
-        /// One that is not active cannot score: 0.5 stands in its place.
+        /// One that is not active cannot score: P is then as without a model.
         pub status: Status => "status" = Status::Active,
         /// The key that flows and offers use; immutable; default: slug of the name; unique in the tenant.
         pub key: Option<String> => "key" = None,
@@ -60,6 +63,8 @@ record! {
         pub target_odds: f64 => "targetOdds" = 1.0,
         /// Number of additional points that double the odds; ≠ 0.
         pub points_to_double_odds: f64 => "pointsToDoubleOdds" = 20.0,
+        /// Shifts each offer's log-odds by the offer's observed outcomes.
+        pub calibrate: bool => "calibrate" = false,
     }
 }
 
@@ -98,6 +103,8 @@ record! {
         pub intercept: f64 => "intercept" = 0.0,
         /// Its terms.
         pub features: Vec<Feature> => "features",
+        /// Shifts each offer's log-odds by the offer's observed outcomes.
+        pub calibrate: bool => "calibrate" = false,
     }
 }
 
@@ -124,6 +131,8 @@ record! {
         pub prior: f64 => "prior" = 0.5,
         /// The predictors that the model evaluates.
         pub predictors: Vec<Predictor> => "predictors",
+        /// Shifts each offer's log-odds by the offer's observed outcomes.
+        pub calibrate: bool => "calibrate" = false,
     }
 }
 
@@ -361,5 +370,11 @@ impl AlgorithmModel {
     /// The typed config; every stored model has one.
     pub fn typed(&self) -> Option<ModelConfig> {
         ModelConfig::read(self.model_type, &self.config, &mut Faults::new())
+    }
+
+    /// Returns a hash of the config if the model is calibrated. Outcomes count for the version that scored, so a retrained model starts anew.
+    pub fn calibrated_version(&self) -> Option<u16> {
+        let is_calibrated = self.config.as_map()?.get("calibrate") == Some(&Value::Bool(true));
+        is_calibrated.then(|| xxh3_64(&codec::encode(&self.config)) as u16)
     }
 }

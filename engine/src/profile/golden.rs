@@ -31,7 +31,7 @@ const STRATUM: Stratum = Stratum { model: Some(ModelKey(5)), number: 9, outcome:
 
 /// In the first group of one feature, and in the third of the next.
 fn feature_bins() -> FeatureBins {
-    FeatureBins { model: ModelKey(6), groups: Groups::of([0, 2]) }
+    FeatureBins { model: ModelKey(6), offer: None, groups: Groups::of([0, 2]) }
 }
 
 pub(super) const LEADER: Leader = Leader { term: 2, replica: 11 };

@@ -1,16 +1,29 @@
 //! A shard's counters for online learners (docs/adr/0026): the response to an offer among customers that a model groups together.
+//! A calibrated model groups customers by its own value (docs/adr/0054).
 
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
 use crate::keys::{ModelKey, OfferKey};
-use crate::limits::{RECEPTION_DAYS, RECEPTIONS_PER_TENANT};
+use crate::limits::{RECEPTION_DAYS, RECEPTIONS_PER_TENANT, RECEPTIONS_SPARE};
 use crate::profile::evidence::{Observation, Tally};
 use crate::time::DAY_MS;
 
+/// The key under which calibration counts all offers that have no room for a counter of their own.
+pub const OTHER_OFFERS: OfferKey = OfferKey(u32::MAX);
+
+/// The value of a calibrated model for one proposition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Level {
+    /// The model's [version](crate::model::algorithm::AlgorithmModel::calibrated_version).
+    pub version: u16,
+    /// The log-odds before calibration, in [steps](crate::learn::calibration_step).
+    pub step: i8,
+}
+
 /// In which group each feature of a model puts a customer: the place of a bin, or after the last one where the value is in none. A byte for each feature of
-/// at most eight, so that it says how many there are.
+/// at most eight, so that it says how many there are. A calibrated model has a [`Level`] instead, and no features.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Groups(u64);
 
@@ -25,21 +38,43 @@ impl Groups {
     pub fn iter(self) -> impl Iterator<Item = u8> {
         self.0.to_le_bytes().into_iter().take_while(|byte| *byte > 0).map(|byte| byte - 1)
     }
+
+    /// Returns the group of the propositions with this level.
+    pub fn of_level(Level { version, step }: Level) -> Self {
+        // The first byte is 0 and the second is not, which no list of features gives.
+        let [low, high] = version.to_le_bytes();
+        Groups(u64::from(u32::from_le_bytes([0, step.abs_diff(i8::MIN).max(1), low, high])))
+    }
+
+    /// Returns the level, if this is a group of a calibrated model.
+    pub fn level(self) -> Option<Level> {
+        let [0, step @ 1..=u8::MAX, low, high, ..] = self.0.to_le_bytes() else { return None };
+        Some(Level { version: u16::from_le_bytes([low, high]), step: i8::MIN.wrapping_add_unsigned(step) })
+    }
 }
 
-/// The customer of a decision as an online learner sees them.
+/// The customer of a decision as an online learner or a calibrated model sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct FeatureBins {
-    /// The online learner.
+    /// The model.
     pub model: ModelKey,
+    /// The only offer that the groups hold for. `None`: all offers of the decision.
+    pub offer: Option<OfferKey>,
     /// The customer's group in each of the learner's features.
     pub groups: Groups,
+}
+
+impl FeatureBins {
+    /// Returns true if the outcomes of `offer` count in these groups.
+    pub fn is_about(&self, offer: OfferKey) -> bool {
+        self.offer.is_none_or(|only| only == offer)
+    }
 }
 
 /// The key of a counter; sorts ascending by model, offer, groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Reception {
-    /// For which learner.
+    /// The model.
     pub model: ModelKey,
     /// The offer.
     pub offer: OfferKey,
@@ -52,14 +87,17 @@ pub struct Reception {
 pub struct Receptions(BTreeMap<Reception, (Tally, i64)>);
 
 impl Receptions {
-    /// Counts what one proposition adds, for each learner that it teaches. O(log places); O(places) for a new one where there is no room.
+    /// Counts what one proposition adds, for each model that it teaches. O(log places); O(places) for a new one where there is no room.
     pub(super) fn observe(&mut self, seen: &Observation) {
         let day = seen.at.0.div_euclid(DAY_MS);
-        for FeatureBins { model, groups } in &seen.feature_bins {
-            let place = Reception { model: *model, offer: seen.offer, groups: *groups };
-            let has_place = self.0.contains_key(&place) || seen.shown && self.has_room(day);
-            if !has_place {
-                continue;
+        for FeatureBins { model, groups, .. } in seen.feature_bins.iter().filter(|bins| bins.is_about(seen.offer)) {
+            let mut place = Reception { model: *model, offer: seen.offer, groups: *groups };
+            if !(self.0.contains_key(&place) || seen.shown && self.has_room(place, day)) {
+                place.offer = OTHER_OFFERS;
+                let has_spare = groups.level().is_some() && self.0.len() < RECEPTIONS_PER_TENANT + RECEPTIONS_SPARE;
+                if !(self.0.contains_key(&place) || seen.shown && has_spare) {
+                    continue;
+                }
             }
             let (tally, last_shown) = self.0.entry(place).or_default();
             tally.see(seen);
@@ -67,10 +105,18 @@ impl Receptions {
         }
     }
 
-    /// Returns true if there is room for another place, once those are gone that nothing was shown in for long.
-    fn has_room(&mut self, day: i64) -> bool {
-        if self.0.len() >= RECEPTIONS_PER_TENANT {
-            self.0.retain(|_, (_, last_shown)| day - *last_shown < RECEPTION_DAYS);
+    /// Returns true if there is room for `new`. A full table first drops the places that nothing was shown in for long, and those of the model's
+    /// other versions that nothing was shown in today.
+    fn has_room(&mut self, new: Reception, day: i64) -> bool {
+        // If the shared counter was used today, the table has already been searched.
+        let was_searched =
+            || self.0.get(&Reception { offer: OTHER_OFFERS, ..new }).is_some_and(|(_, last)| *last == day);
+        if self.0.len() >= RECEPTIONS_PER_TENANT && !was_searched() {
+            let version = |place: &Reception| place.groups.level().map(|level| level.version);
+            self.0.retain(|place, (_, last_shown)| {
+                let is_replaced = place.model == new.model && version(place) != version(&new);
+                day - *last_shown < if is_replaced { 1 } else { RECEPTION_DAYS }
+            });
         }
         self.0.len() < RECEPTIONS_PER_TENANT
     }
@@ -105,7 +151,7 @@ mod tests {
     }
 
     fn seen(offer: u32, day: i64, shown: bool) -> Observation {
-        let feature_bins = vec![FeatureBins { model: ModelKey(1), groups: Groups::of([0, 2]) }];
+        let feature_bins = vec![FeatureBins { model: ModelKey(1), offer: None, groups: Groups::of([0, 2]) }];
         let (offer, at) = (OfferKey(offer), Timestamp(day * DAY_MS + 5));
         Observation { offer, category: None, feature_bins, at, shown, positive: !shown }
     }
@@ -113,6 +159,26 @@ mod tests {
     fn tally(receptions: &Receptions, offer: u32) -> Option<(u64, u64)> {
         let found = receptions.iter().find(|(place, _)| place.offer == OfferKey(offer));
         found.map(|(_, tally)| (tally.shown, tally.positive))
+    }
+
+    #[test]
+    fn calibration_shares_a_counter_when_the_table_is_full_and_frees_those_of_replaced_versions() {
+        let level = |version| Level { version, step: -83 };
+        let scored = |offer, version, day, shown| {
+            let groups = Groups::of_level(level(version));
+            let bins = |offer| FeatureBins { model: ModelKey(1), offer: Some(OfferKey(offer)), groups };
+            Observation { feature_bins: vec![bins(offer), bins(offer + 1)], ..seen(offer, day, shown) }
+        };
+        let (most, mut receptions) = (RECEPTIONS_PER_TENANT as u32, Receptions::default());
+        (0..most + 3).for_each(|offer| receptions.observe(&scored(offer, 7, 100, true)));
+        receptions.observe(&scored(most, 7, 100, false));
+        assert_eq!(
+            [0, most, OTHER_OFFERS.0].map(|offer| tally(&receptions, offer)),
+            [Some((1, 0)), None, Some((3, 1))]
+        );
+        receptions.observe(&scored(5, 8, 101, true));
+        let left: Vec<_> = receptions.iter().map(|(place, _)| (place.offer.0, place.groups.level())).collect();
+        assert_eq!(left, [(5, Some(level(8)))]);
     }
 
     #[test]

@@ -29,7 +29,7 @@ use proffer_engine::profile::command::{
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::metrics::Metrics;
-use proffer_engine::profile::receptions::{Groups, Reception};
+use proffer_engine::profile::receptions::{Groups, Level, OTHER_OFFERS, Reception};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::profile::state::{
     CapUse, Exposure, Exposures, InteractionHistory, Named, OutcomeRecord, PolicyHold, Profile, Reservation, Used,
@@ -195,17 +195,28 @@ fn strata(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(StratumKey, Cohorts)
     counted
 }
 
-/// Draws outcomes of some offers in the groups of online learners, or none.
+/// Draws outcomes of some offers in the groups of online learners and calibrated models, or none.
 fn receptions(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<(Reception, Tally)> {
     let mut counted = BTreeMap::new();
     for row in catalog.models().iter() {
-        let Some(ModelConfig::OnlineLearner(config)) = row.body.typed() else { continue };
+        let groups = |dice: &mut Dice| match (row.body.calibrated_version(), row.body.typed()) {
+            // Some counts are of an earlier version.
+            (Some(now), _) => {
+                let level = Level { version: now ^ u16::from(dice.chance(20)), step: dice.pick(&[-83, -9, 0, 1, 30]) };
+                Some(Groups::of_level(level))
+            }
+            (None, Some(ModelConfig::OnlineLearner(config))) => {
+                Some(Groups::of(config.features.iter().map(|feature| dice.below(feature.bins.len() + 1) as u8)))
+            }
+            (None, _) => None,
+        };
+        let others = row.body.calibrated_version().map(|_| OTHER_OFFERS);
         if dice.chance(30) {
             continue;
         }
-        for offer in offers(catalog) {
+        for offer in offers(catalog).into_iter().chain(others) {
             for _ in 0..dice.pick(&[0, 0, 1, 2, 5]) {
-                let groups = Groups::of(config.features.iter().map(|feature| dice.below(feature.bins.len() + 1) as u8));
+                let Some(groups) = groups(dice) else { break };
                 let shown = dice.pick(&[1, 3, 40, 900]);
                 let tally = Tally { shown, positive: shown * dice.pick(&[0, 0, 4, 30, 100]) / 100 };
                 counted.insert(Reception { model: row.key, offer, groups }, tally);

@@ -78,7 +78,7 @@ fn each_offer_is_as_likely_as_it_was_among_customers_like_this_one() {
     scene.has("age", number(20.0));
     assert_eq!(scene.likely(), expected, "what is known of gold and of young customers holds for who is both");
     let feature_bins = scene.decide(&scene.request()).feature_bins;
-    assert_eq!(feature_bins, [FeatureBins { model, groups: Groups::of([0, 0]) }]);
+    assert_eq!(feature_bins, [FeatureBins { model, offer: None, groups: Groups::of([0, 0]) }]);
 
     let patch = map(&[("status", text("paused"))]);
     scene.made.apply(Op::Update { kind: EntityKind::Model, id: "who".to_owned(), patch, expected: None });

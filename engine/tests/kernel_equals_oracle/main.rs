@@ -477,6 +477,10 @@ proptest! {
 #[derive(Debug)]
 struct Shadowed;
 
+/// A calibrated model scored a proposition.
+#[derive(Debug)]
+struct Calibrated;
+
 /// Some model could not score.
 #[derive(Debug)]
 struct Degraded;
@@ -504,6 +508,7 @@ impl Seen {
         for _ in explained().flat_map(|explained| &explained.factors).filter(|factors| factors.shadow.is_some()) {
             self.note(Shadowed);
         }
+        decision.feature_bins.iter().filter(|bins| bins.offer.is_some()).for_each(|_| self.note(Calibrated));
         if decision.remarks.degraded {
             self.note(Degraded);
         }
@@ -567,6 +572,7 @@ fn random_catalogues_are_rich() {
         "Model",
         "Degraded",
         "Shadowed",
+        "Calibrated",
     ];
     for name in wanted {
         let times = seen.0.get(name).copied().unwrap_or(0);

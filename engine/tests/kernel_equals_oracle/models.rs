@@ -7,6 +7,7 @@ use proffer_engine::keys::CategoryKey;
 use proffer_engine::learn::Tallies;
 use proffer_engine::profile::decision::{Factors, PropensitySource, RemovalReason};
 use proffer_engine::profile::evidence::Tally;
+use proffer_engine::profile::receptions::{Groups, Level, Reception};
 use proffer_engine::time::HOUR_MS;
 use proffer_engine::value::Value;
 
@@ -265,20 +266,31 @@ fn naive_bayes_multiplies_odds_by_how_much_likelier_each_value_is() {
 }
 
 #[test]
-fn outcomes_outweigh_a_model_as_they_come_in() {
+fn outcomes_leave_a_model_its_value() {
     let mut scene = Scene::new();
     scene.model("age", "logistic_regression", &by_age_and_priority()).scores_by("age");
-    scene.offer("a", &[("priority", number(0.0))]).offer("b", &[("priority", number(0.0))]).has("age", number(50.0));
-    let said = logistic(1.0);
-    let tally = |shown, positive| Tally { shown, positive };
-    scene.tallies = Tallies { all: tally(5, 1), offers: vec![(scene.key("a"), tally(5, 1))], ..Tallies::default() };
-    // Five of all are too few: b is what the model says, a is smoothed by that.
-    assert!(close(scene.p("b"), said) && close(scene.p("a"), (1.0 + 10.0 * said) / 15.0));
-    scene.tallies.all = tally(90, 9);
-    let all = (9.0 + 10.0 * said) / 100.0;
-    assert!(close(scene.p("b"), all) && close(scene.p("a"), (1.0 + 10.0 * all) / 15.0));
-    let sources: Vec<_> = scene.explained_factors().iter().map(|(_, factors)| factors.source).collect();
-    assert_eq!(sources, [PropensitySource::Offer, PropensitySource::Global]);
+    scene.offer("a", &[("priority", number(0.0))]).has("age", number(50.0));
+    let tally = Tally { shown: 200, positive: 20 };
+    scene.tallies = Tallies { all: tally, offers: vec![(scene.key("a"), tally)], ..Tallies::default() };
+    assert!(close(scene.p("a"), logistic(1.0)));
+    assert_eq!(scene.explained_factors()[0].1.source, PropensitySource::Model);
+}
+
+#[test]
+fn calibration_shifts_what_ranks_and_what_thresholds_compare() {
+    let mut scene = Scene::new();
+    let config = [by_age_and_priority().as_slice(), &[("calibrate", Value::Bool(true))]].concat();
+    scene.model("age", "logistic_regression", &config).scores_by("age").has("age", number(50.0));
+    let gate = map(&[("propensityThreshold", number(0.5)), ("modelReference", text("age"))]);
+    scene.offer("a", &[("priority", number(0.0))]).offer("gated", &[("priority", number(0.0)), ("eligibility", gate)]);
+    assert_eq!(scene.proposed(&scene.request()).len(), 2);
+    let model = scene.catalog().model_by_key("age").expect("it was created");
+    let groups = Groups::of_level(Level { version: model.body.calibrated_version().expect("it is"), step: 4 });
+    let counted =
+        |offer| (Reception { model: model.key, offer, groups }, Tally { shown: 1_000_000, positive: 100_000 });
+    scene.tallies.receptions = vec![counted(scene.key("a")), counted(scene.key("gated"))];
+    assert!((scene.p("a") - 0.1).abs() < 1e-4);
+    assert_eq!(scene.why(&scene.request(), "gated"), Some(RemovalReason::Eligibility));
 }
 
 #[test]

@@ -103,7 +103,13 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         .flat_map(|filling| filling.picks.iter().map(|pick| proposition(case, &filling.slot, pick)))
         .collect();
     let is_evidence = !control && propositions.iter().any(|one| one.kind == PropositionKind::Regular);
-    let feature_bins = if is_evidence { case.feature_bins() } else { Vec::new() };
+    let mut feature_bins = if is_evidence { case.feature_bins() } else { Vec::new() };
+    for filling in fillings.iter().filter(|_| is_evidence) {
+        for pick in filling.picks.iter().filter(|pick| pick.kind == PropositionKind::Regular) {
+            feature_bins
+                .extend(case.calibration_bins(&pick.offer, &filling.slot).filter(|new| !feature_bins.contains(new)));
+        }
+    }
     let explanation = match case.request.explain {
         Explain::Off => None,
         Explain::Full { limit } => {

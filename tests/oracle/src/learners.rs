@@ -19,7 +19,7 @@ impl Case<'_> {
             return None;
         }
         let offset = Regression::fit(self.without_category(offer.key), &counted).offset(groups);
-        let value = shift_log_odds(self.learned(offer, None).value, offset).clamp(1e-9, 1.0 - 1e-9);
+        let value = shift_log_odds(self.learned(offer).value, offset).clamp(1e-9, 1.0 - 1e-9);
         Some(Propensity { value, source: PropensitySource::Model })
     }
 
@@ -32,7 +32,7 @@ impl Case<'_> {
             bin.unwrap_or(feature.bins.len()) as u8
         };
         let groups = Groups::of(config.features.iter().map(group));
-        (model.body.status == Status::Active).then_some(FeatureBins { model: model.key, groups })
+        (model.body.status == Status::Active).then_some(FeatureBins { model: model.key, offer: None, groups })
     }
 
     /// The customer as the learners see them that the flow scores by, or leaves it to.

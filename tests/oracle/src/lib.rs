@@ -6,6 +6,7 @@
 //! the same [`Decision`] (tests/kernel_equals_oracle.rs). When the two disagree, the documents decide which is wrong.
 
 mod answer;
+mod calibration;
 mod case;
 mod choice;
 mod creatives;

@@ -63,7 +63,7 @@ impl Case<'_> {
     }
 
     /// The model that scores `offer` in `slot`; without a slot, whatever the channel.
-    fn scoring_model(&self, offer: &OfferRow, slot: Option<&Slot>) -> Option<&ModelRow> {
+    pub(super) fn scoring_model(&self, offer: &OfferRow, slot: Option<&Slot>) -> Option<&ModelRow> {
         self.model(self.scoring_key(offer, slot)?)
     }
 
@@ -90,14 +90,14 @@ impl Case<'_> {
     pub(super) fn propensity(&self, offer: &OfferRow, slot: &Slot) -> Propensity {
         match self.scoring_model(offer, Some(slot)) {
             Some(model) => self.propensity_of(model, offer),
-            None => self.learned(offer, None),
+            None => self.learned(offer),
         }
     }
 
     /// P by a model that scores itself.
     fn propensity_of(&self, model: &ModelRow, offer: &OfferRow) -> Propensity {
         if model.body.status != Status::Active {
-            return self.learned(offer, None);
+            return self.learned(offer);
         }
         let drawn = |value: f64| Propensity { value: value.clamp(1e-9, 1.0 - 1e-9), source: PropensitySource::Model };
         match model.body.typed() {
@@ -105,7 +105,7 @@ impl Case<'_> {
                 let tally = self.tallies.offers.iter().find(|(key, _)| *key == offer.key);
                 let tally = tally.map(|(_, tally)| *tally).unwrap_or_default();
                 let (good, weight) = (tally.positive.min(tally.shown), config.prior_weight);
-                let prior = self.without_own(offer, None).value;
+                let prior = self.without_own(offer).value;
                 let (a, b) = (good as f64 + weight * prior, (tally.shown - good) as f64 + weight * (1.0 - prior));
                 drawn(Draws::of_offer(self.seed, Purpose::Posterior, offer.key).beta(a, b))
             }
@@ -113,7 +113,7 @@ impl Case<'_> {
                 if Draws::of_decision(self.seed, Purpose::Explores).uniform() < config.epsilon {
                     return drawn(Draws::of_offer(self.seed, Purpose::Explored, offer.key).uniform());
                 }
-                self.learned(offer, None)
+                self.learned(offer)
             }
             Some(
                 ModelConfig::Scorecard(_)
@@ -129,13 +129,13 @@ impl Case<'_> {
 
     /// P as rules look at it: expected, not drawn.
     pub(super) fn expected(&self, offer: &OfferRow) -> Propensity {
-        self.scoring_model(offer, None)
-            .map_or_else(|| self.learned(offer, None), |model| self.expected_of(model, offer))
+        self.scoring_model(offer, None).map_or_else(|| self.learned(offer), |model| self.expected_of(model, offer))
     }
 
-    /// Returns a model's expectation. A learner uses the offer's outcomes among similar customers; others use their estimate until outcomes replace it.
+    /// Returns a model's expectation. A learner uses the offer's outcomes among similar customers; an estimator uses its value.
     fn expected_of(&self, model: &ModelRow, offer: &OfferRow) -> Propensity {
-        self.learned_of_alike(model, offer).unwrap_or_else(|| self.learned(offer, self.estimate(model, offer)))
+        let estimated = self.estimate(model, offer).map(|value| Propensity { value, source: PropensitySource::Model });
+        estimated.or_else(|| self.learned_of_alike(model, offer)).unwrap_or_else(|| self.learned(offer))
     }
 
     /// Returns true if the offer's own `eligibility` finds it likely enough.
@@ -203,8 +203,13 @@ impl Case<'_> {
         matches!(self.config(rule), RuleConfig::PropensityThreshold(config) if config.min_propensity > 0.0)
     }
 
-    /// Returns an estimator's value for `offer`; `None` if it cannot score.
+    /// Returns an estimator's P for `offer`; `None` if it cannot score.
     fn estimate(&self, model: &ModelRow, offer: &OfferRow) -> Option<f64> {
+        Some(self.calibrated(model, offer, self.model_value(model, offer)?))
+    }
+
+    /// Returns an estimator's value before calibration.
+    pub(super) fn model_value(&self, model: &ModelRow, offer: &OfferRow) -> Option<f64> {
         if model.body.status != Status::Active {
             return None;
         }

@@ -7,9 +7,9 @@ use proffer_engine::profile::decision::PropensitySource;
 use proffer_engine::profile::evidence::Tally;
 
 impl Case<'_> {
-    /// P of an offer, and what it rests on. Where a model says something, that takes the place of 0.5.
-    pub(super) fn learned(&self, offer: &OfferRow, modelled: Option<f64>) -> Propensity {
-        let mut found = self.without_own(offer, modelled);
+    /// P of an offer, and what it rests on.
+    pub(super) fn learned(&self, offer: &OfferRow) -> Propensity {
+        let mut found = self.without_own(offer);
         let of_offer = self.tallies.offers.iter().find(|(key, _)| *key == offer.key);
         smooth(&mut found, of_offer.map(|(_, tally)| *tally), 1, PropensitySource::Offer);
         found
@@ -25,11 +25,8 @@ impl Case<'_> {
     }
 
     /// The same without the offer's own outcomes.
-    pub(super) fn without_own(&self, offer: &OfferRow, modelled: Option<f64>) -> Propensity {
-        let mut found = match modelled {
-            Some(value) => Propensity { value, source: PropensitySource::Model },
-            None => Propensity { value: 0.5, source: PropensitySource::Default },
-        };
+    pub(super) fn without_own(&self, offer: &OfferRow) -> Propensity {
+        let mut found = Propensity { value: 0.5, source: PropensitySource::Default };
         smooth(&mut found, Some(self.tallies.all), 10, PropensitySource::Global);
         let category = self.category_of(&offer.body);
         let of_category = self.tallies.categories.iter().find(|(key, _)| Some(*key) == category);

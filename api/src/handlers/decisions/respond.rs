@@ -141,7 +141,12 @@ fn outcome(
         order,
         client_time,
         evidence: shown.evidence,
-        feature_bins: token.map(|token| token.feature_bins.clone()).unwrap_or_default(),
+        feature_bins: token
+            .iter()
+            .flat_map(|token| &token.feature_bins)
+            .filter(|bins| bins.is_about(shown.offer))
+            .copied()
+            .collect(),
         opt_out,
         withheld: shown.withheld,
     })

@@ -1,14 +1,13 @@
-//! `GET /algorithm-models/{id}/learned`: what an online learner knows, as decisions on this node read it now.
+//! `GET /algorithm-models/{id}/learned`: what an online learner or a calibrated model has learned, as decisions on this node read it now.
 
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_engine::keys::OfferKey;
 use proffer_engine::learn::{Regression, shift_log_odds};
 use proffer_engine::limits::RECEPTIONS_PER_TENANT;
+use proffer_engine::model::Ref;
 use proffer_engine::model::algorithm::{ModelConfig, OnlineLearner};
 use proffer_engine::model::offer::Offer;
-use proffer_engine::model::{Entity, Ref};
 use proffer_engine::profile::evidence::Tally;
 use proffer_engine::profile::receptions::Reception;
 
@@ -46,7 +45,7 @@ struct OfOffer<'a> {
     groups: Vec<OfGroup>,
 }
 
-/// The weights that are added to the log-odds of the offer's `propensity`.
+/// The weights that are added to the log-odds of the offer's `propensity`. A calibrated model adds `everybody` to those of its own value.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "LearnedWeights")]
 struct Weights {
@@ -81,12 +80,15 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let id = ctx.param("id");
     let row = catalog.models().by_id(id).ok_or_else(|| Problem::not_found(format!("algorithm model {id:?}")))?;
-    let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() else {
-        return Err(Problem::not_found(format!("an online_learner with the id {id:?}")));
-    };
+    let version = row.body.calibrated_version();
+    let learner = if let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() { Some(model) } else { None };
+    if learner.is_none() && version.is_none() {
+        return Err(Problem::not_found(format!("an online_learner or a calibrated model with the id {id:?}")));
+    }
     let learned = ctx.handle().learned(ctx.tenant());
-    let mine = learned.tallies().receptions_of(row.key);
-    let Tally { shown, positive } = sum(mine);
+    let mut mine = learned.tallies().receptions_of(row.key).to_vec();
+    mine.retain(|(place, _)| place.groups.level().map(|level| level.version) == version);
+    let Tally { shown, positive } = sum(&mine);
     let by_offer = mine.chunk_by(|(one, _), (other, _)| one.offer == other.offer);
     let (offers, has_more) = page.of(by_offer.filter_map(|counted| {
         let offer = counted[0].0.offer;
@@ -98,8 +100,23 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     };
     let offers = offers.into_iter().filter_map(|(offer, counted)| {
         let whole = learned.propensity(offer.key, category(&offer.body)).value;
-        let fitted = learned.regressions().regression(row.key, offer.key)?;
-        Some(OfOffer::new(offer, &model, whole, &fitted, counted))
+        let (weights, groups) = match &learner {
+            Some(model) => of_learner(model, whole, &learned.regressions().regression(row.key, offer.key)?, counted),
+            None => {
+                let shift = learned.calibrations().shift(row.key, version?, offer.key)?;
+                (Weights { everybody: number(shift), features: Vec::new() }, Vec::new())
+            }
+        };
+        let (Tally { shown, positive }, propensity) = (sum(counted), number(whole));
+        Some(OfOffer {
+            offer_id: &offer.id,
+            offer_name: &offer.body.name,
+            shown,
+            positive,
+            propensity,
+            weights,
+            groups,
+        })
     });
     let offers: Vec<OfOffer<'_>> = offers.collect();
     let answer = Answer {
@@ -113,39 +130,27 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json(StatusCode::OK, &answer))
 }
 
-impl<'a> OfOffer<'a> {
-    /// `whole`: its P without the model.
-    fn new(
-        offer: &'a Entity<OfferKey, Offer>,
-        model: &OnlineLearner,
-        whole: f64,
-        fitted: &Regression,
-        counted: &[(Reception, Tally)],
-    ) -> Self {
-        let features = (0..).zip(&model.features).map(|(place, feature)| {
-            let groups = 0..=feature.bins.len() as u8;
-            groups.map(|group| number(fitted.of(place, group))).collect()
-        });
-        let groups = counted.iter().map(|(reception, tally)| OfGroup {
-            bins: reception
-                .groups
-                .iter()
-                .zip(&model.features)
-                .map(|(group, feature)| Some(group).filter(|group| usize::from(*group) < feature.bins.len()))
-                .collect(),
-            shown: tally.shown,
-            positive: tally.positive,
-            propensity: number(shift_log_odds(whole, fitted.offset(reception.groups))),
-        });
-        let Tally { shown, positive } = sum(counted);
-        OfOffer {
-            offer_id: &offer.id,
-            offer_name: &offer.body.name,
-            shown,
-            positive,
-            propensity: number(whole),
-            weights: Weights { everybody: number(fitted.everybody()), features: features.collect() },
-            groups: groups.collect(),
-        }
-    }
+/// Returns an online learner's weights and groups for one offer. `whole` is the offer's P without the model.
+fn of_learner(
+    model: &OnlineLearner,
+    whole: f64,
+    fitted: &Regression,
+    counted: &[(Reception, Tally)],
+) -> (Weights, Vec<OfGroup>) {
+    let features = (0..).zip(&model.features).map(|(place, feature)| {
+        let groups = 0..=feature.bins.len() as u8;
+        groups.map(|group| number(fitted.of(place, group))).collect()
+    });
+    let groups = counted.iter().map(|(reception, tally)| OfGroup {
+        bins: reception
+            .groups
+            .iter()
+            .zip(&model.features)
+            .map(|(group, feature)| Some(group).filter(|group| usize::from(*group) < feature.bins.len()))
+            .collect(),
+        shown: tally.shown,
+        positive: tally.positive,
+        propensity: number(shift_log_odds(whole, fitted.offset(reception.groups))),
+    });
+    (Weights { everybody: number(fitted.everybody()), features: features.collect() }, groups.collect())
 }

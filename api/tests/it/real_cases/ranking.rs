@@ -1,6 +1,7 @@
-//! Tied offers share the traffic.
+//! Tied offers share the traffic, and a model's value ranks.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -91,4 +92,107 @@ async fn a_forecast_shares_a_tie_even_from_one_sampled_customer() {
         let offer = report["offers"].as_array().unwrap().iter().find(|offer| offer["offerName"] == name).unwrap();
         assert!(offer["deliveredByDay"][1].as_u64().unwrap().abs_diff(expected) < 60, "{report}");
     }
+}
+
+/// A shop that ranks by a model. It says 0.119 for no visits and 0.881 for four.
+async fn modeled(model_type: &str, config: Value) -> Shop {
+    let shop = Shop::open().await;
+    shop.post("algorithm-models", json!({"name": "Visits", "modelType": model_type, "config": config})).await;
+    let config = json!({"method": "propensity", "modelKey": "visits"});
+    shop.flow(json!([{"id": "score", "type": "score", "phase": 2, "position": 1, "config": config}]), json!({})).await;
+    shop
+}
+
+fn regression(intercept: f64, calibrate: bool) -> Value {
+    let features = json!([{"expression": "attributes.visits", "coefficient": 1}]);
+    json!({"intercept": intercept, "features": features, "calibrate": calibrate})
+}
+
+/// Returns the scores of an offer for customers with no visits and with four.
+async fn scores(shop: &Shop, name: &str) -> [f64; 2] {
+    let mut scores = [0.0; 2];
+    for (score, visits) in scores.iter_mut().zip([0, 4]) {
+        let answer = shop.post("simulate", json!({"customerId": "new", "attributes": {"visits": visits}})).await;
+        let found = answer["decisions"].as_array().unwrap().iter().find(|one| one["offerName"] == name);
+        *score = found.unwrap()["score"].as_f64().unwrap();
+    }
+    scores
+}
+
+/// Shows A to so many customers, half of them with four visits. Every tenth clicks. Returns once decisions read those outcomes.
+async fn traffic(shop: &Shop, customers: usize) {
+    for number in 0..customers {
+        let customer = format!("c{number}");
+        let answer =
+            shop.post("recommend", json!({"customerId": customer, "attributes": {"visits": number % 2 * 4}})).await;
+        let id = &answer["recommendationId"];
+        for outcome in ["impression", "click"].into_iter().take(if number % 10 == 1 { 2 } else { 1 }) {
+            shop.report(
+                "respond",
+                json!({"customerId": customer, "recommendationId": id, "offerId": "A", "outcome": outcome}),
+            )
+            .await;
+        }
+    }
+    for _ in 0..1_000 {
+        let counted = &shop.get("offers/A/propensity").await["global"];
+        if counted["shown"] == customers && counted["positive"] == customers / 10 {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    panic!("{}", shop.get("offers/A/propensity").await);
+}
+
+#[tokio::test]
+async fn traffic_does_not_change_the_value_of_a_model() {
+    let (expression, e) = ("attributes.visits", std::f64::consts::E);
+    let points = json!([{"to": 1, "points": -2}, {"from": 1, "points": 2}]);
+    let low = 0.5 / (e * e);
+    let likelihoods =
+        json!([{"to": 1, "positive": low, "negative": 0.5}, {"from": 1, "positive": 0.5, "negative": low}]);
+    for (model_type, config) in [
+        ("logistic_regression", regression(-2.0, false)),
+        (
+            "scorecard",
+            json!({"pointsToDoubleOdds": 2_f64.ln(), "characteristics": [{"expression": expression, "bins": points}]}),
+        ),
+        ("bayesian", json!({"predictors": [{"expression": expression, "bins": likelihoods}]})),
+    ] {
+        let shop = modeled(model_type, config).await;
+        traffic(&shop, 100).await;
+        assert_eq!(scores(&shop, "A").await, [0.119203, 0.880797], "{model_type}");
+    }
+}
+
+#[tokio::test]
+async fn calibration_meets_the_observed_rate_and_keeps_the_odds_ratio() {
+    let shop = modeled("logistic_regression", regression(-2.0, true)).await;
+    // B is in every answer too, but is never shown.
+    shop.import(json!({"offers": [{"name": "B", "status": "active"}]})).await;
+    traffic(&shop, 400).await;
+    let [low, high] = scores(&shop, "A").await;
+    // The prior adds 3 expected clicks to the 40 of 400 customers.
+    assert!(((low + high) / 2.0 - 0.108).abs() < 0.004, "{low} and {high}");
+    let log_odds = |value: f64| (value / (1.0 - value)).ln();
+    assert!((log_odds(high) - log_odds(low) - 4.0).abs() < 1e-3, "{low} and {high}");
+    assert_eq!(scores(&shop, "B").await, [0.119203, 0.880797]);
+
+    let learned = shop.get("algorithm-models/visits/learned").await;
+    assert_eq!([&learned["shown"], &learned["positive"]], [400, 40]);
+    let shift = learned["offers"][0]["weights"]["everybody"].as_f64().unwrap();
+    assert!((log_odds(high) - 2.0 - shift).abs() < 1e-3, "{learned}");
+
+    let traced = shop.post("recommend", json!({"customerId": "new", "attributes": {"visits": 4}, "trace": true})).await;
+    assert_eq!(shop.post("replay", json!({"trace": traced["meta"]["trace"]["record"]})).await["same"], true);
+
+    // A retrained model does not inherit the shift.
+    shop.put("algorithm-models/visits", json!({"config": regression(-4.0, true)})).await;
+    assert_eq!(scores(&shop, "A").await[1], 0.5);
+}
+
+#[tokio::test]
+async fn only_models_with_a_value_of_their_own_can_be_calibrated() {
+    let model = json!({"name": "Bandit", "modelType": "thompson_bandit", "config": {"calibrate": true}});
+    assert!(Shop::open().await.refused("POST", "algorithm-models", model).await.contains("/config/calibrate"));
 }

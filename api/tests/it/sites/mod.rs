@@ -7,6 +7,7 @@ mod limits;
 mod narrowing;
 mod placeholders;
 mod protocols;
+mod ranking;
 mod revocations;
 mod sign_out;
 mod strangers;

@@ -36,16 +36,19 @@ impl<'a> RequestFacts<'a> {
     pub(crate) fn feature_bins(&self, learners: &[ModelKey]) -> Vec<FeatureBins> {
         let seen = learners.iter().filter_map(|model| {
             let known = self.known(self.models.named_place(*model)?)?;
-            Some(FeatureBins { model: *model, groups: known.groups })
+            Some(FeatureBins { model: *model, offer: None, groups: known.groups })
         });
         seen.collect()
     }
 }
 
 impl Models<'_> {
-    /// The learners that said something, ascending.
+    /// The learners and calibrated models that said something, ascending.
     pub(crate) fn learners_used(&self) -> Vec<ModelKey> {
         let found = self.found.get().into_iter().flatten().zip(self.all);
-        found.filter(|(found, _)| found.known.get().is_some()).map(|(_, model)| model.key).collect()
+        let found = found.filter(|(found, model)| {
+            found.known.get().is_some() || model.calibrated.is_some() && found.head.get().is_some()
+        });
+        found.map(|(_, model)| model.key).collect()
     }
 }

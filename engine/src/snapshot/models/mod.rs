@@ -35,6 +35,8 @@ pub struct Model {
     pub name: String,
     /// Not in force: it cannot score.
     pub active: bool,
+    /// The version of its config, if outcomes calibrate its value.
+    pub calibrated: Option<u16>,
     /// The method by which the model computes P.
     pub kind: ModelKind,
 }
@@ -96,15 +98,11 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
             key: row.key,
             name: row.body.key.clone().unwrap_or_default(),
             active: row.body.status == Status::Active,
+            calibrated: row.body.calibrated_version(),
             kind: kind.expect("a stored model can be read, and so exist those that it names"),
         }
     });
     compiled.collect()
-}
-
-/// Returns true if P may be drawn, or learned of customers who are alike, where this model is named: then nothing bounds it.
-pub(crate) fn is_unbounded(shared: &Shared, model: ModelKey) -> bool {
-    members(shared, model).into_iter().any(|model| !matches!(model.kind, ModelKind::Estimator(_)))
 }
 
 /// The models that may score where this one is named.

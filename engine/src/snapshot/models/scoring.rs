@@ -7,9 +7,10 @@ use super::learner::Known;
 use super::{Model, ModelKind};
 use crate::expr::Spender;
 use crate::keys::{CustomerId, ModelKey, TenantId};
-use crate::learn::{Draws, Propensity, Purpose, shift_log_odds};
+use crate::learn::{Draws, Propensity, Purpose, calibration_step, shift_log_odds};
 use crate::primitives::challenge::is_challenged;
 use crate::profile::decision::PropensitySource;
+use crate::profile::receptions::{FeatureBins, Groups, Level};
 use crate::snapshot::facts::OfferFacts;
 use crate::snapshot::shared::Shared;
 
@@ -30,7 +31,7 @@ pub struct Models<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Found<'a> {
     /// The part of an estimator's sum that comes from the request.
-    head: OnceCell<Option<f64>>,
+    pub(super) head: OnceCell<Option<f64>>,
     /// True if the challenger scores this customer.
     is_challenged: OnceCell<bool>,
     /// An online learner's state for the customer. Few models are online learners.
@@ -98,10 +99,27 @@ impl<'a> Models<'a> {
 }
 
 impl OfferFacts<'_, '_> {
-    /// Returns an estimator's own estimate for the offer; `None` if the model cannot score or is not an estimator.
+    /// Returns an estimator's P for the offer, after calibration; `None` if the model cannot score or is not an estimator.
     pub(crate) fn estimate(&self, model: ModelKey) -> Option<f64> {
-        let models = &self.facts.models;
+        let place = self.facts.models.place(model)?;
+        let (Model { key, calibrated, .. }, value) = (&self.facts.models.all[place], self.value(place)?);
+        let shift = calibrated.and_then(|version| self.facts.learned.calibrations().shift(*key, version, self.who().0));
+        Some(shift.map_or(value, |shift| modelled(shift_log_odds(value, shift)).value))
+    }
+
+    /// Returns the group in which calibration counts a proposition of the offer; `None` unless a calibrated model scores it.
+    pub(crate) fn calibration_bins(&self, model: ModelKey) -> Option<FeatureBins> {
+        let (models, (offer, _)) = (&self.facts.models, self.who());
         let place = models.place(model)?;
+        let version = models.all[place].calibrated?;
+        let level = Level { version, step: calibration_step(self.value(place)?, offer, models.seed) };
+        Some(FeatureBins { model: models.all[place].key, offer: Some(offer), groups: Groups::of_level(level) })
+    }
+
+    /// Returns the value of the estimator at `place`, before calibration.
+    #[inline(always)]
+    fn value(&self, place: usize) -> Option<f64> {
+        let models = &self.facts.models;
         let model = &models.all[place];
         let ModelKind::Estimator(estimator) = &model.kind else { return None };
         if !model.active {
@@ -153,7 +171,7 @@ impl OfferFacts<'_, '_> {
             return modelled(shift_log_odds(learned.propensity(offer, category).value, offset));
         }
         match model.and_then(|model| self.estimate(model)) {
-            Some(said) => learned.propensity_over(said, offer, category),
+            Some(value) => Propensity { value, source: PropensitySource::Model },
             None => learned.propensity(offer, category),
         }
     }

@@ -95,7 +95,7 @@ fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
         ];
         return ("champion_challenger", Value::map(members));
     }
-    let count = 1 + dice.below(4);
+    let (count, calibrate) = (1 + dice.below(4), ("calibrate", Value::Bool(dice.chance(50))));
     match dice.below(8) {
         0 | 1 => {
             let features = (0..count).map(|_| {
@@ -111,7 +111,8 @@ fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
                 Value::map(one)
             });
             let features: Vec<Value> = features.collect();
-            let members = [("intercept", number(dice, &[-1.0, 0.0, 1e308])), ("features", Value::list(features))];
+            let members =
+                [("intercept", number(dice, &[-1.0, 0.0, 1e308])), ("features", Value::list(features)), calibrate];
             ("logistic_regression", Value::map(members))
         }
         2 | 3 => {
@@ -133,6 +134,7 @@ fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
                 ("targetOdds", number(dice, &[0.25, 1.0])),
                 ("pointsToDoubleOdds", number(dice, &[20.0, -15.0])),
                 ("characteristics", Value::list(characteristics)),
+                calibrate,
             ];
             ("scorecard", Value::map(members))
         }
@@ -157,7 +159,7 @@ fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
                 Value::map(one)
             });
             let predictors: Vec<Value> = predictors.collect();
-            let members = [("prior", number(dice, &[0.05, 0.5])), ("predictors", Value::list(predictors))];
+            let members = [("prior", number(dice, &[0.05, 0.5])), ("predictors", Value::list(predictors)), calibrate];
             ("bayesian", Value::map(members))
         }
         6 => ("thompson_bandit", Value::map([("priorWeight", number(dice, &[0.1, 10.0, 200.0]))])),

@@ -18,7 +18,7 @@ const PRIOR_WEIGHT: f64 = 10.0;
 pub enum Learner {
     /// Draws evenly, as the log did.
     Uniform,
-    /// The product's adaptive propensity: the items of highest P, best first. Of equal ones the one that was made first.
+    /// The product's adaptive propensity: the items of highest P, best first. Unlike the product, it breaks ties by age.
     Propensity,
     /// A model of type `thompson_bandit`: the same by a P that each decision draws. Chances are shares of so many draws.
     Thompson {
