@@ -67,7 +67,8 @@ async fn splits_set_the_shares_also_after_an_offer_is_paused() {
 #[tokio::test]
 async fn a_batch_and_why_not_agree_with_single_decisions() {
     let shop = tied([1.0; 3]).await;
-    let profiles: Vec<Value> = (0..150).map(|number| json!({"customerId": format!("c{number}")})).collect();
+    let profiles: Vec<Value> =
+        (0..150).map(|number| json!({"customerId": format!("c{number}"), "segments": ["all"]})).collect();
     shop.import(json!({"profiles": profiles})).await;
     let single = winners(&shop, "simulate").await;
     let lines = stream(&shop, "batch-decisions", json!({"request": {"limit": 1}})).await;
