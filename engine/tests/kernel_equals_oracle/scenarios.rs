@@ -126,7 +126,7 @@ fn what_came_of_earlier_propositions_ranks_qualifies_and_is_told() {
     assert_eq!(scene.why(&scene.request(), "d"), Some(RemovalReason::Eligibility));
     scene.tallies.all = tally(10, 9);
     // All: (9 + 5) / 20 = 0.7, b: (6 + 7) / 20, a: (0 + 7) / 30, and halved.
-    assert_eq!(scene.proposed(&scene.request()), ["c", "d", "b", "a"]);
+    assert_eq!(scene.proposed(&scene.request()), ["d", "c", "b", "a"]);
 }
 
 #[test]

@@ -134,8 +134,8 @@ fn eligibility(dice: &mut Dice) -> Value {
 
 fn offer_members(dice: &mut Dice) -> Vec<(&'static str, Value)> {
     let mut members = vec![
-        ("priority", number(dice, &[0.0, 50.0, 50.0, 80.0, 100.0])),
-        ("businessValue", number(dice, &[0.0, 50.0, 50.0, 100.0])),
+        ("priority", number(dice, &[0.0, 50.0, 50.0, 50.0, 80.0, 100.0])),
+        ("businessValue", number(dice, &[0.0, 50.0, 50.0, 50.0, 100.0])),
         ("tags", texts(&dice.some_of(50, &TAGS))),
         ("productType", text(dice.pick(&["", "card", "loan"]))),
     ];
