@@ -8,7 +8,7 @@ use super::{Shop, name};
 
 #[tokio::test]
 async fn tied_offers_share_the_visitors_of_a_slot() {
-    let shop = Shop::plain().await;
+    let shop = Shop::open(json!([]), json!({"callsPerSecondPerAddress": 0})).await;
     shop.node.ok("PUT", "/api/v1/offers/Bike", r#"{"priority": 50, "split": 2}"#).await;
     let (mut known, mut unknown) = (0_u32, 0_u32);
     for visitor in 0..90 {
