@@ -1,6 +1,8 @@
 //! Filling slots: the best that nothing bars, each choice counting for the next; mandatory offers before, fallback offers
 //! where nothing is left.
 
+use std::cell::RefCell;
+
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
@@ -13,6 +15,7 @@ use crate::decide::qualify::FlowEvaluation;
 use crate::decide::rank::{Ranked, Scorer};
 use crate::decide::request::{Duplicates, EarlierChoice, Explain};
 use crate::decide::slots::OpenSlot;
+use crate::decide::ties::EarlyArrivals;
 use crate::decide::{mandatory, suppress};
 use crate::keys::{CreativeKey, PolicyKey};
 use crate::primitives::score;
@@ -55,6 +58,7 @@ pub(crate) struct Filling<'a, 'b> {
     pub(crate) mandatory: Vec<u32>,
     /// Positions of offers in the history.
     seen: Vec<u64>,
+    early: RefCell<[EarlyArrivals; 2]>,
     pub(super) chosen: SmallVec<[Chosen; 8]>,
     /// Propositions so far, fallback offers included.
     pub(super) filled: usize,
@@ -80,6 +84,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             pools,
             mandatory: mandatory::now_mandatory(case),
             seen,
+            early: RefCell::default(),
             chosen: SmallVec::new(),
             filled: 0,
             most: case.request.limit.map_or(usize::MAX, |limit| limit as usize),
@@ -185,7 +190,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn scorer<'c>(&'c self, context: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
         let plan_number = self.evaluation.plan_on(self.case, context.slot_scope);
         let plan = &self.case.shared.parts.plans.values()[plan_number];
-        Scorer { context, plan_number, plan, seen: &self.seen, paced: &self.pools.paced }
+        Scorer { context, plan_number, plan, seen: &self.seen, paced: &self.pools.paced, early: &self.early }
     }
 
     /// Fills one slot with the best that nothing bars, else with its fallback offer.

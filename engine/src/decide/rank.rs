@@ -3,6 +3,7 @@
 //! Exact: a block is skipped only if the best offer that it could hold comes after the last of the wanted. Equal scores rank by priority, then
 //! business value. Offers that can at most tie with the last of the wanted are left to `ties`.
 
+use std::cell::RefCell;
 use std::cmp::Ordering;
 
 use smallvec::SmallVec;
@@ -10,6 +11,7 @@ use smallvec::SmallVec;
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::Scratch;
 use crate::decide::pacing::ShortLists;
+use crate::decide::ties::{EarlyArrivals, PassedTies};
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
@@ -57,6 +59,8 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
     pub(crate) seen: &'c [u64],
     /// The paced survivors of all slot scopes.
     pub(crate) paced: &'c ShortLists<'b>,
+    /// Of the base and the delta.
+    pub(crate) early: &'c RefCell<[EarlyArrivals; 2]>,
 }
 
 const WORDS: usize = BLOCK / 64;
@@ -94,14 +98,15 @@ impl Scorer<'_, '_, '_> {
             let columns = &segment.plans[self.plan_number];
             let lift = self.lift(segment, columns);
             let (words, scores, standings) = (&left[part.range()], &columns.scores[..], &segment.standings[..]);
-            // True if an offer that was passed by may tie with the last of the wanted.
-            let mut is_tied = false;
+            let mut passed = PassedTies::default();
             for ((block, bound), standing) in columns.order.iter().zip(&columns.bounds).zip(&columns.standings) {
                 if bound + lift < least {
                     break;
                 }
                 if (bound + lift).total_cmp(&least).is_eq() && *standing >= last {
-                    is_tied |= *standing == last;
+                    if *standing == last {
+                        passed.note_many();
+                    }
                     break;
                 }
                 let first = *block as usize * WORDS;
@@ -115,7 +120,9 @@ impl Scorer<'_, '_, '_> {
                             return false;
                         }
                         let (is_level, standing) = (most.total_cmp(&least).is_eq(), standings[*position as usize]);
-                        is_tied |= is_level && standing == last;
+                        if is_level && standing == last {
+                            passed.note(*position);
+                        }
                         !is_level || standing < last
                     }) {
                         let global = part.first() + position;
@@ -130,14 +137,16 @@ impl Scorer<'_, '_, '_> {
                         }
                         self.insert(&mut best, want, ranked);
                         if let Some(Ranked { log_score, standing, .. }) = best.get(want - 1) {
-                            is_tied &= (*log_score, *standing) == (least, last);
+                            if (*log_score, *standing) != (least, last) {
+                                passed.count = 0;
+                            }
                             (least, last) = (*log_score, *standing);
                         }
                     }
                 }
             }
-            if is_tied {
-                self.settle_tie((part, columns), words, lift, &mut best);
+            if passed.count > 0 {
+                self.settle_tie((part, columns), words, lift, &passed, &mut best);
             }
         }
         if all {

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::decide::rank::{Ranked, Scorer, survivors};
-use crate::primitives::arrivals::{Arrivals, ROUNDS};
+use crate::primitives::arrivals::{Arrivals, ROUNDS, Round};
 use crate::snapshot::columns::{BOUND_SLACK, PlanColumns};
 use crate::snapshot::{Part, bitset};
 
@@ -15,6 +15,36 @@ const SPLIT_MIN: f64 = 1e-300;
 const HEAVY_MAX: usize = 64;
 /// Visiting this many cells costs about as much as scoring one offer and finding its time.
 const CELLS_PER_OFFER: usize = 8;
+
+/// The survivors that the ranking passed by because they can at most tie with the last of the wanted offers.
+#[derive(Default)]
+pub(super) struct PassedTies {
+    /// All of them, unless there are more than fit.
+    positions: [u32; 8],
+    pub(super) count: usize,
+}
+
+impl PassedTies {
+    #[inline(always)]
+    pub(super) fn note(&mut self, position: u32) {
+        self.positions[self.count % self.positions.len()] = position;
+        self.count = self.count.wrapping_add(1);
+    }
+
+    /// Notes that whole blocks were passed by.
+    pub(super) fn note_many(&mut self) {
+        self.count = usize::MAX;
+    }
+}
+
+/// The earliest arrivals among the offers of one part of the snapshot. All slots of a decision share them.
+#[derive(Default)]
+pub(crate) struct EarlyArrivals {
+    /// The number of rounds listed so far.
+    rounds: usize,
+    /// Positions with times, earliest first.
+    arrivals: Vec<(u32, f64)>,
+}
 
 fn split(part: &Part, position: u32) -> f64 {
     part.segment.offers[position as usize].body.split.max(SPLIT_MIN)
@@ -79,6 +109,7 @@ impl Scorer<'_, '_, '_> {
         (part, columns): (&Part, &PlanColumns),
         words: &[u64],
         lift: f64,
+        passed: &PassedTies,
         best: &mut SmallVec<[Ranked; 8]>,
     ) {
         let (segment, want) = (&*part.segment, best.len());
@@ -93,39 +124,60 @@ impl Scorer<'_, '_, '_> {
             let log_score = self.log_score(segment, columns, global, position);
             self.insert(best, want, Ranked::new(log_score, global, standing));
         };
+        if let Some(few) = passed.positions.get(..passed.count) {
+            return few.iter().for_each(|position| consider(best, *position));
+        }
         let blocks = columns.order.iter().zip(columns.bounds.iter().zip(&columns.standings));
         let blocks = blocks
             .take_while(|(_, (bound, first))| *bound + lift > least || *bound + lift == least && **first <= standing);
         let mut members = blocks.flat_map(|(block, _)| survivors(words, *block)).filter(may_tie);
-        let mut found: SmallVec<[u32; 32]> = members.by_ref().take(want + 2).collect();
-        if found.len() == want + 2 {
-            let alike = segment.by_split(standing);
-            let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
-            let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
-            heavy.filter(survives).for_each(|position| consider(best, position));
-            let arrivals = self.arrivals();
-            self.turn(&mut best[want - 1], f64::INFINITY);
-            for round in ROUNDS {
-                let cells = round.cells(&segment.key_range);
-                let break_even = (cells.end() - cells.start()) as usize / CELLS_PER_OFFER;
-                found.extend(members.by_ref().take(break_even.saturating_sub(found.len())));
-                if found.len() < break_even {
-                    break;
-                }
-                for cell in cells {
-                    for arrival in arrivals.in_cell(round, cell) {
-                        if let Some(position) = segment.position(arrival.offer).filter(survives)
-                            && round.time(arrival) <= latest(best[want - 1].turn, usual)
-                        {
-                            consider(best, position);
-                        }
-                    }
-                }
-                if round.end() > latest(best[want - 1].turn, usual) {
+        let mut found = Vec::new();
+        let alike = segment.by_split(standing);
+        let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
+        let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
+        heavy.filter(survives).for_each(|position| consider(best, position));
+        self.turn(&mut best[want - 1], f64::INFINITY);
+        let early = &mut self.early.borrow_mut()[usize::from(part.offset > 0)];
+        let mut read = 0;
+        loop {
+            for (position, time) in early.arrivals[read..].iter().filter(|(position, _)| survives(position)) {
+                if *time > latest(best[want - 1].turn, usual) {
                     return;
+                }
+                consider(best, *position);
+            }
+            read = early.arrivals.len();
+            if ROUNDS[..early.rounds].last().is_some_and(|round| round.end() > latest(best[want - 1].turn, usual)) {
+                return;
+            }
+            let Some(round) = ROUNDS.get(early.rounds) else { break };
+            let cells = round.cells(&segment.key_range);
+            let break_even = (cells.end() - cells.start()) as usize / CELLS_PER_OFFER;
+            found.extend(members.by_ref().take(break_even.saturating_sub(found.len())));
+            if found.len() < break_even {
+                break;
+            }
+            self.list_round(part, *round, early);
+        }
+        found.into_iter().chain(members).for_each(|position| consider(best, position));
+    }
+
+    /// Appends the arrivals of the next round, except those of offers that the customer does not qualify for.
+    fn list_round(&self, part: &Part, round: Round, early: &mut EarlyArrivals) {
+        let (arrivals, segment, known) = (self.arrivals(), &*part.segment, early.arrivals.len());
+        let failed = self.context.evaluation.fail.get(part.range());
+        let cells = round.cells(&segment.key_range);
+        for cell in *cells.start()..*cells.end() + 1 {
+            for arrival in arrivals.in_cell(round, cell) {
+                if let Some(position) = segment.position(arrival.offer)
+                    && failed.is_none_or(|failed| !bitset::has(failed, position))
+                {
+                    early.arrivals.push((position, round.time(arrival)));
                 }
             }
         }
-        found.into_iter().chain(members).for_each(|position| consider(best, position));
+        // The bits of positive numbers sort as the numbers do.
+        early.arrivals[known..].sort_unstable_by_key(|(_, time)| time.to_bits());
+        early.rounds += 1;
     }
 }

@@ -75,7 +75,7 @@ impl Arrivals {
     /// Returns the arrival after `previous` others in a cell, whose product was `product`. It reads one position of the customer's SplitMix64 sequence.
     #[inline(always)]
     fn next(self, round: Round, cell: u32, previous: u64, product: f64) -> Arrival {
-        let position = (u64::from(round.bits) << 56) + (previous << 32) + u64::from(cell);
+        let position = u64::from(round.bits) << 56 | previous << 32 | u64::from(cell);
         let random = mix(self.0.wrapping_add(position.wrapping_mul(GAMMA)));
         let offer = OfferKey(cell << round.bits | random as u32 & ((1 << round.bits) - 1));
         Arrival { offer, product: product * (((random >> KEY_BITS) as i64 as f64 + 0.5) * STEP) }
@@ -87,7 +87,7 @@ impl Arrivals {
         let (mut previous, mut product) = (0, 1.0);
         std::iter::from_fn(move || {
             let arrival = self.next(round, cell, previous, product);
-            (previous, product) = (previous + 1, arrival.product);
+            (previous, product) = (u64::wrapping_add(previous, 1), arrival.product);
             (product > ROUND_END).then_some(arrival)
         })
     }

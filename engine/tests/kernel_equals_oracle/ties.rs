@@ -85,6 +85,9 @@ fn a_large_tie_ranks_as_the_naive_evaluation_across_base_and_delta() {
     let mut dice = Dice(1);
     for splits in [&[1.0][..], &[0.0], &[0.0, 0.5, 1.0, 1.0, 3.0]] {
         let mut scene = Scene::tied((0..1_100).map(|_| dice.pick(splits)));
+        for index in (0..1_100).step_by(2) {
+            scene.creative(&format!("c{index}"), &format!("o{index}"), None);
+        }
         let mut snapshot = scene.snapshot();
         for index in (0..1_100).step_by(20) {
             let patch = Value::map([("split", number(dice.pick(splits))), ("shortDesc", text("edited"))]);
@@ -105,6 +108,8 @@ fn a_large_tie_ranks_as_the_naive_evaluation_across_base_and_delta() {
             let request = Request {
                 customer: CustomerId::new(format!("c{customer}")),
                 limit: Some(dice.pick(&[1, 3, 5])),
+                // Several slots share the arrivals that the first has listed.
+                slots: if customer % 3 == 0 { scene.placed(&[0, 1, 0]).slots } else { Vec::new() },
                 exclude_offers: dice.some_of([0, 50, 95, 99][customer % 4], &keys),
                 explain: Explain::Off,
                 ..scene.request()
