@@ -249,7 +249,7 @@ mod tests {
             ),
             (
                 MetaOp::Settle { shard: ShardId(5), reports: vec![report] },
-                &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16, 0],
+                &[3, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::EndPeriods, &[4]),
             (MetaOp::Enroll(info), &[5, 1, 2, 3, b'a', b':', b'1', 3, b'b', b':', b'2', 1, b'z']),
@@ -264,7 +264,7 @@ mod tests {
             (MetaOp::Recover(recover), &[11, 1, 1, 1, 5, 2, 3, 4, 2, b'm', b'e']),
             (
                 MetaOp::book_reports(8, ShardId(5), vec![report]),
-                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 4, 0, 5, 6, 1, 7, 16, 0],
+                &[12, 8, 5, 1, 1, 2, 3, 10, 1, 2, 3, 8, 0, 5, 6, 1, 7, 16, 0],
             ),
             (MetaOp::Able { disk: 3, level: Level(2) }, &[13, 3, 2]),
             (MetaOp::Level(Level(2)), &[14, 2]),

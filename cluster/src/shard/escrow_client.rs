@@ -32,6 +32,8 @@ pub struct EscrowClient {
     used: BTreeSet<AccountId>,
     /// The accounts in which units may have become free.
     freed: BTreeSet<AccountId>,
+    /// A refund may have returned units since the last report. The ledger hears of them at once.
+    refunded: BTreeSet<AccountId>,
     /// Changed, and not known to be booked by the ledger.
     unbooked: BTreeSet<AccountId>,
     /// Decisions looked here in vain.
@@ -55,6 +57,7 @@ impl EscrowClient {
             touched: BTreeSet::new(),
             used: BTreeSet::new(),
             freed: BTreeSet::new(),
+            refunded: BTreeSet::new(),
             unbooked: BTreeSet::new(),
             wanted: BTreeSet::new(),
             requested: BTreeSet::new(),
@@ -137,7 +140,7 @@ impl EscrowClient {
         self.note_refund(state, &respond.tenant, &respond.customer, respond.order.as_deref());
     }
 
-    /// Marks the global accounts of a refunded order as touched and possibly freed.
+    /// Marks the global accounts of a refunded order, whose pools may be about to get units.
     fn note_refund(&mut self, state: &ShardState, tenant: &TenantId, customer: &CustomerId, order: Option<&Order>) {
         let Some(order) = order.filter(|order| order.refund.is_some()) else { return };
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
@@ -145,7 +148,8 @@ impl EscrowClient {
         for entry in record.iter().flat_map(|record| &record.entries) {
             if let Counter::GlobalCap(account, _) = entry.counter {
                 self.touched.insert(account);
-                self.freed.insert(account);
+                self.refunded.insert(account);
+                self.empty.remove(&account);
             }
         }
     }
@@ -168,6 +172,7 @@ impl EscrowClient {
     /// Returns the reports that the ledger needs now: units that went back, and units that are wanted.
     pub fn reports(&mut self, state: &ShardState) -> Vec<EscrowReport> {
         let used = std::mem::take(&mut self.used);
+        let refunded = std::mem::take(&mut self.refunded);
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(&used);
         let mut reports = Vec::new();
@@ -180,7 +185,8 @@ impl EscrowClient {
                 (true, false) if used.contains(id) && !self.recalled.contains_key(id) => report.wish,
                 (_, _) => 0,
             };
-            let returns = self.recalled.contains_key(id) || account.span().until <= state.log_time();
+            let returns =
+                refunded.contains(id) || self.recalled.contains_key(id) || account.span().until <= state.log_time();
             if touched.contains(id) {
                 self.unbooked.insert(*id);
             }

@@ -303,8 +303,9 @@ impl EscrowAccount {
         Timestamp(free_at.0.div_euclid(width).saturating_mul(width))
     }
 
-    /// Frees `amount` that an order spent at `spent_at`, on this shard or another. Does nothing after the account's period.
-    /// A rolling cap frees only units of the order's own bucket, because the shard that spent a unit frees it when the bucket ends.
+    /// Returns to the ledger `amount` that an order spent at `spent_at`, on this shard or another. Does nothing after the account's period.
+    /// The units do not become free here, because the ledger closes an account once it knows of no free unit.
+    /// A rolling cap returns only units of the order's own bucket, because the shard that spent a unit frees it when the bucket ends.
     pub fn refund(&mut self, amount: u64, spent_at: Timestamp, now: Timestamp) {
         if now >= self.span.until {
             return;
@@ -312,10 +313,12 @@ impl EscrowAccount {
         let due = self.cooled_at(spent_at);
         if self.cooling_ms == 0 {
             self.spent -= i128::from(amount);
+            self.give_back(amount);
         } else if let Some((_, units)) = self.cooling.iter_mut().find(|(end, _)| *end == due) {
-            *units = units.saturating_sub(amount);
+            let amount = amount.min(*units);
+            *units -= amount;
+            self.give_back(amount);
         }
-        self.advance_time(now);
     }
 
     /// Lets held units go.

@@ -125,6 +125,7 @@ pub fn decide(
         let answered = |offer: OfferKey| {
             propositions.iter().any(|proposition| proposition.offer == offer)
                 || ghosts.iter().any(|ghost| ghost.offer == offer)
+                || request.earlier.iter().any(|choice| choice.offer == offer)
         };
         let limit = match request.explain {
             Explain::Off => 0,

@@ -116,6 +116,7 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
             let answered = |key: OfferKey| {
                 propositions.iter().any(|proposition| proposition.offer == key)
                     || ghosts.iter().any(|ghost| ghost.offer == key)
+                    || case.request.earlier.iter().any(|choice| choice.offer == key)
             };
             let removed = offers.iter().zip(&reasons).zip(&paced).filter(|((offer, _), _)| !answered(offer.key));
             let removed = removed.filter_map(|((offer, reason), paced)| {

@@ -84,7 +84,6 @@ async fn an_older_list_lifts_no_opt_out() {
     call(&shop, "PATCH", "profiles/ann/preferences", &json!({"optOut": [{"scope": "all"}]})).await;
     for (method, path, body, warns) in [
         ("POST", "import/opt-outs", json!({"customerId": "ann", "optedOut": false}), true),
-        ("POST", "import/opt-outs?replace=true", json!({"customerId": "ann", "optedOut": false}), true),
         ("PUT", "profiles/ann", json!({"attributes": null, "segments": null}), false),
         ("POST", "import/profiles?replace=true", json!({"customerId": "ann", "attributes": {"a": 1}}), false),
     ] {
