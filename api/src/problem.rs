@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
 use proffer_engine::fields::fault::Fault;
-use proffer_engine::profile::refunds::RefundError;
+use proffer_engine::profile::refunds::OrderError;
 use serde::Serialize;
 
 /// The reason why a request was not answered as asked.
@@ -441,8 +441,8 @@ impl From<Error> for Problem {
             Error::UnknownTenant(_) => Problem::Forbidden(message),
             Error::NotFound(_) => Problem::NotFound(message),
             Error::Invalid(message) => Problem::invalid("", message),
-            Error::Refund(RefundError::OtherCurrency(_)) => Problem::invalid("/currency", message),
-            Error::Refund(_) => Problem::invalid("/orderId", message),
+            Error::Order(OrderError::OtherCurrency(_)) => Problem::invalid("/currency", message),
+            Error::Order(_) => Problem::invalid("/orderId", message),
             Error::OverBudget { .. } => Problem::OverBudget(message),
             Error::AnswerTooLarge => Problem::AnswerTooLarge,
             Error::KeyReused => Problem::KeyReused,

@@ -417,7 +417,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Error::QuotaExceeded(_) => "quota exceeded",
             Error::OverBudget { .. } => "over budget",
             Error::AnswerTooLarge => "answer too large",
-            Error::Refund(_) => "refund",
+            Error::Order(_) => "refund",
         },
     }
 }
@@ -516,7 +516,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         Err(Error::QuotaExceeded(ShardTable::Names)),
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
         Err(Error::AnswerTooLarge),
-        Err(Error::Refund(proffer_engine::profile::refunds::RefundError::UnknownOrder)),
+        Err(Error::Order(proffer_engine::profile::refunds::OrderError::UnknownOrder)),
         Ok(Answer::Decided(Box::new(decided()))),
         Ok(Answer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

@@ -13,7 +13,7 @@ use proffer_engine::profile::access::{ProfileId, StateReader};
 use proffer_engine::profile::command::{Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::measured::{Measured, MeasuredOp};
 use proffer_engine::profile::merging::MergeStep;
-use proffer_engine::profile::orders::{Counter, Order};
+use proffer_engine::profile::orders::{Counter, Order, OrderRecord};
 use proffer_engine::profile::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
@@ -112,6 +112,10 @@ impl EscrowClient {
                     | MergeStep::Unlink => &[],
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
+                // An order that both profiles have counted returns a unit.
+                if let MergeStep::Receive(transfer) = &merge.step {
+                    self.note_returns(transfer.interactions.iter().flat_map(|history| history.orders.records()));
+                }
             }
             ShardOp::Fence(_) | ShardOp::Level(_) | ShardOp::ListErasures { .. } | ShardOp::ForgetEvidence { .. } => {}
         }
@@ -145,7 +149,11 @@ impl EscrowClient {
         let Some(order) = order.filter(|order| order.refund.is_some()) else { return };
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let record = state.profile(&id).and_then(|profile| profile.interactions.as_ref()?.orders.get(order.hash));
-        for entry in record.iter().flat_map(|record| &record.entries) {
+        self.note_returns(record);
+    }
+
+    fn note_returns<'a>(&mut self, orders: impl IntoIterator<Item = &'a OrderRecord>) {
+        for entry in orders.into_iter().flat_map(|record| &record.entries) {
             if let Counter::GlobalCap(account, _) = entry.counter {
                 self.touched.insert(account);
                 self.refunded.insert(account);

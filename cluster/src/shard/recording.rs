@@ -1,23 +1,29 @@
 //! Outcomes and events: the command that records one.
 
+use std::time::Duration;
+
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::command::{Leader, ShardOp};
+use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
 use proffer_engine::profile::measuring::{measure_event, measure_respond};
 use proffer_engine::profile::planning::{self, plan_respond};
 use proffer_engine::profile::view::Instant as Moment;
 
 use crate::catalogue::view::TenantView;
+use crate::inbox::pending::{Attempts, CallStage};
 use crate::inbox::shard_request::{CustomerEvent, RecordRequest};
 use crate::requests::CallKey;
 use crate::shard::leader::{ShardLeader, Step};
 use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
+use crate::types::limits::OUTCOME_WAIT_MS;
 
 impl ShardLeader {
     pub(super) fn record(
         &mut self,
         RecordRequest { event, call }: &RecordRequest,
+        attempts: &Attempts,
         leader: Leader,
     ) -> Result<Step, Error> {
         let in_force = self.context.views.load();
@@ -35,11 +41,23 @@ impl ShardLeader {
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("planning what happened");
         }
-        Ok(Step::Record(op?, in_force.revision))
+        let (op, missed) = op?;
+        self.escrow_client.want(&missed);
+        // Without a unit, the outcome would be past a cap whose pool still has some.
+        if !attempts.waited && self.escrow_client.may_have(&missed) {
+            self.report_changes();
+            return Ok(Step::Wait(CallStage::AwaitsUnits(self.now.instant + Duration::from_millis(OUTCOME_WAIT_MS))));
+        }
+        Ok(Step::Record(op, in_force.revision))
     }
 
-    /// Returns the operation that records the event, with its changes to behavioural metrics.
-    fn plan_event(&mut self, event: &CustomerEvent, key: CallKey, view: &TenantView) -> Result<ShardOp, Error> {
+    /// Returns the operation that records the event, with its changes to behavioral metrics, and the strict accounts in which it lacks a unit.
+    fn plan_event(
+        &mut self,
+        event: &CustomerEvent,
+        key: CallKey,
+        view: &TenantView,
+    ) -> Result<(ShardOp, Vec<AccountId>), Error> {
         let now = self.log_time();
         let (_, _, frame) = self.caches.of(view, now);
         let reader = self.overlay.view(&self.state);
@@ -49,7 +67,7 @@ impl ShardLeader {
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
         let request = match event {
             CustomerEvent::Event(request) => {
-                return Ok(measure_event(&view.catalog, subject.profile, request, idempotency, &at));
+                return Ok((measure_event(&view.catalog, subject.profile, request, idempotency, &at), Vec::new()));
             }
             CustomerEvent::Outcome(request) => request,
         };
@@ -81,6 +99,19 @@ impl ShardLeader {
             withheld: request.withheld,
         };
         let respond = plan_respond(&view.catalog, subject.profile, &reader.escrow(view.number), planned, &at);
-        Ok(measure_respond(&view.catalog, subject.profile, respond, &at))
+        let is_refund = respond.order.as_ref().is_some_and(|order| order.refund.is_some());
+        let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
+        let is_held =
+            |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
+        let needed = respond
+            .counts
+            .iter()
+            .filter(|unit| !is_refund && unit.count_on != CountEvent::Impression && !is_held(unit.cap));
+        let missed = needed.filter_map(|unit| {
+            let TakeAccount::Global { account, amount } = unit.account else { return None };
+            reader.account(account).filter(|held| held.left().is_none() && held.free() < amount).map(|_| account)
+        });
+        let missed = missed.collect();
+        Ok((measure_respond(&view.catalog, subject.profile, respond, &at), missed))
     }
 }

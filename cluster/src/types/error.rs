@@ -7,7 +7,7 @@ use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::quotas::ShardTable;
-use proffer_engine::profile::refunds::RefundError;
+use proffer_engine::profile::refunds::OrderError;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
 
@@ -108,9 +108,9 @@ pub enum Error {
     /// The call was served, but its result is larger than a node can send to another.
     #[error("the answer is too large to come from another node")]
     AnswerTooLarge,
-    /// A refund does not fit the customer's orders.
+    /// An order or refund does not fit the customer's earlier orders.
     #[error(transparent)]
-    Refund(RefundError),
+    Order(OrderError),
 }
 
 impl Error {
@@ -143,7 +143,7 @@ impl Error {
             | Error::Unknown
             | Error::Moved { .. }
             | Error::Unmergeable(_)
-            | Error::Refund(_)
+            | Error::Order(_)
             | Error::AnswerTooLarge
             | Error::Poisonous => Error::Unknown,
         }
@@ -170,7 +170,7 @@ impl Error {
             | Error::Expired
             | Error::Moved { .. }
             | Error::Unmergeable(_)
-            | Error::Refund(_)
+            | Error::Order(_)
             | Error::Poisonous => Outcome::NotApplied,
         }
     }
@@ -194,7 +194,7 @@ impl Error {
             | Error::OverBudget { .. }
             | Error::Moved { .. }
             | Error::Unmergeable(_)
-            | Error::Refund(_)
+            | Error::Order(_)
             | Error::AnswerTooLarge
             | Error::Poisonous => false,
         }
@@ -217,7 +217,7 @@ impl Error {
             | Error::OverBudget { .. }
             | Error::Moved { .. }
             | Error::Unmergeable(_)
-            | Error::Refund(_)
+            | Error::Order(_)
             | Error::AnswerTooLarge
             | Error::Poisonous => None,
         }
@@ -266,7 +266,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         15 => Error::Unmergeable(Decode::decode(from)?),
         16 => Error::Poisonous,
         17 => Error::AnswerTooLarge,
-        18 => Error::Refund(Decode::decode(from)?),
+        18 => Error::Order(Decode::decode(from)?),
         _ => return Err(DecodeError::Other("an unknown kind of error, or a partial failure inside another")),
     })
 }

@@ -97,6 +97,8 @@ pub const SURVEY_MS: u64 = 1_000;
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 /// Longest wait of a decision for escrow, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
+/// Longest wait of an outcome for a unit of a strict cap. No page waits for an outcome, so it waits longer than a decision.
+pub(crate) const OUTCOME_WAIT_MS: u64 = 500;
 /// Caps of one decision that are remembered as missing units.
 pub const MISSES_MAX: usize = 4_096;
 /// A customer is listed before they are erased. A restore takes erasures from this long before its backup.

@@ -22,7 +22,7 @@ use crate::profile::command::{
 };
 use crate::profile::draft::Draft;
 use crate::profile::merging::Unmergeable;
-use crate::profile::refunds::RefundError;
+use crate::profile::refunds::OrderError;
 use crate::profile::state::{Named, Profile};
 use crate::profile::symbols::Symbols;
 use crate::profile::usage::Allowance;
@@ -126,9 +126,9 @@ pub enum Refusal {
     /// The leader is close to its memory limit.
     #[error("the node is low on memory: it takes no new customers and no more data")]
     MemoryLow,
-    /// A refund does not fit the customer's orders.
+    /// An order or refund does not fit the customer's earlier orders.
     #[error(transparent)]
-    Refund(#[from] RefundError),
+    Order(#[from] OrderError),
 }
 
 /// Applies the command that stands at `position`. A refusal changes nothing, not even log time. Cost: the profile's own

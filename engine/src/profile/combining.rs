@@ -73,7 +73,7 @@ impl InteractionHistory {
         other.reservations.into_iter().for_each(|unit| self.reservations.insert(unit));
         self.policy_holds.append(&mut other.policy_holds);
         self.pages = in_order(self.pages.drain(..).chain(other.pages), |given| given.until);
-        self.orders.take_in(other.orders);
+        self.orders.0 = in_order(self.orders.0.drain(..).chain(other.orders.0), |order| order.until);
         for opt_out in other.opt_outs {
             self.bar(opt_out);
         }

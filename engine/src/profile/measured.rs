@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::keys::{CustomerId, MetricKey, Micros, TenantId};
+use crate::keys::{CustomerId, MetricKey, TenantId};
 use crate::limits::PROPOSITIONS_PER_TAKE;
 use crate::profile::access::{ProfileId, StateReader};
 use crate::profile::apply::{Outcome, Refusal, Responded};
@@ -61,7 +61,12 @@ pub struct Event {
 impl Feed {
     /// Returns the place in which an order counts once.
     pub(super) fn counter(&self) -> Counter {
-        Counter::Metric { metric: self.metric, generation: self.generation, group: self.group.digest() }
+        Counter::Metric {
+            metric: self.metric,
+            generation: self.generation,
+            group: self.group.digest(),
+            is_value: self.is_value,
+        }
     }
 }
 
@@ -99,9 +104,10 @@ impl<L: StateReader> Draft<'_, L> {
                 metrics.feed(feed, now);
                 continue;
             };
-            let value = if feed.is_value { feed.number } else { Micros(0) };
-            if let Some(net) = record.count_once(Entry { counter: feed.counter(), source: None, at: now, value }) {
-                metrics.feed(&Feed { number: if feed.is_value { net } else { feed.number }, ..feed.clone() }, now);
+            if let Some(net) =
+                record.count_once(Entry { counter: feed.counter(), source: None, at: now, value: feed.number })
+            {
+                metrics.feed(&Feed { number: net, ..feed.clone() }, now);
             }
         }
     }

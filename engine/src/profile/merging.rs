@@ -489,6 +489,9 @@ impl<L: StateReader> Draft<'_, L> {
         profile.inherit_buckets(&other, &from);
         profile.take_in(other, key_scope(&from))?;
         profile.prune_buckets();
+        if let Some(history) = &mut profile.interactions {
+            self.unite_orders(history);
+        }
 
         self.take_anew(profile, &transfer.held);
         // The same id may have come before, and have been used anew since.

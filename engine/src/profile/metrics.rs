@@ -312,26 +312,22 @@ impl Metrics {
         }
     }
 
-    /// Changes the sum of a series for an occurrence that was counted `at`. Does nothing if the window has moved past it. O(series + buckets).
-    pub(crate) fn correct(
+    /// Returns the tally of a series that holds an occurrence that was counted `at`, unless the window has moved past it. O(series + buckets).
+    pub(crate) fn tally_at(
         &mut self,
         (metric, generation, group): (MetricKey, u32, u64),
         at: Timestamp,
-        change: Micros,
         now: Timestamp,
-    ) {
+    ) -> Option<&mut Tally> {
         let mut of_metric =
             self.0.iter_mut().filter(|series| (series.metric, series.generation) == (metric, generation));
-        let tally = of_metric.find(|series| series.group.digest() == group).and_then(|series| match &mut series.kept {
+        match &mut of_metric.find(|series| series.group.digest() == group)?.kept {
             Kept::Ever(tally) => Some(tally),
             Kept::Period(span, tally) => span.contains(at).then_some(tally),
             // A bucket has the time of its last occurrence.
             Kept::Rolling(ms, buckets) => {
                 buckets.iter_mut().find(|(last, _)| *last >= at && now.since_ms(at) < *ms).map(|(_, tally)| tally)
             }
-        });
-        if let Some(tally) = tally {
-            tally.sum = tally.sum.saturating_add(change.0.into());
         }
     }
 

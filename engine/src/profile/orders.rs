@@ -140,7 +140,7 @@ pub struct Entry {
     pub source: Option<Source>,
     /// Log time at which the order was counted.
     pub at: Timestamp,
-    /// The value that still counts there, in the reporting currency.
+    /// The value that still counts there, in the reporting currency. For a metric of a property, the property's number.
     pub value: Micros,
 }
 
@@ -178,6 +178,8 @@ pub enum Counter {
         generation: u32,
         /// See [`Group::digest`](crate::profile::metrics::Group::digest).
         group: u64,
+        /// True if the metric aggregates `value`, and false if it counts or aggregates a property.
+        is_value: bool,
     },
 }
 
@@ -193,9 +195,11 @@ impl Counter {
 
 impl Entry {
     /// Returns true if both entries are the same place, in which an order counts once.
-    fn is_same_place(&self, other: &Entry) -> bool {
+    pub(super) fn is_same_place(&self, other: &Entry) -> bool {
         let scope = |entry: &Entry| {
-            entry.source.map(|source| (source.outcome, (entry.counter == Counter::Offer).then_some(source.offer)))
+            entry.source.map(|source| {
+                (source.outcome, (!matches!(entry.counter, Counter::Experiment(_))).then_some(source.offer))
+            })
         };
         self.counter == other.counter && scope(self) == scope(other)
     }
@@ -259,6 +263,21 @@ impl OrderRecord {
             && own().all(|entry| !entry.counter.is_same_unit(unit.counter))
     }
 
+    /// Returns true if `report` is the first from its offer, and has another value than the order has from other offers.
+    /// Such values are those of single items, and the order would count only one of them.
+    pub(super) fn contradicts(&self, report: &Order, source: Source) -> bool {
+        let offers =
+            self.entries.iter().filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
+        let mut offers = offers.filter(|known| known.outcome == source.outcome).peekable();
+        let has_events =
+            self.entries.iter().any(|entry| matches!(entry.counter, Counter::Report(Reporter { offer: None, .. })));
+        // An event may have set the order's amount, with tax or in another currency.
+        !has_events
+            && self.amount.zip(report.amount).is_some_and(|(known, sent)| known.original != sent.original)
+            && offers.peek().is_some()
+            && offers.all(|known| known.offer != source.offer)
+    }
+
     fn items(&self) -> usize {
         1 + self.refunds.len() + self.entries.len()
     }
@@ -299,21 +318,6 @@ impl Orders {
         let came_from = |record: &&OrderRecord| record.entries.iter().any(|entry| entry.source == Some(source));
         let mut orders = self.0.iter().filter(came_from).peekable();
         source.proposition.is_some() && orders.peek().is_some() && orders.all(OrderRecord::is_refunded)
-    }
-
-    /// Adds the orders of a merged profile. An order that both profiles counted keeps the entries of both.
-    pub(super) fn take_in(&mut self, other: Orders) {
-        for mut record in other.0 {
-            let Some(known) = self.0.iter_mut().find(|known| known.hash == record.hash) else {
-                self.0.push(record);
-                continue;
-            };
-            record.refunds.retain(|refund| known.refunds.iter().all(|own| own.id != refund.id));
-            known.amount = known.amount.or(record.amount);
-            known.refunds.append(&mut record.refunds);
-            known.entries.append(&mut record.entries);
-        }
-        self.0.sort_by_key(|record| record.until);
     }
 
     /// Drops the oldest orders until orders, entries and refunds together fit [`INTERACTIONS_PER_PROFILE`]. O(orders).

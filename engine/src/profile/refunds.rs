@@ -1,20 +1,23 @@
 //! Applies a refund: it lowers the values that its order added, and a full refund returns the order's units (docs/adr/0052).
 
+use std::collections::BTreeMap;
+
 use bincode::{Decode, Encode};
 
-use crate::keys::Micros;
+use crate::keys::{CapKey, Micros};
 use crate::model::currency::{Amount, Currency};
 use crate::profile::access::StateReader;
 use crate::profile::apply::Responded;
 use crate::profile::draft::Draft;
-use crate::profile::metrics::{Feed, Trigger};
+use crate::profile::experiments::Experiments;
+use crate::profile::metrics::{Feed, Metrics, Tally, Trigger};
 use crate::profile::orders::{Counter, Entry, Order, OrderRecord, Refund, RefundRecord, Source, share};
 use crate::profile::state::{InteractionHistory, OutcomeRecord};
 use crate::time::Timestamp;
 
-/// The reason why a refund does not fit the customer's orders.
+/// The reason why a refund, or a further report of an order, does not fit the customer's orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
-pub enum RefundError {
+pub enum OrderError {
     /// The profile has no record of the order.
     #[error("this customer has no such order within the outcome window; report an order before its refund")]
     UnknownOrder,
@@ -24,6 +27,11 @@ pub enum RefundError {
     /// The refund is in another currency than its order.
     #[error("must be {0}, the currency of the order")]
     OtherCurrency(Currency),
+    /// The offers of one order have different values.
+    #[error(
+        "another offer has reported this order with another value; send the order's total with each offer, or an orderId for each item"
+    )]
+    OtherValue,
 }
 
 /// The result of a refund.
@@ -43,16 +51,16 @@ impl<L: StateReader> Draft<'_, L> {
     /// Applies the refund that `order` reports. O(orders + the order's entries · metric series).
     ///
     /// # Errors
-    /// See [`RefundError`].
+    /// See [`OrderError`].
     pub(super) fn refund(
         &mut self,
         history: &mut InteractionHistory,
         order: &Order,
         refund: &Refund,
-    ) -> Result<Refunded, RefundError> {
+    ) -> Result<Refunded, OrderError> {
         let now = self.now();
         let record = history.orders.0.iter_mut().find(|record| record.hash == order.hash);
-        let record = record.ok_or(RefundError::UnknownOrder)?;
+        let record = record.ok_or(OrderError::UnknownOrder)?;
         let asked = requested(record, order.amount)?;
         if record.is_refunded() || record.refunds.iter().any(|known| known.id == refund.id) {
             return Ok(REPEAT);
@@ -76,16 +84,14 @@ impl<L: StateReader> Draft<'_, L> {
         let is_occurrence = !has_order_type && !refund.has_positive_type;
         let feeds = || self.feeds.iter().filter(|feed| feed.trigger == Trigger::Itself);
         for entry in &mut record.entries {
-            let rest = share(entry.value, after, before);
-            let change = Micros(rest.0 - std::mem::replace(&mut entry.value, rest).0);
-            if let (Counter::Experiment(experiment), Some(source)) = (entry.counter, entry.source) {
-                history.experiments.correct(experiment, source.offer, source.outcome, change);
-            } else if let Counter::Metric { metric, generation, group } = entry.counter {
-                // A metric of a property falls by the refund's own negative number for that property.
-                let own = feeds().find(|feed| !feed.is_value && feed.counter() == entry.counter);
-                let change = own.map_or(change, |feed| feed.number.min(Micros(0)));
-                history.metrics.correct((metric, generation, group), entry.at, change, now);
-            }
+            // A property falls by the refund's own negative number for it, and by all of its rest at a full refund.
+            let rest = if matches!(entry.counter, Counter::Metric { is_value: false, .. }) && after.0 > 0 {
+                let own = feeds().find(|feed| feed.counter() == entry.counter).map_or(0, |feed| feed.number.0.min(0));
+                Micros(entry.value.0.saturating_add(own).max(entry.value.0.min(0)))
+            } else {
+                share(entry.value, after, before)
+            };
+            lower(entry, rest, (&mut history.metrics, &mut history.experiments), now);
         }
         let has_counted_order = |feed: &Feed| {
             let is_metric =
@@ -101,7 +107,11 @@ impl<L: StateReader> Draft<'_, L> {
         let is_full = record.is_refunded();
         let units: Vec<Entry> = record.entries.extract_if(.., |entry| is_full && is_unit(entry)).collect();
         for unit in units {
-            self.return_unit(history, unit, refund);
+            // A later order may have been a repeat or past the cap. If it stands, the unit now pays for that order.
+            match history.orders.0.iter_mut().find(|order| order.lacks(&unit)) {
+                Some(heir) => heir.entries.push(unit),
+                None => self.return_unit(history, unit, &refund.kept_caps),
+            }
         }
         if let Some(source) = source {
             let outcome = OutcomeRecord::new(now, source.offer, source.outcome);
@@ -110,17 +120,46 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Refunded { answer, is_occurrence })
     }
 
-    /// Returns one unit of a refunded order to its cap.
-    fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, refund: &Refund) {
-        let (Some(source), now) = (unit.source, self.now()) else { return };
-        // A later order may have been a repeat or past the cap. If it stands, the unit now pays for that order.
-        if let Some(heir) = history.orders.0.iter_mut().find(|order| order.lacks(&unit)) {
-            return heir.entries.push(unit);
+    /// Makes one record of an order that both profiles of a merge have counted, and undoes what was counted twice. O(orders · log).
+    pub(super) fn unite_orders(&mut self, history: &mut InteractionHistory) {
+        let (now, mut places) = (self.now(), BTreeMap::new());
+        for mut other in std::mem::take(&mut history.orders.0) {
+            let place = *places.entry(other.hash).or_insert(history.orders.0.len());
+            let Some(kept) = history.orders.0.get_mut(place) else {
+                history.orders.0.push(other);
+                continue;
+            };
+            // The record with more refunds, or else with the larger amount, knows more about the order.
+            if (other.refunds.len(), other.amount.map(|sum| sum.value))
+                > (kept.refunds.len(), kept.amount.map(|sum| sum.value))
+            {
+                std::mem::swap(kept, &mut other);
+            }
+            let mut units = Vec::new();
+            for mut entry in other.entries {
+                let is_twice = kept.entries.iter().any(|known| known.is_same_place(&entry));
+                let rest = if is_twice { Micros(0) } else { kept.net(entry.value) };
+                let tally = lower(&mut entry, rest, (&mut history.metrics, &mut history.experiments), now);
+                if let Some(tally) = tally.filter(|tally| is_twice && tally.count > 1) {
+                    tally.count -= 1;
+                }
+                if is_unit(&entry) && (is_twice || kept.is_refunded()) {
+                    units.push(entry);
+                } else if !is_twice {
+                    kept.entries.push(entry);
+                }
+            }
+            units.into_iter().for_each(|unit| self.return_unit(history, unit, &[]));
         }
+    }
+
+    /// Returns one unit of an order to its cap, unless the cap is among `kept_caps`.
+    fn return_unit(&mut self, history: &mut InteractionHistory, unit: Entry, kept_caps: &[CapKey]) {
+        let (Some(source), now) = (unit.source, self.now()) else { return };
         match unit.counter {
             Counter::History => history.mark_refunded(source, unit.at),
-            Counter::ProfileCap(cap) if !refund.kept_caps.contains(&cap) => history.uncount_use(cap, unit.at),
-            Counter::GlobalCap(account, amount) if !refund.kept_caps.contains(&account.cap) => {
+            Counter::ProfileCap(cap) if !kept_caps.contains(&cap) => history.uncount_use(cap, unit.at),
+            Counter::GlobalCap(account, amount) if !kept_caps.contains(&account.cap) => {
                 if let Some(account) = self.account(account) {
                     account.refund(amount, unit.at, now);
                 }
@@ -135,12 +174,29 @@ impl<L: StateReader> Draft<'_, L> {
     }
 }
 
+/// Lowers the value of an entry to `rest`, and with it the experiment or metric that counted the value. Returns a metric's tally.
+fn lower<'a>(
+    entry: &mut Entry,
+    rest: Micros,
+    (metrics, experiments): (&'a mut Metrics, &mut Experiments),
+    now: Timestamp,
+) -> Option<&'a mut Tally> {
+    let change = rest.0.saturating_sub(std::mem::replace(&mut entry.value, rest).0);
+    if let (Counter::Experiment(experiment), Some(source)) = (entry.counter, entry.source) {
+        experiments.correct(experiment, source.offer, source.outcome, Micros(change));
+    }
+    let Counter::Metric { metric, generation, group, .. } = entry.counter else { return None };
+    let tally = metrics.tally_at((metric, generation, group), entry.at, now)?;
+    tally.sum = tally.sum.saturating_add(change.into());
+    Some(tally)
+}
+
 /// Returns the amount that a refund asks for, 0 or more, in the order's own currency.
-fn requested(record: &OrderRecord, refund: Option<Amount>) -> Result<Micros, RefundError> {
+fn requested(record: &OrderRecord, refund: Option<Amount>) -> Result<Micros, OrderError> {
     let Some(refund) = refund else { return Ok(record.left()) };
-    let order = record.amount.ok_or(RefundError::OrderWithoutValue)?;
+    let order = record.amount.ok_or(OrderError::OrderWithoutValue)?;
     match (order.currency, refund.currency) {
-        (Some(own), Some(other)) if own != other => Err(RefundError::OtherCurrency(own)),
+        (Some(own), Some(other)) if own != other => Err(OrderError::OtherCurrency(own)),
         // An order without a currency is in the reporting currency.
         (None, _) => Ok(Micros(refund.value.0.saturating_abs())),
         (Some(_), _) => Ok(Micros(refund.original.0.saturating_abs())),

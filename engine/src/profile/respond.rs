@@ -13,6 +13,7 @@ use crate::profile::evidence::Observation;
 use crate::profile::key_table::KeyKind;
 use crate::profile::metrics::Trigger;
 use crate::profile::orders::{Counter, Entry, Order, Source};
+use crate::profile::refunds::OrderError;
 use crate::profile::state::{
     Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
 };
@@ -37,7 +38,7 @@ impl<L: StateReader> Draft<'_, L> {
                 }
                 refunded.answer
             }
-            Some(_) | None => self.record(&id, &mut profile, respond),
+            Some(_) | None => self.record(&id, &mut profile, respond)?,
         };
         if let Some(opt_out) = respond.opt_out {
             profile.interactions.get_or_insert_default().bar(opt_out);
@@ -48,12 +49,18 @@ impl<L: StateReader> Draft<'_, L> {
     }
 
     /// Counts an outcome that is no refund, and adds it to the history.
-    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Responded {
+    ///
+    /// # Errors
+    /// Another offer has reported the same order with another value.
+    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, OrderError> {
         let now = self.now();
         let mut is_answered = is_repeat(profile, respond);
         let mut is_known_order = false;
         if let Some(order) = &respond.order {
             let orders = &mut profile.interactions.get_or_insert_default().orders;
+            if orders.get(order.hash).is_some_and(|known| known.contradicts(order, respond.source())) {
+                return Err(OrderError::OtherValue);
+            }
             // The refunds have returned the proposition's units, so its next order must take units again.
             is_answered &= !orders.are_all_refunded(respond.source());
             is_known_order = orders.open(order, now).count_once(respond.entry(Counter::Offer, now)).is_none();
@@ -74,7 +81,7 @@ impl<L: StateReader> Draft<'_, L> {
                 OutcomeRecord { over_cap: responded.over_cap, repeat: responded.repeat, ..respond.record(now) };
             profile.interactions.get_or_insert_default().note_outcome(record);
         }
-        responded
+        Ok(responded)
     }
 
     /// Counts an outcome in experiments. It counts once per key, and equally in both arms. An outcome that is a repeat, late, past a cap or withheld
@@ -151,7 +158,13 @@ impl<L: StateReader> Draft<'_, L> {
     ) {
         let now = self.now();
         let mut confirmed: Vec<(CapKey, TakeAccount)> = Vec::new();
-        if let Some((decision, rank)) = respond.proposition {
+        // A shop's back end seldom knows the decision. Its order uses a unit that the customer holds for this outcome of the offer.
+        let held = || {
+            let mut held = profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter());
+            let held = held.find(|held| (held.offer, held.count_on) == (respond.offer, event))?;
+            (event != CountEvent::Impression).then_some((held.decision, held.rank))
+        };
+        if let Some((decision, rank)) = respond.proposition.or_else(held) {
             let interactions = profile.interactions.get_or_insert_default();
             let is_counted = |cap| respond.counts.iter().any(|unit| unit.cap == cap);
             let mine = |held: &Reservation| {

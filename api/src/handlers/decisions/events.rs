@@ -9,7 +9,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::Reported;
+use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
 use crate::handlers::decisions::respond::timestamp;
 use crate::handlers::warnings;
 use crate::problem::Problem;
@@ -29,7 +29,7 @@ pub(super) struct EventAnswer {
     /// Present if a refund asked for more than was left of its order. Only the rest counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
-    /// Says that no metric counts the event's type.
+    /// Likely mistakes, such as an event type that no metric counts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -40,12 +40,17 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Event = typed(&value)?;
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
     let request = read(&ctx, body, &key)?;
+    refuse_null_refund(&value, "value", request.order.as_ref())?;
     ctx.note_customer(&request.customer);
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     // A refund changes its order, whatever its type.
     let is_refund = request.order.as_ref().is_some_and(|order| order.refund.is_some());
-    let warnings = Vec::from_iter(warnings::of_event(&ctx.view.catalog, &request.event_type).filter(|_| !is_refund));
+    let mut warnings =
+        Vec::from_iter(warnings::of_event(&ctx.view.catalog, &request.event_type).filter(|_| !is_refund));
+    if !is_refund && request.order.is_some() && request.event_type.to_lowercase().contains("refund") {
+        warnings.push("this event has refunded nothing: a refund has a negative value".to_owned());
+    }
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
     Ok(json(StatusCode::OK, &EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
 }

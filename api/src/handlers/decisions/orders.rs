@@ -9,6 +9,7 @@ use proffer_engine::profile::measuring::micros;
 use proffer_engine::profile::orders::{OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
 
+use crate::problem::Problem;
 use crate::wire::field::Name;
 
 /// The money that a body reports.
@@ -22,6 +23,18 @@ pub(super) struct Reported<'a> {
     pub(super) details: (&'static str, Option<&'a Members>),
     /// True if a negative value is a refund even without an order or a currency.
     pub(super) is_money: bool,
+}
+
+/// Refuses a refund whose value is `null`. A gap in a table becomes `null`, and must not cancel an order as a missing value does.
+pub(super) fn refuse_null_refund(body: &Value, member: &str, order: Option<&OrderReport>) -> Result<(), Problem> {
+    let is_null = body.as_map().and_then(|members| members.get(member)).is_some_and(Value::is_null);
+    if is_null && order.is_some_and(|order| order.refund.is_some()) {
+        return Err(Problem::invalid(
+            &format!("/{member}"),
+            "must be negative in a refund; leave it out to refund the rest of the order",
+        ));
+    }
+    Ok(())
 }
 
 impl Reported<'_> {

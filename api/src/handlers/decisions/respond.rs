@@ -19,7 +19,7 @@ use proffer_engine::value::Value;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::Reported;
+use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::response::json;
@@ -58,6 +58,7 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = outcome(&ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, &body, &key, token.as_ref(), customer);
     // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
     let request = request.map_err(|problem| newer.err().map_or(problem, Problem::from))?;
+    refuse_null_refund(&value, "conversionValue", request.order.as_ref())?;
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let responded = ctx.handle().respond(request, call).await?;

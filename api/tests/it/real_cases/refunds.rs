@@ -106,7 +106,7 @@ async fn an_event_refunds_an_order_that_came_as_an_outcome_and_counts_under_its_
     }
     buy(&shop, "ann", "1001").await;
     shop.report("events", with(event("1001", -30), json!({"type": "refund"}))).await;
-    shop.report("events", with(event("1001", Value::Null), json!({"type": "refund", "refundId": "rest"}))).await;
+    shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "1001", "refundId": "rest"})).await;
     let now = metrics(&shop).await;
     assert_eq!([&now["net"], &now["returns"], &now["back"], &now["orders"]], [0, 2, -80, 1]);
     assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(0), json!(0)));
@@ -237,10 +237,6 @@ async fn the_last_unit_is_sold_again_after_a_refund_on_any_shard_that_the_order_
             let (guest, member) = (format!("guest-{turn}"), format!("member-{turn}"));
             until_offered(&shop, &guest).await;
             let order = with(outcome("1", 80), json!({"customerId": guest}));
-            let held = shop.get(&format!("profiles/{guest}/export")).await["reservations"].clone();
-            assert_eq!(held.as_array().unwrap().is_empty(), enforcement == "soft");
-            // The reservation lapses, so the order takes the unit from its shard.
-            shop.travel_to(&format!("2026-06-0{}T12:00Z", turn + 2));
             assert_eq!(shop.report("respond", order).await["overCap"], false);
             assert_eq!(spent(&shop).await, 1);
             shop.post(&format!("profiles/{member}/merge"), json!({"from": guest})).await;
@@ -264,6 +260,8 @@ async fn a_refund_that_fits_no_order_is_refused_and_changes_nothing() {
         ("respond", outcome("free", -80), "/orderId"),
         ("respond", with(outcome("", -80), json!({"orderId": null})), "/orderId"),
         ("events", with(event("", -80), json!({"orderId": null, "refundId": "1"})), "/orderId"),
+        ("respond", with(outcome("free", Value::Null), json!({"refundId": "1"})), "/conversionValue"),
+        ("events", with(event("free", Value::Null), json!({"refundId": "1"})), "/value"),
         ("respond", with(outcome("free", 80), json!({"refundId": "1"})), "/conversionValue"),
         ("respond", with(outcome("free", -80), json!({"outcome": "impression"})), "/outcome"),
     ] {
@@ -272,7 +270,11 @@ async fn a_refund_that_fits_no_order_is_refused_and_changes_nothing() {
     }
     let after = shop.get("profiles/ann/export").await;
     assert_eq!(with(before, json!({"exportedAt": 0})), with(after, json!({"exportedAt": 0})));
-    shop.report("respond", with(outcome("free", Value::Null), json!({"refundId": "1"}))).await;
+    shop.report(
+        "respond",
+        json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": "free", "refundId": "1"}),
+    )
+    .await;
     assert_eq!(spent(&shop).await, 0);
 }
 
@@ -324,4 +326,59 @@ async fn settings_refuse_bad_rates_and_a_silent_change_of_the_reporting_currency
     ] {
         assert!(shop.refused("PUT", "settings", body).await.contains(pointer), "{pointer}");
     }
+}
+
+#[tokio::test]
+async fn an_order_without_a_decision_gets_a_unit_of_a_strict_cap_and_uses_the_customers_reservation() {
+    let shop = shop(caps(3, json!({"enforcement": "strict"}))).await;
+    let order = with(outcome("1", 80), json!({"customerId": "bob"}));
+    assert_eq!(shop.report("respond", order).await["overCap"], false, "no shard had a unit yet");
+    until_offered(&shop, "ann").await;
+    assert_eq!(shop.report("respond", outcome("1", 80)).await["overCap"], false);
+    let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+    assert_eq!([&budget["spent"], &budget["reserved"]], [2, 0]);
+}
+
+#[tokio::test]
+async fn an_order_that_both_profiles_of_a_merge_have_counted_counts_once() {
+    for (refunded, left, units) in [(None, 80, 1), (Some(-30), 50, 1), (Some(-80), 0, 0)] {
+        let shop = shop(caps(100, json!({}))).await;
+        buy(&shop, "ann", "1").await;
+        let guest = buy(&shop, "visitor", "1").await;
+        if let Some(value) = refunded {
+            shop.report("respond", with(guest, json!({"conversionValue": value}))).await;
+        }
+        shop.post("profiles/ann/merge", json!({"from": "visitor"})).await;
+        let now = metrics(&shop).await;
+        assert_eq!([&now["spent"], &now["orders"], &revenue(&shop).await, &spent(&shop).await], [left, 1, left, units]);
+        shop.report("events", event("1", -80)).await;
+        assert_eq!([&metrics(&shop).await["spent"], &revenue(&shop).await, &spent(&shop).await], [0, 0, 0]);
+        assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+    }
+}
+
+#[tokio::test]
+async fn the_offers_of_one_order_must_agree_on_its_value() {
+    let shop = shop(json!([])).await;
+    shop.post("offers", json!({"name": "B", "status": "active"})).await;
+    shop.report("respond", outcome("1", 30)).await;
+    let item = with(outcome("1", 70), json!({"offerId": "B", "idempotencyKey": "k"}));
+    assert!(shop.refused("POST", "respond", item).await.contains("the order's total"));
+    shop.report("respond", with(outcome("1", 30), json!({"offerId": "B"}))).await;
+    assert_eq!(metrics(&shop).await["spent"], 30);
+}
+
+#[tokio::test]
+async fn a_refund_lowers_a_property_by_its_own_number_and_never_below_the_orders() {
+    let shop = shop(json!([])).await;
+    let metric = json!({"name": "items", "aggregation": "sum", "events": ["buy"], "field": "properties.items"});
+    shop.post("behavioral-metrics", metric).await;
+    for (order, value, items, expected) in
+        [("1", 80, 4, 4), ("2", 20, 3, 7), ("1", -10, -1, 6), ("1", -10, -9, 3), ("2", -20, 0, 0)]
+    {
+        shop.report("events", with(event(order, value), json!({"properties": {"items": items}}))).await;
+        assert_eq!(metrics(&shop).await["items"], expected);
+    }
+    let positive = shop.report("events", with(event("1", 10), json!({"type": "Order Refunded"}))).await;
+    assert!(positive["warnings"].to_string().contains("refunded nothing"));
 }

@@ -329,7 +329,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         // A move is over in a moment. A caller that waits for a leader also waits for this.
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
         Refusal::Moved { into } => Error::Moved { into: into.clone() },
-        Refusal::Refund(why) => Error::Refund(*why),
+        Refusal::Order(why) => Error::Order(*why),
         Refusal::Unmergeable(why) => Error::Unmergeable(why.to_string()),
     }
 }

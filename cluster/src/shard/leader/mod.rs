@@ -202,7 +202,7 @@ impl ShardLeader {
         let step = match &mut pending.request {
             ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),
             ShardRequest::Decide(decide) => self.decide(decide, &pending.attempts, stage, seed, leader),
-            ShardRequest::Record(record) => self.record(record, leader),
+            ShardRequest::Record(record) => self.record(record, &pending.attempts, leader),
             ShardRequest::Profile { tenant, customer } => self.read_profile(tenant, customer),
             ShardRequest::Write { ops, .. } => return self.write(std::mem::take(ops), pending, leader),
             ShardRequest::Notice(notice) => Ok(self.receive(std::mem::take(notice), leader)),
