@@ -7,6 +7,9 @@ use axum::http::{HeaderMap, header};
 /// Bytes of `User-Agent` that are read.
 const AGENT_BYTES_MAX: usize = 512;
 
+/// Names whose words alone could also be those of a phone or a browser.
+const NAMES: [&[u8]; 5] = [b"yeti/", b"google-safety", b"chatgpt-user", b"claude-user", b"perplexity-user"];
+
 /// Returns true if the `User-Agent` is that of a bot. O(length), without an allocation.
 pub(super) fn is_bot(headers: &HeaderMap) -> bool {
     let Some(given) = headers.get(header::USER_AGENT) else { return false };
@@ -14,10 +17,12 @@ pub(super) fn is_bot(headers: &HeaderMap) -> bool {
     let agent = &mut lowercase[..given.len().min(AGENT_BYTES_MAX)];
     agent.copy_from_slice(&given.as_bytes()[..agent.len()]);
     agent.make_ascii_lowercase();
+    let has = |text: &[u8]| agent.windows(text.len()).any(|part| part == text);
     // By convention, a crawler poses as a browser and adds its operator's address. HTTP libraries give only the address.
-    let has_contact = agent.starts_with(b"mozilla/") && agent.windows(5).any(|part| part == b"+http");
+    let has_contact = agent.starts_with(b"mozilla/") && has(b"+http");
     // A link preview begins with the app's name. The app's browser has it at the end.
-    has_contact || agent.starts_with(b"whatsapp/") || agent.split(|byte| !byte.is_ascii_alphabetic()).any(is_bot_word)
+    let is_named = agent.starts_with(b"whatsapp/") || NAMES.into_iter().any(has);
+    has_contact || is_named || agent.split(|byte| !byte.is_ascii_alphabetic()).any(is_bot_word)
 }
 
 fn is_bot_word(word: &[u8]) -> bool {
@@ -26,10 +31,12 @@ fn is_bot_word(word: &[u8]) -> bool {
         b"cubot" | b"camscanner" => false,
         // Crawlers.
         b"slurp" | b"googleother" | b"inspectiontool" | b"mediapartners" | b"externalagent" | b"scrapy"
-        | b"archiver" => true,
+        | b"archiver" | b"heritrix" | b"nutch" => true,
         // Link previews and mail security.
         b"facebookexternalhit"
         | b"embedly"
+        | b"iframely"
+        | b"mastodon"
         | b"barracuda"
         | b"mimecast"
         | b"proofpoint"

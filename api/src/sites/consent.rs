@@ -1,5 +1,6 @@
 //! A visitor's consent, as an opt-out of the site's channels. A cookie banner so never changes what a customer said about email.
 
+use proffer_cluster::requests::Found;
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 
@@ -16,6 +17,13 @@ impl Visit {
         channels.sort_unstable();
         channels.dedup();
         channels.into_iter().map(OptOut::Channel).collect()
+    }
+
+    /// Returns true if the profile has opted out of everything, or of one of the site's channels.
+    pub(super) fn is_opted_out(&self, found: &Found) -> bool {
+        let mut stored =
+            found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
+        stored.any(|opt_out| *opt_out == OptOut::All || self.opt_outs().contains(opt_out))
     }
 
     /// Stores or lifts the person's opt-outs of the site's channels.

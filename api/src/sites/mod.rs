@@ -90,9 +90,9 @@ impl Endpoint {
     /// A prerendered page never repeats its calls once it is shown. So its decisions and impressions count as usual.
     fn is_prefetched(&self, headers: &HeaderMap) -> bool {
         let is_impression = matches!(self, Endpoint::Kevel(kevel::Action::Pixel(kevel::Pixel::Impression)));
-        self.method() == Method::GET
-            && bots::has_purpose(headers, &["prefetch", "preview"])
-            && !(is_impression && bots::has_purpose(headers, &["prerender"]))
+        let is_of_page = is_impression || self.method() != Method::GET;
+        bots::has_purpose(headers, &["prefetch", "preview"])
+            && !(is_of_page && bots::has_purpose(headers, &["prerender"]))
     }
 
     /// Serves the call. `parsed` is its body, if the gate has read that already.

@@ -31,6 +31,8 @@ pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
 /// A page's request, with its names resolved.
 pub(super) struct Question<'a> {
     pub(super) person: &'a Person,
+    /// The visitor's id that the call has beside the person's, if any.
+    pub(super) browser: Option<&'a str>,
     /// Each activity with the most offers that it may give.
     pub(super) slots: Vec<(ActivityKey, u32)>,
     pub(super) context: Vec<(Arc<str>, Value)>,
@@ -53,6 +55,7 @@ impl<'a> Question<'a> {
         let (context, blocked) = Default::default();
         Question {
             person,
+            browser: None,
             slots,
             context,
             request_id: None,
@@ -111,16 +114,15 @@ impl Visit {
 
     /// Decides. Slots that do not [fit](Visit::fit) stay empty.
     pub(super) async fn decide(&self, mut question: Question<'_>) -> Offers {
-        let view = &self.ctx.view;
         self.fit(&mut question.slots);
         if question.slots.is_empty() || self.site.body.status != Status::Active {
-            return Offers { view: Arc::clone(view), decided: None, fallbacks: Vec::new(), decision: None };
+            return self.no_offers();
         }
         if !question.has_consent {
             return Box::pin(self.fall_back(&question)).await;
         }
         let (offers, degraded) = match self.ask_shard(&mut question).await {
-            Ok((decided, degraded)) => (self.offers_of(decided, question.person), degraded),
+            Ok(answer) => answer,
             Err(reason) => (Box::pin(self.fall_back(&question)).await, Some(reason)),
         };
         let meters = &self.ctx.app.site_meters;
@@ -134,14 +136,19 @@ impl Visit {
         offers
     }
 
-    async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Decided, Option<Degraded>), Degraded> {
+    fn no_offers(&self) -> Offers {
+        Offers { view: Arc::clone(&self.ctx.view), decided: None, fallbacks: Vec::new(), decision: None }
+    }
+
+    async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Offers, Option<Degraded>), Degraded> {
         // The gate has counted a call's first decision.
         let is_within_rates =
             || self.take(Limited::Calls, None).is_some() && self.ctx.app.fairness.count_further_call(&self.ctx).is_ok();
         if self.admitted.is_err() || question.place > 0 && !is_within_rates() {
             return Err(Degraded::Rate);
         }
-        let Person { customer, trust } = question.person;
+        let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
+        let Some(person @ Person { customer, trust }) = &recipient else { return Ok((self.no_offers(), None)) };
         let is_anonymous = trust.is_anonymous();
         // The place is taken first, so that concurrent calls cannot all pass the limit.
         let reserve = || self.take(Limited::Reservations, (!is_anonymous).then_some(customer));
@@ -165,7 +172,7 @@ impl Visit {
             dry_run: self.is_bot,
             is_anonymous,
             spares_budgets: reservation.is_none(),
-            ends_alias: question.person.is_visitor(),
+            ends_alias: person.is_visitor(),
             ..Call::until(self.ctx.deadline)
         };
         let decided = self.ctx.handle().decide(request, call).await;
@@ -175,8 +182,8 @@ impl Visit {
         };
         reservation.filter(|_| !may_take_units).inspect(|uses| self.give_back(*uses));
         match decided {
-            Ok(decided) if self.is_bot => Ok((decided, Some(Degraded::Bot))),
-            Ok(decided) => Ok((decided, call.spares_budgets.then_some(Degraded::Reservations))),
+            Ok(decided) if self.is_bot => Ok((self.offers_of(decided, person), Some(Degraded::Bot))),
+            Ok(decided) => Ok((self.offers_of(decided, person), call.spares_budgets.then_some(Degraded::Reservations))),
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
                 self.warn("error", format_args!("a decision failed: {error}"));

@@ -193,6 +193,33 @@ impl Visit {
         }
     }
 
+    /// Returns the person to decide for; `None` if an opt-out of another profile than theirs forbids offers.
+    ///
+    /// The opt-out of the visitor `browser` holds whomever the call names. A claimed id that was merged away is a visitor.
+    /// Its alias stays, because a stranger must not be able to part two ids of one customer.
+    ///
+    /// # Errors
+    /// 429 and 503 as for any call.
+    pub(super) async fn recipient(&self, person: &Person, browser: Option<&str>) -> Result<Option<Person>, Problem> {
+        let ctx = &self.ctx;
+        if let Some(browser) = browser.map(|id| self.visitor(id)).filter(|browser| browser != person) {
+            let found = match person.trust.is_anonymous() {
+                true => Box::pin(self.own_profile(&browser)).await?,
+                false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &browser.customer, ctx.deadline)).await?,
+            };
+            if found.customer == browser.customer && self.is_opted_out(&found) {
+                return Ok(None);
+            }
+        }
+        if person.trust == Trust::Claimed {
+            let found = Box::pin(self.own_profile(person)).await?;
+            if found.customer != person.customer {
+                return Ok((!self.is_opted_out(&found)).then(|| self.visitor(&person.customer.0)));
+            }
+        }
+        Ok(Some(person.clone()))
+    }
+
     /// Counts one use; `None` if the caller or the site has used too much. The caller is `customer`, or else the address.
     ///
     /// A caller that is refused costs the site nothing. A server with a key has no limits here.

@@ -165,7 +165,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
         }
     }
     let context = context(&visit.ctx.view.snapshot, members(&body.context));
-    let offers = visit.decide(Question { context, request_id, ..Question::new(&person, slots) }).await;
+    let offers = visit.decide(Question { browser: known, context, request_id, ..Question::new(&person, slots) }).await;
     let entries = |slot| {
         let entries = offers.items(slot).into_iter().map(|item| Entry {
             token: visit.seal(&offers, std::slice::from_ref(&item), None),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use percent_encoding::percent_decode_str;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
@@ -42,7 +43,7 @@ impl Field for Name {
 }
 
 /// The texts that programs, databases and spreadsheets write for a missing id. `0` is not among them: many tables count from it.
-const PLACEHOLDER_IDS: [&str; 22] = [
+const PLACEHOLDER_IDS: [&str; 21] = [
     "",
     "undefined",
     "null",
@@ -57,13 +58,12 @@ const PLACEHOLDER_IDS: [&str; 22] = [
     "\\n",
     "true",
     "false",
-    "[object object]",
-    "[object promise]",
     "anonymous",
     "anonymoususer",
     "guest",
     "unknown",
     "00000000-0000-0000-0000-000000000000",
+    "{00000000-0000-0000-0000-000000000000}",
     "00000000000000000000000000000000",
 ];
 
@@ -71,10 +71,14 @@ const PLACEHOLDER_IDS: [&str; 22] = [
 pub const PLACEHOLDER_ID: &str =
     "is a placeholder for a missing id, which many people would share: give the customer's own id";
 
-/// Returns true if `id` is the text of a missing value, or a template that was not filled in. Case, spaces and quotes around it do not matter.
+/// Returns true if `id` is the text of a missing value, or a template that was not filled in.
+///
+/// Case, percent-encoding, and spaces and quotes around it do not matter.
 pub fn is_placeholder(id: &str) -> bool {
-    let id = id.trim_matches([' ', '\t', '\r', '\n', '"', '\'']);
+    let decoded = percent_decode_str(id).decode_utf8_lossy();
+    let id = decoded.trim_matches(|c: char| c.is_whitespace() || "\"'`“”‘’\u{200b}\u{feff}".contains(c));
     PLACEHOLDER_IDS.iter().any(|known| known.eq_ignore_ascii_case(id))
+        || id.ends_with(']') && id.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("[object "))
         || id.ends_with('}') && (id.starts_with("{{") || id.starts_with("${"))
 }
 

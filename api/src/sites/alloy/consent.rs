@@ -14,9 +14,14 @@ const CONSENT_SECONDS: u32 = 180 * 86_400;
 const IN: &str = "general=in";
 const OUT: &str = "general=out";
 
+/// Returns true if the call carries the cookie of an opt-out.
+pub(super) fn is_out(browser: &Browser<'_>) -> bool {
+    browser.cookie("consent").as_deref() == Some(OUT)
+}
+
 /// Stores the choice, and returns its cookie. Without that cookie, alloy would hold back every later event.
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
-    let was_out = browser.cookie("consent").as_deref() == Some(OUT);
+    let was_out = is_out(browser);
     let said = body.at("consent").items().iter().filter_map(consents).reduce(|one, other| one && other);
     let is_given = said.unwrap_or(!was_out);
     let (visitor, person) = (visit.visitor(&browser.ecid), browser.person(body.at("identityMap")));

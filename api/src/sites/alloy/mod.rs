@@ -153,11 +153,13 @@ async fn handle_events<'a>(
         let Some(asked) = asked.filter(|_| action == Action::Interact) else { continue };
         let scopes = Scopes::read(visit, asked);
         scopes.unknown.iter().for_each(|scope| visit.note_unknown_slot(scope));
+        let slots = if consent::is_out(browser) { Vec::new() } else { scopes.slots() };
         let question = Question {
+            browser: browser.is_known.then_some(&browser.ecid),
             context: context(&visit.ctx.view.snapshot, ["xdm", "data"].map(|name| (name, event.at(name)))),
             request_id,
             place: decisions.len(),
-            ..Question::new(&person, scopes.slots())
+            ..Question::new(&person, slots)
         };
         let offers = visit.decide(question).await;
         decisions.push((index, scopes, offers));

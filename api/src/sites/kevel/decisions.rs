@@ -78,7 +78,7 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
 }
 
 fn count(placement: &Value) -> Option<u32> {
-    placement.at("count").as_whole().map(|count| count.clamp(1, COUNT_MAX))
+    placement.at("count").as_whole().map(|count| count.min(COUNT_MAX))
 }
 
 /// Groups the placements, and returns the position of each. One that matches no slot, or does not fit into the answer, has none.

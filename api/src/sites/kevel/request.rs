@@ -61,16 +61,21 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
     require(body, "blockedCreatives", are_ids, &format!("a list of at most {EXCLUDES_MAX} whole numbers"), &mut faults);
     require(body, "notrack", is_flag, "true or false", &mut faults);
     require(body, "enableBotFiltering", is_flag, "true or false", &mut faults);
-    require(body, "consent", is_object, "an object", &mut faults);
-    faults.within("consent", |faults| {
-        refuse_others(body.at("consent"), &[&["gdpr"]], faults);
-        require(body.at("consent"), "gdpr", is_flag, "true or false", faults);
-    });
+    for (object, known) in [("consent", &["gdpr"][..]), ("user", &["key", "group"])] {
+        require(body, object, is_object, "an object", &mut faults);
+        // Here `false` can be a refusal, so only null counts as unset.
+        for (name, _) in members(body.at(object)).filter(|(name, value)| !value.is_null() && !known.contains(name)) {
+            let message = format!("is not supported: {object} takes only {}", known.join(" and "));
+            faults.within(object, |faults| faults.add_at(&name[..name.floor_char_boundary(NAME_BYTES_MAX)], message));
+        }
+    }
+    faults.within("consent", |faults| require(body.at("consent"), "gdpr", is_flag, "true or false", faults));
     let (network, mut names) = (super::network(body).ok(), BTreeSet::new());
     for (index, placement) in placements.iter().enumerate() {
         faults.within("placements", |faults| {
             faults.within(&index.to_string(), |faults| {
                 refuse_others(placement, &[&OF_PLACEMENT, &WITHOUT_EFFECT], faults);
+                require(placement, "count", |count| count.as_whole() > Some(0), "a whole number above 0", faults);
                 require(placement, "properties", is_object, "an object", faults);
                 require(placement, "networkId", |id| id.as_id() == network, "the same in all placements", faults);
                 if !names.insert(div_name(index, placement)) {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::http::{Method, StatusCode};
 use proffer_engine::fields::fault::Faults;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::value::Value;
 use serde_json::json;
 
@@ -72,7 +71,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
     let in_query = query.get("userKey").filter(|key| !key.is_empty());
     let key = in_query.or(in_body.as_deref()).ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
-    if is_placeholder(key) && !matches!(call, UserCall::Read | UserCall::Forget) {
+    if is_placeholder(key) {
         return Err(Problem::invalid(if in_query.is_some() { "/query/userKey" } else { "/userKey" }, PLACEHOLDER_ID));
     }
     let is_token = key.starts_with(CustomerToken::PREFIX);
@@ -141,10 +140,9 @@ fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
 async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
     admit(visit, person)?;
     let found = visit.own_profile(person).await?;
+    let is_opted_out = visit.is_opted_out(&found);
     let (is_new, profile) = (found.profile.is_none(), found.profile.unwrap_or_default());
     let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect();
-    let (mut stored, own) = (profile.interactions.iter().flat_map(|history| &history.opt_outs), visit.opt_outs());
-    let is_opted_out = stored.any(|opt_out| *opt_out == OptOut::All || own.contains(opt_out));
     let user =
         json!({"key": key, "isNew": is_new, "custom": custom, "interests": profile.segments, "optOut": is_opted_out});
     Ok(json(StatusCode::OK, &user))

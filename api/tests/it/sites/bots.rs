@@ -110,12 +110,22 @@ async fn libraries_headless_browsers_mail_proxies_and_odd_phones_are_people() {
         "Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) HeadlessChrome/142.0.0.0 Safari/537.36",
         "Mozilla/5.0 (Windows NT 5.1; rv:11.0) Gecko Firefox/11.0 (via ggpht.com GoogleImageProxy)",
         &android("CUBOT_P80", ""),
+        &android("Yeti Build/yeti-user", ""),
         &android("CPH2557 Build/AP3A.240617.008; wv", " WhatsApp/2.25"),
     ];
     let bots = [
         "facebookexternalhit/1.1",
         "Slackbot-LinkExpanding 1.0",
         "WhatsApp/2.23.20.0",
+        "Mozilla/5.0 (compatible; heritrix/3.4.0)",
+        "Apache Nutch/1.19",
+        "Yeti/1.1",
+        "Google-Safety",
+        "Iframely/1.3.1 (+https://iframely.com/docs/about)",
+        "http.rb/5.1.1 (Mastodon/4.2.0; +https://social.example/)",
+        "ChatGPT-User/1.0",
+        "Claude-User/1.0",
+        "Perplexity-User/1.0",
         "Barracuda Sentinel (EE)",
         "Mozilla/5.0 (Windows NT 6.1; WOW64) SkypeUriPreview Preview/0.5",
         "Mozilla/5.0 (compatible; Unheard-of/1.0; +https://unheard.example)",
@@ -128,4 +138,18 @@ async fn libraries_headless_browsers_mail_proxies_and_odd_phones_are_people() {
             assert_eq!(name(&answer["slots"]["hero"][0]), expected, "{agent}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prefetched_decision_reserves_nothing_and_a_prerendered_page_decides_as_usual() {
+    let shop = shop(json!({})).await;
+    let before = shop.node.counted().await;
+    for header in ["Sec-Purpose", "Purpose", "X-Purpose", "X-Moz"] {
+        let prefetch = [(header, "prefetch")];
+        assert_eq!(name(&shop.ask(&prefetch, json!({})).await.json()["slots"]["hero"][0]), "Book");
+        assert_eq!([shop.alloy(&prefetch, json!({})).await, kevel(&shop, &prefetch, Value::Null).await], ["Book"; 2]);
+    }
+    assert_eq!(shop.node.counted().await, before);
+    let prerender = [("Sec-Purpose", "prefetch;prerender"), ("Purpose", "prefetch")];
+    assert_eq!([shop.alloy(&prerender, json!({})).await, kevel(&shop, &prerender, Value::Null).await], ["Bike"; 2]);
 }

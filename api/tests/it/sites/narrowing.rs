@@ -85,6 +85,11 @@ async fn what_proffer_cannot_honor_is_refused_and_takes_nothing() {
     }
     for (more, pointer) in [
         (json!({"radius": 5}), "/radius"),
+        (json!({"consent": {"GDPR": false}}), "/consent/GDPR"),
+        (json!({"user": {"key": "v", "optOut": true}}), "/user/optOut"),
+        (json!({"user": "v"}), "/user"),
+        (json!({"placements": [with(plain.clone(), &json!({"count": 0}))]}), "/placements/0/count"),
+        (json!({"placements": [with(plain.clone(), &json!({"count": -1}))]}), "/placements/0/count"),
         (json!({"isMobile": true}), "/isMobile"),
         (json!({"blockedAdvertisers": [1]}), "/blockedAdvertisers"),
         (json!({"blockedCreatives": Vec::from_iter(1..=1_001)}), "/blockedCreatives"),

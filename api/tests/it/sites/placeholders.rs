@@ -3,7 +3,7 @@
 use super::*;
 use crate::node::key_of;
 
-const PLACEHOLDERS: [&str; 10] = [
+const PLACEHOLDERS: [&str; 16] = [
     "undefined",
     "null",
     "[object Object]",
@@ -14,6 +14,12 @@ const PLACEHOLDERS: [&str; 10] = [
     " ",
     "\"null\"",
     "{{user.id}}",
+    "\u{a0}\u{3000}\u{200b}",
+    "[object HTMLInputElement]",
+    "[object%20Object]",
+    "%22null%22",
+    "“null”",
+    "{00000000-0000-0000-0000-000000000000}",
 ];
 
 /// Opens a shop in which each person gets Bike once, and which would believe and merge any id.
@@ -97,6 +103,8 @@ async fn with_a_key_a_placeholder_is_refused_on_every_route_that_decides_or_writ
     for (method, path, body, pointer) in [
         ("POST", "/api/v2", decide, "/user/key"),
         ("GET", "/udb/23/optout/i.gif?userKey=null", Value::Null, "/query/userKey"),
+        ("GET", "/udb/23/read?userKey=undefined", Value::Null, "/query/userKey"),
+        ("DELETE", "/udb/23?userKey=undefined", Value::Null, "/query/userKey"),
         ("POST", "/udb/23/consent", json!({"userKey": "None", "consent": {"gdpr": false}}), "/userKey"),
     ] {
         assert_eq!(browse(&shop.node, method, path, &[("X-Adzerk-ApiKey", &key)], &body).await.pointers(), [pointer]);

@@ -5,7 +5,11 @@ use crate::node::key_of;
 
 /// Opens a shop that merges at sign-in. Only Ann qualifies for Bike.
 async fn shop() -> Shop {
-    let shop = Shop::open(json!([]), json!({"mergeOnSignIn": true})).await;
+    shop_with(json!({"mergeOnSignIn": true})).await
+}
+
+async fn shop_with(site: Value) -> Shop {
+    let shop = Shop::open(json!([]), site).await;
     let only_ann = json!({"name": "Only Ann", "expression": r#"offer.name != "Bike" || customer.name == "Ann""#});
     shop.node.create("guardrails?wait=all", &only_ann.to_string()).await;
     shop
@@ -99,4 +103,47 @@ async fn a_refusal_while_signed_in_holds_after_the_sign_out() {
     let out = json!({"consent": [{"value": {"general": "out"}}], "identityMap": identities});
     shop.post("/ee/v1/privacy/set-consent?configId=stream", out).await;
     assert_eq!((shop.alloy(&[], json!({})).await, shop.opt_outs("ann").await.len()), (String::new(), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claimed_id_neither_follows_nor_ends_an_alias() {
+    let shop = shop_with(json!({"trustClaimedIds": true})).await;
+    merge(&shop, "b1").await;
+    assert_eq!(ad_name(&shop.ads("ann", json!({})).await[0]), "Bike");
+    assert_eq!(ad_name(&shop.ads("b1", json!({})).await[0]), "Book");
+    assert_eq!(shop.alloy(&[], json!({"CRM": [{"id": "b1"}]})).await, "Book");
+    let offer = shop.hero(json!({"customer": "b1"})).await;
+    shop.report(&offer["token"], "impression").await;
+    assert_eq!((name(&offer), shop.history("ann").await.0, shop.history("visitor:web:b1").await.0), ("Book", 0, 1));
+    assert!(is_ann(&shop, "b1").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claimed_id_keeps_its_opt_out_after_a_merge() {
+    let shop = shop_with(json!({"trustClaimedIds": true})).await;
+    shop.node.ok("PUT", "/api/v1/profiles/b1/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+    merge(&shop, "b1").await;
+    assert_eq!(shop.ads("b1", json!({})).await, json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_browsers_opt_out_holds_beside_any_id_or_token() {
+    for site in [json!({}), json!({"mergeOnSignIn": true}), json!({"trustClaimedIds": true})] {
+        let shop = shop_with(site).await;
+        let token = shop.token("stream", json!({})).await;
+        let (ann, bob) = (json!({"CRM": [{"id": token}]}), json!({"CRM": [{"id": "bob"}]}));
+        assert_eq!(shop.alloy(&[], ann.clone()).await, "Bike");
+        for (general, expected) in [("out", ["", ""]), ("in", ["Bike", "Book"])] {
+            let body = json!({"consent": [{"value": {"general": general}}], "identityMap": {"ECID": [{"id": "42"}]}});
+            shop.post("/ee/v1/privacy/set-consent?configId=stream", body).await;
+            assert_eq!([shop.alloy(&[], ann.clone()).await, shop.alloy(&[], bob.clone()).await], expected);
+        }
+        for who in [ann, bob, json!({})] {
+            assert_eq!(shop.alloy(&[("Cookie", "kndctr_ABC_AdobeOrg_consent=general=out")], who).await, "");
+        }
+        shop.node.ok("PUT", "/api/v1/profiles/visitor:web:v/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+        for customer in ["bob".to_owned(), shop.token("web", json!({})).await] {
+            assert_eq!(shop.hero(json!({"visitor": "v", "customer": customer})).await, Value::Null);
+        }
+    }
 }
