@@ -195,3 +195,54 @@ async fn a_flow_that_cannot_be_published_keeps_the_whole_catalog_out() {
     assert!(shop.run("proffer catalog apply catalog.json --publish").unwrap_err().contains("decision-flows/1"));
     assert!(list(&shop, "offers").await.is_empty());
 }
+
+#[tokio::test]
+async fn a_bad_line_that_restricts_is_never_set_aside() {
+    let shop = Shop::start();
+    let rule = json!({"name": "W", "ruleType": "attribute_condition", "scope": "offer", "scopeId": "Wine",
+        "config": {"attribute": "TAGS", "operator": "notin", "value": ["No ads"]}});
+    let bad = json!({"name": "W", "status": 1});
+    for (kind, line) in
+        [("qualification-rules", &rule), ("contact-policies", &bad), ("guardrails", &bad), ("decision-flows", &bad)]
+    {
+        let catalog = json!({"offers": [{"name": "Wine", "status": "active"}], kind: [line]}).to_string();
+        for arguments in ["c.json", "c.json --rejected bad.json"] {
+            let refusal = shop.import(arguments, &catalog).unwrap_err();
+            assert!(refusal.contains(&format!("correct the {kind}")) && !refusal.contains("--rejected"), "{refusal}");
+        }
+    }
+    assert!(list(&shop, "offers").await.is_empty());
+}
+
+#[tokio::test]
+async fn a_consenting_customer_in_a_file_of_opt_outs_keeps_the_offers() {
+    let shop = Shop::offering_if("age", "not_exists", Value::Null).await;
+    let (accepts, left) = ("Accepts Email Marketing", "Unsubscribed from all email");
+    for (id, column, stays, leaves) in
+        [("a", accepts, "yes", "no"), ("b", left, "false", "true"), ("c", left, "", "true")]
+    {
+        let text = format!("Customer ID,Email,{column}\nann,ann@example.com,{stays}\n{id},x@example.com,{leaves}\n");
+        for more in ["", "--skip-unknown"] {
+            let refusal = shop.import(&format!("sc.csv --kind opt-outs {more}"), &text).unwrap_err();
+            assert!(refusal.contains(&format!("--where '{column}=VALUE'")) && !refusal.contains("run:"), "{refusal}");
+        }
+        shop.write("left.toml", &format!("skip-unknown = true\nwhere = {{ '{column}' = '{leaves}' }}"));
+        shop.run("proffer import sc.csv --kind opt-outs --mapping left.toml").unwrap();
+        assert!(shop.offers_to("ann").await && !shop.offers_to(id).await);
+    }
+}
+
+#[test]
+fn the_advised_command_for_several_files_names_each_option_once() {
+    let shop = Shop::start();
+    let products = PRODUCTS.replace("tin-mug", "cup").replace("Tin Mug", "Cup").replace("Wool", "Felt");
+    for (kind, first, second, options) in [
+        ("opt-outs", AUDIENCE, AUDIENCE, "--column 'Email Address=customerId' --skip-unknown"),
+        ("offers", PRODUCTS, &products, "--column Title=name --group-by Handle --skip-unknown"),
+    ] {
+        shop.write("b.csv", second);
+        let refusal = shop.import(&format!("a.csv b.csv --kind {kind}"), first).unwrap_err();
+        assert_eq!(advised(&refusal), format!("proffer import a.csv b.csv --kind {kind} {options}"));
+        assert!(shop.run(advised(&refusal)).unwrap().contains(&format!("b.csv: {kind} written: 2")));
+    }
+}

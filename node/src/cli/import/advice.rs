@@ -34,10 +34,16 @@ pub(super) struct Question {
 pub(super) struct Unclear(pub Vec<Question>);
 
 impl Unclear {
-    /// Returns the options that answer all questions, if there are any.
+    /// Returns the options that answer all questions, if there are any. Each comes once, also if several files need it.
     pub fn answers(&self) -> Option<Vec<Flag>> {
+        let mut flags = Vec::new();
+        for flag in self.0.iter().flat_map(|question| &question.answer) {
+            if !flags.contains(flag) {
+                flags.push(flag.clone());
+            }
+        }
         let is_answered = self.0.iter().all(|question| !question.answer.is_empty());
-        is_answered.then(|| self.0.iter().flat_map(|question| question.answer.clone()).collect())
+        (is_answered && flags.iter().filter(|flag| flag.0 == "group-by").count() <= 1).then_some(flags)
     }
 }
 

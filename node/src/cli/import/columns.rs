@@ -80,6 +80,15 @@ impl Column {
             Some(to) => (to, format!("--type says {to}")),
             None => declared.claims.first().cloned().unwrap_or_else(|| survey.infer()),
         };
+        if let Some(id) = survey.whole_float.as_ref().filter(|_| declared.is_key && to == Type::Text && given.is_none())
+        {
+            let message = format!(
+                "the id {id} was saved as a float, so it would not match the whole number; \
+                 save the ids as text or integers (in pandas: dtype=str or \"Int64\"), or give {} to keep them as they are",
+                flag("type", name, Type::Text)
+            );
+            return Err(Question { message, answer: Vec::new() });
+        }
         let list_warning = if given.is_none() { check_text(names, &declared, survey, to)? } else { None };
         let mark = if to == Type::List { survey.lists.mark() } else { '|' };
         // A column of empty cells and nulls writes no value, so it conflicts with nothing.

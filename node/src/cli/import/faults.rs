@@ -36,6 +36,10 @@ impl Faults {
         self.is_bad[part].get(line) == Some(&true)
     }
 
+    pub fn has_any(&self, part: usize) -> bool {
+        !self.is_bad[part].is_empty()
+    }
+
     /// Counts the bad lines.
     pub fn lines(&self) -> usize {
         self.is_bad.iter().flatten().filter(|is_bad| **is_bad).count()

@@ -34,7 +34,8 @@ pub(super) struct Input<'a> {
     pub client: &'a Client,
     pub options: &'a Options,
     pub prints_columns: bool,
-    pub has_one_file: bool,
+    /// True if one of them is a table of profiles.
+    pub has_profiles: bool,
     pub parts: Vec<Part<'a>>,
     /// The schemas and attributes that those parts will write.
     pub earlier: Tenant,
@@ -52,8 +53,7 @@ pub(super) struct Part<'a> {
 }
 
 pub(super) enum Content<'a> {
-    /// The last member is the column of `--group-by`.
-    Table(&'a Header, Template, Option<usize>),
+    Table(&'a Header, Template),
     Ndjson,
     Items(Vec<Value>),
 }
@@ -95,7 +95,8 @@ impl<'a> Input<'a> {
                 );
             }
             let surveys = Survey::of_table(header, source.open("reading")?, options)?;
-            let table = Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, is_alone: self.has_one_file };
+            let table =
+                Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, has_profiles: self.has_profiles };
             let Plan { columns, skipped } = table.plan(options)?;
             has_distinct_customers = kind == Kind::Profiles
                 && columns.iter().any(|column| column.declared.is_key && surveys[column.index].is_distinct);
@@ -106,6 +107,9 @@ impl<'a> Input<'a> {
                     header.assumption(),
                     columns::describe(&columns)
                 )?;
+            }
+            if !options.conditions.is_empty() && surveys[0].values.is_empty() {
+                eprintln!("{source}: warning: no row matches --where");
             }
             if !skipped.is_empty() {
                 let names = if self.prints_columns { quoted(&skipped) } else { quoted_few(&skipped) };
@@ -134,20 +138,19 @@ impl<'a> Input<'a> {
 
 impl<'a> Content<'a> {
     pub fn table(header: &'a Header, columns: Vec<Column>, kind: &Kind, options: &Options) -> Self {
-        let group = header.names.iter().position(|name| Some(name) == options.group_by.as_ref());
-        Content::Table(header, Template::new(columns, options.replace && *kind == Kind::Profiles), group)
+        Content::Table(header, Template::new(columns, options.replace && *kind == Kind::Profiles))
     }
 
     /// Reads the lines from the start.
     pub fn lines(&self, source: &Source, activity: &str) -> anyhow::Result<Lines<'_>> {
         Ok(match self {
-            Content::Table(header, template, group @ Some(_)) => {
-                read_groups(header, template, *group, header.records(source.open(activity)?)?)?
+            Content::Table(header, template) if header.group.is_some() => {
+                read_groups(header, template, header.records(source.open(activity)?)?)?
             }
-            Content::Table(header, template, None) => {
+            Content::Table(header, template) => {
                 let mut records = header.records(source.open(activity)?)?;
                 lines_from(move || {
-                    Ok(records.advance()?.then(|| {
+                    Ok(header.advance(&mut records)?.then(|| {
                         let cells = header.cells(&records).map_err(|fault| vec![fault]);
                         Line { number: records.line, json: cells.and_then(|cells| template.render(&cells, &[])) }
                     }))
@@ -165,22 +168,17 @@ fn lines_from<'a>(mut next: impl FnMut() -> anyhow::Result<Option<Line>> + 'a) -
     Box::new(std::iter::from_fn(move || next().transpose()).fuse())
 }
 
-/// Makes one line of the consecutive records that have the same value in the column `group`.
-fn read_groups<'a>(
-    header: &'a Header,
-    template: &'a Template,
-    group: Option<usize>,
-    mut records: Records,
-) -> anyhow::Result<Lines<'a>> {
-    let mut has_record = records.advance()?;
+/// Makes one line of the consecutive records that have the same value in the column of `--group-by`.
+fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Records) -> anyhow::Result<Lines<'a>> {
+    let mut has_record = header.advance(&mut records)?;
     Ok(lines_from(move || {
         if !has_record {
             return Ok(None);
         }
-        let (number, value, mut rows) = (records.line, header.group_of(&records, group), Vec::new());
-        while rows.is_empty() || has_record && value.is_some() && header.group_of(&records, group) == value {
+        let (number, value, mut rows) = (records.line, header.group_of(&records), Vec::new());
+        while rows.is_empty() || has_record && value.is_some() && header.group_of(&records) == value {
             rows.push(header.cells(&records).map(|cells| cells.into_iter().map(str::to_owned).collect::<Vec<_>>()));
-            has_record = records.advance()?;
+            has_record = header.advance(&mut records)?;
         }
         let rows = rows.into_iter().collect::<Result<Vec<_>, _>>().map_err(|fault| vec![fault]);
         let json = rows.and_then(|rows| {

@@ -42,6 +42,11 @@ impl Kind {
         }
     }
 
+    /// Returns true if offers would reach more customers without a line of this kind.
+    pub fn restricts(&self) -> bool {
+        matches!(self, Kind::Entity(EntityKind::Rule | EntityKind::Policy | EntityKind::Guardrail | EntityKind::Flow))
+    }
+
     /// Returns the path that takes lines of this kind.
     pub fn path(&self) -> String {
         match self {

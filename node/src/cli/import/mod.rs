@@ -33,6 +33,7 @@ use anyhow::{Context, bail, ensure};
 use self::advice::{Unclear, command_with};
 use self::declared::Tenant;
 use self::input::{Input, Part};
+use self::kind::Kind;
 use self::options::Options;
 use self::source::Source;
 use self::upload::Upload;
@@ -49,6 +50,7 @@ pub struct ImportArgs {
     #[arg(long)]
     dry_run: bool,
     /// Write the good lines and keep the others in FILE. By default one bad line stops the whole import.
+    /// A bad rule, contact policy, guardrail or flow always does.
     #[arg(long, value_name = "FILE")]
     rejected: Option<PathBuf>,
     /// TOML file with the options that describe the files, from --kind to --encoding. The command line overrides it.
@@ -82,6 +84,14 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     let rejected = args.rejected.as_ref().filter(|_| !args.dry_run);
     let mut upload = Upload::new(&client, &parts, options.replace, rejected.is_some());
     upload.validate().await.context("nothing was written")?;
+    let restricting =
+        parts.iter().enumerate().find(|(index, part)| part.kind.restricts() && upload.faults.has_any(*index));
+    if let Some((_, Part { kind, .. })) = restricting {
+        bail!(
+            "{}; nothing was written: correct the {kind}, because offers must not go live without them",
+            upload.faults
+        );
+    }
     if let Some(path) = rejected {
         keep_rejected(path, &sources[0], &parts, &upload)?;
     } else {
@@ -110,9 +120,11 @@ async fn read<'a>(
     options: &'a Options,
     prints_columns: bool,
 ) -> anyhow::Result<Vec<Part<'a>>> {
-    let has_one_file = sources.len() == 1;
+    let has_profiles = sources
+        .iter()
+        .any(|source| source.header().is_some() && source.kind(options).is_ok_and(|kind| kind == Kind::Profiles));
     let mut input =
-        Input { client, options, prints_columns, has_one_file, parts: Vec::new(), earlier: Tenant::default() };
+        Input { client, options, prints_columns, has_profiles, parts: Vec::new(), earlier: Tenant::default() };
     let (mut refusal, mut all) = (String::new(), Unclear::default());
     for source in sources {
         if let Err(error) = input.add(source).await {

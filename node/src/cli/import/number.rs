@@ -57,6 +57,11 @@ fn significant(number: &str) -> String {
     digits.trim_matches('0').to_owned()
 }
 
+/// Returns true for a whole number that was saved as a float, such as `1001.0`.
+pub(super) fn is_whole_float(cell: &str) -> bool {
+    cell.strip_suffix('0').and_then(|rest| rest.trim_end_matches('0').strip_suffix(['.', ','])).is_some_and(is_digits)
+}
+
 /// Returns true for a long id that a spreadsheet has rounded, such as `1.23E+15`.
 pub(super) fn is_rounded(cell: &str) -> bool {
     let Some((mantissa, exponent)) = cell.split_once('+') else { return false };

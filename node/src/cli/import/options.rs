@@ -8,7 +8,7 @@ use clap::{Args, FromArgMatches, ValueEnum};
 use encoding_rs::Encoding;
 
 use super::advice::Flag;
-use super::cell::Type;
+use super::cell::{Type, answer};
 use super::date::DateOrder;
 use super::declared::plain;
 use super::number::Decimal;
@@ -29,6 +29,9 @@ pub(super) struct Options {
     /// Give a field the same value in every row, as in status=active. May be repeated.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_constant)]
     pub set: Vec<(String, String)>,
+    /// Import only the rows that have this value, in any case. COLUMN!=VALUE takes the others. If repeated, all must hold.
+    #[arg(long = "where", value_name = "COLUMN=VALUE", value_parser = parse_condition, allow_hyphen_values = true)]
+    pub conditions: Vec<Condition>,
     /// Join consecutive rows that have the same value in this column. The first row gives the values, and the others add to lists.
     #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
     pub group_by: Option<String>,
@@ -50,6 +53,23 @@ pub(super) struct Options {
     /// Encoding of files without a byte order mark, such as windows-1252 or shift_jis. Default: utf-8.
     #[arg(long, value_parser = parse_encoding)]
     pub encoding: Option<&'static Encoding>,
+}
+
+/// A `--where`.
+#[derive(Clone, Debug)]
+pub(super) struct Condition {
+    pub column: String,
+    value: String,
+    is_negated: bool,
+}
+
+impl Condition {
+    /// Returns true if the cell passes. A word such as `no` also matches `false` and `0`.
+    pub fn admits(&self, cell: &str) -> bool {
+        let meaning = answer(&self.value).filter(|_| self.value.len() > 1);
+        let is_equal = cell.to_lowercase() == self.value || meaning.is_some() && meaning == answer(cell);
+        is_equal != self.is_negated
+    }
 }
 
 /// A value for one column, or for all.
@@ -114,7 +134,9 @@ impl Options {
         base.columns
             .retain(|(column, field)| !is_target(field) && self.columns.iter().all(|(other, _)| other != column));
         base.set.retain(|(field, _)| !is_target(field));
+        base.conditions.retain(|old| self.conditions.iter().all(|new| new.column != old.column));
         Options {
+            conditions: [base.conditions, self.conditions].concat(),
             kind: self.kind.or(base.kind),
             columns: [base.columns, self.columns].concat(),
             skip_unknown: self.skip_unknown || base.skip_unknown,
@@ -178,6 +200,12 @@ fn parse_constant(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(field, _)| !field.trim().is_empty());
     let (field, value) = pair.ok_or("name field and value, as in status=active")?;
     Ok((field.trim().to_owned(), value.trim().to_owned()))
+}
+
+fn parse_condition(text: &str) -> Result<Condition, &'static str> {
+    let (column, value) = parse_constant(text).map_err(|_| "name column and value, as in Status=active")?;
+    let is_negated = column.ends_with('!');
+    Ok(Condition { column: column.trim_end_matches('!').trim().to_owned(), value: value.to_lowercase(), is_negated })
 }
 
 fn parse_setting<T: ValueEnum>(text: &str) -> Result<Setting<T>, String> {

@@ -22,8 +22,8 @@ pub(super) struct Table<'a> {
     pub surveys: &'a [Survey],
     pub kind: &'a Kind,
     pub tenant: &'a Tenant,
-    /// True if the command has no other file, which `--skip-unknown` would affect too.
-    pub is_alone: bool,
+    /// True if the command has a table of profiles, whose new attributes `--skip-unknown` would skip too.
+    pub has_profiles: bool,
 }
 
 /// The columns that are imported, and the names of the others.
@@ -68,9 +68,13 @@ impl Table<'_> {
             return Err(Unclear(vec![question]));
         }
         let (mut plan, mut questions) = (Plan { columns: Vec::new(), skipped: Vec::new() }, Vec::new());
+        let is_choice =
+            |column: &Mapped, its: &Declared| its.path == ["optedOut"] && column.index < self.header.names.len();
+        let opts_all_out = *self.kind == Kind::OptOuts && !all().any(|(column, its)| is_choice(column, its));
         let (mut unknown, mut hints) = (Vec::new(), BTreeSet::new());
         for (column, declared) in mapped.iter().zip(declared.clone()) {
             let Mapped { name, target, is_explicit, .. } = *column;
+            let is_tested = options.conditions.iter().any(|condition| condition.column == name);
             let mut ask =
                 |message, answer| questions.push(Question { message: format!("column {name:?}: {message}"), answer });
             // A column that an option names has precedence. So has `customerId` over `customer_id`.
@@ -90,6 +94,7 @@ impl Table<'_> {
                     ask(format!("the field {target:?} is unknown; {hint}"), Vec::new());
                     continue;
                 }
+                Err(_) if is_tested => None,
                 Err(hint) => {
                     unknown.push(name);
                     hints.insert(hint);
@@ -100,6 +105,15 @@ impl Table<'_> {
             let is_skipped =
                 |own: &Declared| options.skip_unknown && is_new(own) && !is_explicit && !options.names(name);
             let Some(declared) = declared.filter(|own| !is_skipped(own)) else {
+                let survey = &self.surveys[column.index];
+                if opts_all_out && !is_explicit && !is_tested && survey.has_mixed_booleans() {
+                    let [choose, skip] = [flag("where", name, "VALUE"), flag("column", name, "")];
+                    let message = format!(
+                        "holds {}, but every row would opt out; choose the rows with {choose}, or ignore the column with {skip}",
+                        quoted_few(&Vec::from_iter(&survey.values))
+                    );
+                    ask(message, Vec::new());
+                }
                 plan.skipped.push(name.to_owned());
                 continue;
             };
@@ -166,7 +180,7 @@ impl Table<'_> {
     }
 
     fn ask_about_unknown(&self, unknown: &[&str], hints: &BTreeSet<String>) -> Question {
-        let (answer, skipping) = if self.is_alone {
+        let (answer, skipping) = if !self.has_profiles {
             (vec![Flag("skip-unknown", None)], "--skip-unknown")
         } else {
             (unknown.iter().map(|name| flag("column", name, "")).collect(), "--column COLUMN=")

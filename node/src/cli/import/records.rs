@@ -8,21 +8,28 @@ use std::io::BufRead;
 
 use anyhow::{anyhow, bail, ensure};
 
-use super::options::parse_separator;
+use super::number::is_digits;
+use super::options::{Condition, Options, parse_separator};
 use super::source::Reader;
-use super::{guard, quoted};
+use super::{guard, quoted, quoted_few};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Most bytes of a record. It bounds the memory that an unclosed quote takes.
 const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
 const QUOTE_REMEDY: &str = "put the whole cell in quotes, and write a quote inside it twice";
 
+#[derive(Default)]
 pub(super) struct Header {
     pub separator: u8,
     /// The names of the columns. A name may be empty.
     pub names: Vec<String>,
     /// The values of `--set`. They follow the cells of every record.
     pub constants: Vec<String>,
+    /// The column of `--group-by`.
+    pub group: Option<usize>,
+    /// Each `--where` with its column.
+    conditions: Vec<(usize, Condition)>,
+    skips_unknown: bool,
     /// The header as written, with the line `sep=` before it.
     pub raw: Vec<u8>,
     line: usize,
@@ -68,7 +75,26 @@ impl Header {
         let names = records.cells().map_err(|fault| anyhow!("the header {fault}"))?;
         let names = names.into_iter().map(|name| guard::value(name).into_owned()).collect();
         let raw = [preamble, &records.raw].concat();
-        Ok(Header { separator: records.separator, names, constants: Vec::new(), raw, line: records.lines })
+        Ok(Header { separator: records.separator, names, raw, line: records.lines, ..Header::default() })
+    }
+
+    /// Takes the options that bear on reading records.
+    pub fn apply(&mut self, options: &Options) -> anyhow::Result<()> {
+        let find = |column: &String| self.names.iter().position(|name| name == column);
+        for condition in &options.conditions {
+            let Some(index) = find(&condition.column) else {
+                bail!(
+                    "--where: there is no column {:?}; the columns are {}",
+                    condition.column,
+                    quoted_few(&self.names)
+                );
+            };
+            self.conditions.push((index, condition.clone()));
+        }
+        self.group = options.group_by.as_ref().and_then(find);
+        self.constants = options.set.iter().map(|(_, value)| value.clone()).collect();
+        self.skips_unknown = options.skip_unknown;
+        Ok(())
     }
 
     /// Ranks a separator: first by a well-known column that it sets apart, then by the number of columns.
@@ -88,6 +114,29 @@ impl Header {
         Ok(records)
     }
 
+    /// Moves to the next record that `--where` takes, or that cannot be read. The first record of a group decides for all.
+    pub fn advance(&self, records: &mut Records) -> anyhow::Result<bool> {
+        if self.conditions.is_empty() {
+            return records.advance();
+        }
+        let (taken, mut dropped) = (records.taken_group.take(), None);
+        while records.advance()? {
+            let Ok(cells) = self.cells(records) else { return Ok(true) };
+            let group = self.group_of(records);
+            let is_taken = match &group {
+                Some(_) if group == dropped => false,
+                Some(_) if dropped.is_none() && group == taken => true,
+                Some(_) | None => self.conditions.iter().all(|(index, test)| test.admits(&guard::value(cells[*index]))),
+            };
+            if is_taken {
+                records.taken_group = group;
+                return Ok(true);
+            }
+            dropped = group;
+        }
+        Ok(false)
+    }
+
     /// Returns the cells of the current record, one for each column, and then the constants.
     pub fn cells<'a>(&'a self, records: &'a Records) -> Result<Vec<&'a str>, String> {
         let mut cells = records.cells()?;
@@ -95,9 +144,17 @@ impl Header {
             let (found, wanted) = (cells.len(), self.names.len());
             return Err(format!("has {found} cells, the header names {wanted} columns; {}", self.assumption()));
         }
+        // pandas and R write row numbers into a first column without a name.
+        if self.names[0].is_empty() && (self.skips_unknown || is_digits(cells[0])) {
+            cells[0] = "";
+        }
         if let Some(index) = self.names.iter().zip(&cells).position(|(name, cell)| name.is_empty() && !cell.is_empty())
         {
-            return Err(format!("column {} is without a name, but holds {:?}", index + 1, cells[index]));
+            return Err(format!(
+                "column {} is without a name, but holds {:?}; name it in the header",
+                index + 1,
+                cells[index]
+            ));
         }
         cells.resize(self.names.len(), "");
         cells.extend(self.constants.iter().map(String::as_str));
@@ -105,8 +162,8 @@ impl Header {
     }
 
     /// Returns the current record's value in the column of `--group-by`, if it has one.
-    pub fn group_of(&self, records: &Records, column: Option<usize>) -> Option<String> {
-        let column = column?;
+    pub fn group_of(&self, records: &Records) -> Option<String> {
+        let column = self.group?;
         Some(guard::value(self.cells(records).ok()?[column]).into_owned()).filter(|value| !value.is_empty())
     }
 }
@@ -136,12 +193,14 @@ pub(super) struct Records {
     text: Vec<u8>,
     ends: Vec<usize>,
     has_stray_quote: bool,
+    /// The group of the last record that `--where` took.
+    taken_group: Option<String>,
 }
 
 impl Records {
     fn new(reader: Reader, separator: u8) -> Records {
         let (raw, text, ends) = Default::default();
-        Records { reader, separator, lines: 0, line: 1, raw, text, ends, has_stray_quote: false }
+        Records { reader, separator, lines: 0, line: 1, raw, text, ends, has_stray_quote: false, taken_group: None }
     }
 
     /// Moves to the next record that is not empty. Returns false at the end.

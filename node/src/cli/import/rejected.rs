@@ -44,12 +44,12 @@ fn copy(source: &Source, parts: &[Part], faults: &Faults, out: &mut dyn Write) -
     let mut by_kind = BTreeMap::new();
     for (index, part) in parts.iter().enumerate() {
         match &part.content {
-            Content::Table(header, _, group) => {
+            Content::Table(header, _) => {
                 out.write_all(&header.raw)?;
                 let mut records = header.records(source.open(ACTIVITY)?)?;
                 let (mut above, mut is_bad) = (None, false);
-                while records.advance()? {
-                    let value = header.group_of(&records, *group);
+                while header.advance(&mut records)? {
+                    let value = header.group_of(&records);
                     is_bad = faults.is_bad(index, records.line) || is_bad && value.is_some() && value == above;
                     above = value;
                     if is_bad {

@@ -68,9 +68,10 @@ impl Source {
         let mut source = Source { path: path.to_owned(), metadata, format: Format::of(path)?, encoding, header: None };
         if source.format == Format::Csv {
             let mut header = Header::find(|| source.decode(File::open(path)?), options.separator)?;
-            header.constants = options.set.iter().map(|(_, value)| value.clone()).collect();
+            header.apply(options)?;
             source.header = Some(header);
         }
+        ensure!(source.header.is_some() || options.conditions.is_empty(), "--where is only for CSV files");
         if source.format != Format::Json {
             source.kind(options)?;
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 
-use super::cell::{NULL, Type, is_formula_error};
+use super::cell::{NULL, Type, answer, is_formula_error};
 use super::date::{DateOrder, WrittenDate};
 use super::declared::plain;
 use super::guard;
@@ -16,6 +16,8 @@ use super::source::Reader;
 
 /// Repeats are looked for among so many ids. That bounds the memory.
 const IDS_MAX: usize = 1_000_000;
+/// A column with more different cells than this holds no booleans.
+const VALUES_MAX: usize = 8;
 
 /// A cell that serves as an example.
 pub(super) struct Sample {
@@ -73,6 +75,10 @@ pub(super) struct Survey {
     pub has_guards: bool,
     /// The first text that is a number beside a currency or percent sign.
     pub amount: Option<Sample>,
+    /// The first cell such as `1001.0`.
+    pub whole_float: Option<Sample>,
+    /// The first few different cells, the empty one included.
+    pub values: BTreeSet<String>,
 }
 
 impl Survey {
@@ -88,6 +94,8 @@ impl Survey {
             lists: Signs::default(),
             has_guards: false,
             amount: None,
+            whole_float: None,
+            values: BTreeSet::new(),
         };
         let mut surveys: Vec<Survey> = header.names.iter().chain(&header.constants).map(new).collect();
         let mut records = header.records(reader)?;
@@ -96,7 +104,7 @@ impl Survey {
             |name: &String| options.columns.iter().any(|(column, field)| column == name && is_id(field));
         let ids = header.names.iter().position(is_mapped_to_id).or_else(|| header.names.iter().position(is_id));
         let (hasher, mut seen, mut above) = (RandomState::new(), BTreeSet::new(), String::new());
-        while records.advance()? {
+        while header.advance(&mut records)? {
             let cells = header.cells(&records).unwrap_or_default();
             if let Some(index) = ids
                 && let Some(id) = cells.get(index)
@@ -113,6 +121,9 @@ impl Survey {
                 let guarded = guard::strip(cell);
                 survey.has_guards |= guarded.is_some() && cell.starts_with('\'');
                 let value = guarded.as_deref().unwrap_or(cell);
+                if survey.values.len() <= VALUES_MAX && !survey.values.contains(value) {
+                    survey.values.insert(value.to_owned());
+                }
                 if !value.is_empty() && cell != NULL && !is_formula_error(cell) {
                     survey.add(value, guarded.is_some(), records.line, header.separator);
                 }
@@ -129,6 +140,9 @@ impl Survey {
         let found = Type::of(cell);
         self.types.entry(if is_guarded { Type::Text } else { found }).or_insert_with(|| (0, sample())).0 += 1;
         self.lists.add(cell, matches!(found, Type::Number | Type::Date), sample);
+        if number::is_whole_float(cell) {
+            self.whole_float.get_or_insert_with(sample);
+        }
         if list::is_piped(cell) {
             return cell
                 .split('|')
@@ -170,6 +184,13 @@ impl Survey {
                 (Type::Text, format!("{first} is {one}, {second} is {other}"))
             }
         }
+    }
+
+    /// Returns true if the column says yes for some rows and no for others. Some tools leave one of the two empty.
+    pub fn has_mixed_booleans(&self) -> bool {
+        let has = |meaning| self.values.iter().any(|value| answer(value) == Some(meaning));
+        let has_word = self.values.iter().any(|value| value.len() > 1 && answer(value).is_some());
+        self.values.len() <= VALUES_MAX && (has(true) && has(false) || has_word && self.values.contains(""))
     }
 
     /// Counts the cells that have a value.

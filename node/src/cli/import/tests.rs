@@ -26,7 +26,7 @@ fn read_for(tenant: &Tenant, bytes: impl AsRef<[u8]>, flags: &str) -> anyhow::Re
     let header = source.header().context("a table has a header")?;
     options.check_columns(header.names.iter())?;
     let (surveys, kind) = (Survey::of_table(header, source.open("reading")?, &options)?, source.kind(&options)?);
-    let columns = Table { header, surveys: &surveys, kind: &kind, tenant, is_alone: true }.plan(&options)?.columns;
+    let columns = Table { header, surveys: &surveys, kind: &kind, tenant, has_profiles: false }.plan(&options)?.columns;
     let content = Content::table(header, columns, &kind, &options);
     let lines = content.lines(&source, "reading")?.map(|line| {
         let line = line?;
@@ -422,4 +422,33 @@ fn rows_that_continue_an_entity_add_only_to_its_lists() {
     ]);
     assert_eq!(read(text, "--kind offers --group-by id").unwrap(), expected);
     assert_refused(read(text, "--kind offers"), &["--group-by id"]);
+}
+
+#[test]
+fn conditions_choose_rows_and_whole_groups() {
+    let text = "customerId,ok,land\na,NO,DE\nb,yes,DE\nc,false,AT\nd,,DE";
+    let chosen = |flags: &str| read(text, &format!("--kind opt-outs --skip-unknown {flags}"));
+    assert_eq!(chosen("--where ok=no").unwrap(), json!([{"customerId": "a"}, {"customerId": "c"}]));
+    assert_eq!(chosen("--where ok!=yes --where land=de").unwrap(), json!([{"customerId": "a"}, {"customerId": "d"}]));
+    assert_refused(chosen("--where land=DE"), &["\"ok\"", "every row would opt out"]);
+    assert_refused(chosen("--where okay=no"), &["no column \"okay\""]);
+    assert_eq!(chosen("--column ok=").unwrap().as_array().unwrap().len(), 4);
+    let text = "id,name,tags,State\na,A,S,live\na,,M,\nb,B,S,gone\nb,,L,";
+    let chosen = |test| read(text, &format!("--kind offers --group-by id --where {test}")).unwrap();
+    assert_eq!(chosen("State=live"), json!([{"id": "a", "name": "A", "tags": ["S", "M"]}]));
+    assert_eq!(chosen("State!=live"), json!([{"id": "b", "name": "B", "tags": ["S", "L"]}]));
+}
+
+#[test]
+fn the_index_of_a_data_frame_is_skipped_and_its_float_ids_are_refused() {
+    let expected = json!([{"customerId": "1001", "attributes": {"x": 2.0}}]);
+    assert_eq!(read(",customer_id,x\n0,1001,2.0", "").unwrap(), expected);
+    assert_refused(read(",customer_id\nfirst,1001", ""), &["without a name"]);
+    assert_eq!(read(",customer_id\nfirst,1001", "--skip-unknown").unwrap(), json!([{"customerId": "1001"}]));
+    let text = ",customer_id\n0,1001.0";
+    for flags in ["", "--kind opt-outs"] {
+        assert_refused(read(text, flags), &["\"1001.0\" on line 2", "--type customer_id=text"]);
+    }
+    assert_eq!(read(text, "--type customer_id=text").unwrap(), json!([{"customerId": "1001.0"}]));
+    assert!(read("customerId\n1000\n1.10\nv1.0", "").is_ok());
 }
