@@ -216,6 +216,7 @@ class CapInput(TypedDict):
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
     placementId: NotRequired[str | None]
     reservationSeconds: NotRequired[int | None]
+    returnOnRefund: NotRequired[bool | None]
     scope: Literal["profile", "global"]
     window: NotRequired[Literal["rolling", "calendar"] | None]
 
@@ -248,7 +249,7 @@ class Change(TypedDict):
 
 
 class Channel(TypedDict):
-    channelType: str
+    channelType: str | None
     couplingMode: Literal["partial", "atomic"]
     createdAt: str
     description: str
@@ -589,11 +590,13 @@ class Erasures(TypedDict):
 class Event(TypedDict):
     channel: NotRequired[str | None]
     channelId: NotRequired[str | None]
+    currency: NotRequired[str | None]
     customerId: str
     idempotencyKey: NotRequired[str | None]
     offerId: NotRequired[str | None]
     orderId: NotRequired[str | None]
     properties: NotRequired[dict[str, Any] | None]
+    refundId: NotRequired[str | None]
     timestamp: NotRequired[str | None]
     type: str
     value: NotRequired[float | None]
@@ -601,7 +604,10 @@ class Event(TypedDict):
 
 class EventAnswer(TypedDict):
     duplicate: bool
+    exceedsOrder: NotRequired[bool]
     recorded: bool
+    repeat: NotRequired[bool]
+    warnings: NotRequired[list[str]]
 
 
 class Evidence(TypedDict):
@@ -637,6 +643,21 @@ class ExportedMark(TypedDict):
     hash: str
     offerId: NotRequired[str | None]
     until: str
+
+
+class ExportedRefund(TypedDict):
+    amount: float
+    at: str
+    hash: str
+
+
+class ExportedSide(TypedDict):
+    arm: str
+    challengerId: str | None
+    championId: str | None
+    modelId: str | None
+    moved: bool
+    percent: float
 
 
 class Exposures(TypedDict):
@@ -998,6 +1019,7 @@ class OfferBudget(TypedDict):
     maxDailyBudget: float | None
     maxImpressions: int | None
     pacing: Literal["asap", "value", "even"]
+    returnOnRefund: bool
 
 
 class OfferBudgetInput(TypedDict):
@@ -1006,6 +1028,7 @@ class OfferBudgetInput(TypedDict):
     maxDailyBudget: NotRequired[float | None]
     maxImpressions: NotRequired[int | None]
     pacing: NotRequired[Literal["asap", "value", "even"] | None]
+    returnOnRefund: NotRequired[bool | None]
 
 
 class OfferForecast(TypedDict):
@@ -1031,6 +1054,11 @@ class OptOutEntry(TypedDict):
     scope: str
 
 
+class OriginalAmount(TypedDict):
+    currency: str
+    value: float
+
+
 class Outcome(TypedDict):
     at: str
     categoryId: NotRequired[str | None]
@@ -1038,6 +1066,7 @@ class Outcome(TypedDict):
     conversionValue: float | None
     creativeId: NotRequired[str | None]
     offerId: str | None
+    original: NotRequired[OriginalAmount | None]
     outcome: str | None
     overCap: bool
     placementId: NotRequired[str | None]
@@ -1289,6 +1318,7 @@ class Replica(TypedDict):
 class Respond(TypedDict):
     conversionValue: NotRequired[float | None]
     creativeId: NotRequired[str | None]
+    currency: NotRequired[str | None]
     customerId: str
     idempotencyKey: NotRequired[str | None]
     offerId: NotRequired[str | None]
@@ -1297,11 +1327,13 @@ class Respond(TypedDict):
     outcomeDetails: NotRequired[Any]
     rank: NotRequired[int | None]
     recommendationId: NotRequired[str | None]
+    refundId: NotRequired[str | None]
     timestamp: NotRequired[str | None]
 
 
 class RespondAnswer(TypedDict):
     duplicate: bool
+    exceedsOrder: NotRequired[bool]
     late: bool
     overCap: bool
     recorded: bool
@@ -1428,7 +1460,6 @@ class ScopeInput(TypedDict):
 
 
 class Sequential(TypedDict):
-    effect: float
     liftInterval: Ends
     method: str
     note: str
@@ -1439,6 +1470,7 @@ class Sequential(TypedDict):
 class Settings(TypedDict):
     customerTimeZoneAttribute: str | None
     defaultFlowKey: str | None
+    exchangeRates: dict[str, float]
     explainLimit: int
     fatigueHalfLifeHours: float
     fatigueStrength: float
@@ -1447,6 +1479,7 @@ class Settings(TypedDict):
     maxSlots: int
     outcomeWindowDays: int
     outcomes: list[CustomOutcome]
+    reportingCurrency: str | None
     reservationSeconds: int
     revision: NotRequired[int]
     routes: list[Route]
@@ -1462,6 +1495,7 @@ class Settings(TypedDict):
 class SettingsUpdate(TypedDict):
     customerTimeZoneAttribute: NotRequired[str | None]
     defaultFlowKey: NotRequired[str | None]
+    exchangeRates: NotRequired[dict[str, float] | None]
     explainLimit: NotRequired[int | None]
     fatigueHalfLifeHours: NotRequired[float | None]
     fatigueStrength: NotRequired[float | None]
@@ -1470,6 +1504,7 @@ class SettingsUpdate(TypedDict):
     maxSlots: NotRequired[int | None]
     outcomeWindowDays: NotRequired[int | None]
     outcomes: NotRequired[list[CustomOutcomeInput] | None]
+    reportingCurrency: NotRequired[str | None]
     reservationSeconds: NotRequired[int | None]
     routes: NotRequired[list[RouteInput] | None]
     timeZone: NotRequired[str | None]
@@ -1551,6 +1586,7 @@ class SiteUpdate(TypedDict):
     callsPerSecondPerAddress: NotRequired[int | None]
     description: NotRequired[str | None]
     events: NotRequired[list[SiteEventInput] | None]
+    filterBots: NotRequired[bool | None]
     id: NotRequired[str]
     kind: NotRequired[Literal["alloy", "kevel", "proffer"] | None]
     mergeOnSignIn: NotRequired[bool | None]
@@ -1972,6 +2008,7 @@ class Cap(TypedDict):
     per: Literal["lifetime", "day", "week", "month"] | CapHours
     placementId: str | None
     reservationSeconds: int | None
+    returnOnRefund: bool
     scope: Literal["profile", "global"]
     window: Literal["rolling", "calendar"] | None
 
@@ -2186,12 +2223,30 @@ Estimate = TypedDict(
 )
 
 
+class ExperimentPhase(TypedDict):
+    arms: Arms
+    firstEnrolledAt: str | None
+    lastEnrolledAt: str | None
+    percent: float
+    weight: float
+
+
 class ExportedExperiment(TypedDict):
     arm: str
     experimentKey: str | None
+    holdoutPercent: float
+    models: list[ExportedSide]
     moved: bool
     offers: list[Opened]
     outcomes: list[Reaction]
+
+
+class ExportedOrder(TypedDict):
+    hash: str
+    original: NotRequired[OriginalAmount | None]
+    refunds: list[ExportedRefund]
+    until: str
+    value: float | None
 
 
 Forecast = TypedDict(
@@ -2484,6 +2539,7 @@ class Results(TypedDict):
     notes: list[str]
     offerId: str | None
     outcome: str | None
+    phases: list[ExperimentPhase]
     sequential: Sequential | None
     test: Test | None
     unreachableShards: list[int]
@@ -2550,6 +2606,7 @@ class Site(TypedDict):
     createdAt: str
     description: str
     events: list[SiteEvent]
+    filterBots: bool
     id: str
     kind: Literal["alloy", "kevel", "proffer"]
     mergeOnSignIn: bool
@@ -2574,6 +2631,7 @@ class SiteInput(TypedDict):
     callsPerSecondPerAddress: NotRequired[int | None]
     description: NotRequired[str | None]
     events: NotRequired[list[SiteEventInput] | None]
+    filterBots: NotRequired[bool | None]
     kind: Literal["alloy", "kevel", "proffer"]
     mergeOnSignIn: NotRequired[bool | None]
     name: str
@@ -2710,7 +2768,7 @@ class Export(TypedDict):
     metricSeries: list[SeriesEntry]
     metrics: dict[str, Any]
     optOuts: list[OptOutEntry]
-    orders: list[ExportedMark]
+    orders: list[ExportedOrder]
     outcomes: list[Outcome]
     pageOffers: list[ExportedMark]
     policyHolds: list[PolicyHeld]
@@ -2777,6 +2835,7 @@ class Offer(TypedDict):
     revision: int
     schedule: Schedule
     shortDesc: str
+    split: float
     status: Literal["draft", "active", "paused", "archived"]
     subCategoryId: str | None
     tags: list[str]
@@ -2810,6 +2869,7 @@ class OfferInput(TypedDict):
     revenueValue: NotRequired[float | None]
     schedule: NotRequired[ScheduleInput | None]
     shortDesc: NotRequired[str | None]
+    split: NotRequired[float | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     subCategoryId: NotRequired[str | None]
     tags: NotRequired[list[str] | None]
@@ -2842,6 +2902,7 @@ class OfferUpdate(TypedDict):
     revenueValue: NotRequired[float | None]
     schedule: NotRequired[ScheduleInput | None]
     shortDesc: NotRequired[str | None]
+    split: NotRequired[float | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     subCategoryId: NotRequired[str | None]
     tags: NotRequired[list[str] | None]

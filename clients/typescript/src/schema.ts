@@ -13,7 +13,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getActivities"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putActivities"];
         /** Makes one */
         post: operations["postActivities"];
@@ -33,7 +33,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getActivitiesId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putActivitiesId"];
         post?: never;
         /** Removes one */
@@ -69,7 +69,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getAlgorithmModels"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putAlgorithmModels"];
         /** Makes one */
         post: operations["postAlgorithmModels"];
@@ -89,7 +89,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getAlgorithmModelsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putAlgorithmModelsId"];
         post?: never;
         /** Removes one */
@@ -263,7 +263,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getBehavioralMetrics"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putBehavioralMetrics"];
         /** Makes one */
         post: operations["postBehavioralMetrics"];
@@ -283,7 +283,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getBehavioralMetricsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putBehavioralMetricsId"];
         post?: never;
         /** Removes one */
@@ -319,7 +319,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getCategories"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCategories"];
         /** Makes one */
         post: operations["postCategories"];
@@ -339,7 +339,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getCategoriesId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCategoriesId"];
         post?: never;
         /** Removes one */
@@ -358,7 +358,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getCategoriesIdSubCategories"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCategoriesIdSubCategories"];
         /** Makes one */
         post: operations["postCategoriesIdSubCategories"];
@@ -378,7 +378,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getCategoriesIdSubCategoriesSubId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCategoriesIdSubCategoriesSubId"];
         post?: never;
         /** Removes one */
@@ -397,7 +397,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getChannels"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putChannels"];
         /** Makes one */
         post: operations["postChannels"];
@@ -417,7 +417,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getChannelsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putChannelsId"];
         post?: never;
         /** Removes one */
@@ -436,7 +436,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getCollections"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCollections"];
         /** Makes one */
         post: operations["postCollections"];
@@ -456,7 +456,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getCollectionsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCollectionsId"];
         post?: never;
         /** Removes one */
@@ -492,7 +492,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getContactPolicies"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putContactPolicies"];
         /** Makes one */
         post: operations["postContactPolicies"];
@@ -512,7 +512,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getContactPoliciesId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putContactPoliciesId"];
         post?: never;
         /** Removes one */
@@ -531,7 +531,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getCreatives"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCreatives"];
         /** Makes one */
         post: operations["postCreatives"];
@@ -551,7 +551,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getCreativesId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putCreativesId"];
         post?: never;
         /** Removes one */
@@ -570,7 +570,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getDecisionFlows"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putDecisionFlows"];
         /** Makes one */
         post: operations["postDecisionFlows"];
@@ -607,7 +607,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getDecisionFlowsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putDecisionFlowsId"];
         post?: never;
         /** Removes one */
@@ -779,7 +779,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getGuardrails"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putGuardrails"];
         /** Makes one */
         post: operations["postGuardrails"];
@@ -799,7 +799,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getGuardrailsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putGuardrailsId"];
         post?: never;
         /** Removes one */
@@ -869,7 +869,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getOffers"];
-        /** Replaces the members given; null puts back a default; 202: a limit was lowered below what is used already */
+        /** Changes the members given; null puts back a default; 202: a limit was lowered below what is used already */
         put: operations["putOffers"];
         /** Makes one */
         post: operations["postOffers"];
@@ -889,7 +889,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getOffersId"];
-        /** Replaces the members given; null puts back a default; 202: a limit was lowered below what is used already */
+        /** Changes the members given; null puts back a default; 202: a limit was lowered below what is used already */
         put: operations["putOffersId"];
         post?: never;
         /** Removes one */
@@ -976,7 +976,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getPlacements"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putPlacements"];
         /** Makes one */
         post: operations["postPlacements"];
@@ -996,7 +996,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getPlacementsId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putPlacementsId"];
         post?: never;
         /** Removes one */
@@ -1122,7 +1122,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getQualificationRules"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putQualificationRules"];
         /** Makes one */
         post: operations["postQualificationRules"];
@@ -1142,7 +1142,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getQualificationRulesId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putQualificationRulesId"];
         post?: never;
         /** Removes one */
@@ -1246,7 +1246,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getSchemas"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putSchemas"];
         /** Makes one */
         post: operations["postSchemas"];
@@ -1266,7 +1266,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getSchemasId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putSchemasId"];
         post?: never;
         /** Removes one */
@@ -1356,7 +1356,7 @@ export interface paths {
         };
         /** Those there are, oldest first */
         get: operations["getSites"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putSites"];
         /** Makes one */
         post: operations["postSites"];
@@ -1376,7 +1376,7 @@ export interface paths {
         };
         /** One of them */
         get: operations["getSitesId"];
-        /** Replaces the members given; null puts back a default */
+        /** Changes the members given; null puts back a default */
         put: operations["putSitesId"];
         post?: never;
         /** Removes one */
@@ -2258,6 +2258,7 @@ export interface components {
             per: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHours"];
             placementId: string | null;
             reservationSeconds: number | null;
+            returnOnRefund: boolean;
             /** @enum {string} */
             scope: "profile" | "global";
             window: ("rolling" | "calendar") | null;
@@ -2284,6 +2285,8 @@ export interface components {
             placementId?: string | null;
             /** @default null */
             reservationSeconds?: number | null;
+            /** @default true */
+            returnOnRefund?: boolean | null;
             /** @enum {string} */
             scope: "profile" | "global";
             /** @default null */
@@ -2359,7 +2362,7 @@ export interface components {
             set?: unknown;
         };
         Channel: {
-            channelType: string;
+            channelType: string | null;
             /** @enum {string} */
             couplingMode: "partial" | "atomic";
             createdAt: string;
@@ -2376,7 +2379,7 @@ export interface components {
             warnings?: string[];
         };
         ChannelInput: {
-            /** @default email */
+            /** @default null */
             channelType?: string | null;
             /** @default partial */
             couplingMode?: ("partial" | "atomic") | null;
@@ -2790,6 +2793,8 @@ export interface components {
             channel?: string | null;
             /** @default null */
             channelId?: string | null;
+            /** @default null */
+            currency?: string | null;
             customerId: string;
             /** @default null */
             idempotencyKey?: string | null;
@@ -2802,6 +2807,8 @@ export interface components {
                 [key: string]: unknown;
             } | null;
             /** @default null */
+            refundId?: string | null;
+            /** @default null */
             timestamp?: string | null;
             type: string;
             /** @default null */
@@ -2809,7 +2816,10 @@ export interface components {
         };
         EventAnswer: {
             duplicate: boolean;
+            exceedsOrder?: boolean;
             recorded: boolean;
+            repeat?: boolean;
+            warnings?: string[];
         };
         Evidence: {
             positive: number;
@@ -2818,6 +2828,13 @@ export interface components {
         Experiment: {
             arm: string;
             key: string;
+        };
+        ExperimentPhase: {
+            arms: components["schemas"]["Arms"];
+            firstEnrolledAt: string | null;
+            lastEnrolledAt: string | null;
+            percent: number;
+            weight: number;
         };
         Export: {
             attributes: Record<string, never>;
@@ -2837,7 +2854,7 @@ export interface components {
             metricSeries: components["schemas"]["SeriesEntry"][];
             metrics: Record<string, never>;
             optOuts: components["schemas"]["OptOutEntry"][];
-            orders: components["schemas"]["ExportedMark"][];
+            orders: components["schemas"]["ExportedOrder"][];
             outcomes: components["schemas"]["Outcome"][];
             pageOffers: components["schemas"]["ExportedMark"][];
             policyHolds: components["schemas"]["PolicyHeld"][];
@@ -2865,6 +2882,8 @@ export interface components {
         ExportedExperiment: {
             arm: string;
             experimentKey: string | null;
+            holdoutPercent: number;
+            models: components["schemas"]["ExportedSide"][];
             moved: boolean;
             offers: components["schemas"]["Opened"][];
             outcomes: components["schemas"]["Reaction"][];
@@ -2873,6 +2892,26 @@ export interface components {
             hash: string;
             offerId?: string | null;
             until: string;
+        };
+        ExportedOrder: {
+            hash: string;
+            original?: components["schemas"]["OriginalAmount"] | null;
+            refunds: components["schemas"]["ExportedRefund"][];
+            until: string;
+            value: number | null;
+        };
+        ExportedRefund: {
+            amount: number;
+            at: string;
+            hash: string;
+        };
+        ExportedSide: {
+            arm: string;
+            challengerId: string | null;
+            championId: string | null;
+            modelId: string | null;
+            moved: boolean;
+            percent: number;
         };
         Exposures: {
             count: number;
@@ -3303,6 +3342,7 @@ export interface components {
             revision: number;
             schedule: components["schemas"]["Schedule"];
             shortDesc: string;
+            split: number;
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             subCategoryId: string | null;
@@ -3317,6 +3357,7 @@ export interface components {
             maxImpressions: number | null;
             /** @enum {string} */
             pacing: "asap" | "value" | "even";
+            returnOnRefund: boolean;
         };
         OfferBudgetInput: {
             /** @default null */
@@ -3329,6 +3370,8 @@ export interface components {
             maxImpressions?: number | null;
             /** @default asap */
             pacing?: ("asap" | "value" | "even") | null;
+            /** @default true */
+            returnOnRefund?: boolean | null;
         };
         OfferForecast: {
             delivered: number;
@@ -3348,7 +3391,8 @@ export interface components {
              *       "countOn": "impression",
              *       "maxDailyBudget": null,
              *       "maxImpressions": null,
-             *       "pacing": "asap"
+             *       "pacing": "asap",
+             *       "returnOnRefund": true
              *     }
              */
             budget?: components["schemas"]["OfferBudgetInput"] | null;
@@ -3430,6 +3474,8 @@ export interface components {
             schedule?: components["schemas"]["ScheduleInput"] | null;
             /** @default  */
             shortDesc?: string | null;
+            /** @default 1 */
+            split?: number | null;
             /** @default draft */
             status?: ("draft" | "active" | "paused" | "archived") | null;
             /** @default null */
@@ -3468,6 +3514,7 @@ export interface components {
             revenueValue?: number | null;
             schedule?: components["schemas"]["ScheduleInput"] | null;
             shortDesc?: string | null;
+            split?: number | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
             subCategoryId?: string | null;
             tags?: string[] | null;
@@ -3481,6 +3528,10 @@ export interface components {
             id: string | null;
             scope: string;
         };
+        OriginalAmount: {
+            currency: string;
+            value: number;
+        };
         Outcome: {
             at: string;
             categoryId?: string | null;
@@ -3488,6 +3539,7 @@ export interface components {
             conversionValue: number | null;
             creativeId?: string | null;
             offerId: string | null;
+            original?: components["schemas"]["OriginalAmount"] | null;
             outcome: string | null;
             overCap: boolean;
             placementId?: string | null;
@@ -3899,6 +3951,8 @@ export interface components {
             conversionValue?: number | null;
             /** @default null */
             creativeId?: string | null;
+            /** @default null */
+            currency?: string | null;
             customerId: string;
             /** @default null */
             idempotencyKey?: string | null;
@@ -3914,10 +3968,13 @@ export interface components {
             /** @default null */
             recommendationId?: string | null;
             /** @default null */
+            refundId?: string | null;
+            /** @default null */
             timestamp?: string | null;
         };
         RespondAnswer: {
             duplicate: boolean;
+            exceedsOrder?: boolean;
             late: boolean;
             overCap: boolean;
             recorded: boolean;
@@ -3946,6 +4003,7 @@ export interface components {
             notes: string[];
             offerId: string | null;
             outcome: string | null;
+            phases: components["schemas"]["ExperimentPhase"][];
             sequential: components["schemas"]["Sequential"] | null;
             test: components["schemas"]["Test"] | null;
             unreachableShards: number[];
@@ -4057,7 +4115,6 @@ export interface components {
             scopeId?: string | null;
         };
         Sequential: {
-            effect: number;
             liftInterval: components["schemas"]["Ends"];
             method: string;
             note: string;
@@ -4077,6 +4134,9 @@ export interface components {
         Settings: {
             customerTimeZoneAttribute: string | null;
             defaultFlowKey: string | null;
+            exchangeRates: {
+                [key: string]: number;
+            };
             explainLimit: number;
             fatigueHalfLifeHours: number;
             fatigueStrength: number;
@@ -4085,6 +4145,7 @@ export interface components {
             maxSlots: number;
             outcomeWindowDays: number;
             outcomes: components["schemas"]["CustomOutcome"][];
+            reportingCurrency: string | null;
             reservationSeconds: number;
             revision?: number;
             routes: components["schemas"]["Route"][];
@@ -4098,6 +4159,9 @@ export interface components {
         SettingsUpdate: {
             customerTimeZoneAttribute?: string | null;
             defaultFlowKey?: string | null;
+            exchangeRates?: {
+                [key: string]: number;
+            } | null;
             explainLimit?: number | null;
             fatigueHalfLifeHours?: number | null;
             fatigueStrength?: number | null;
@@ -4106,6 +4170,7 @@ export interface components {
             maxSlots?: number | null;
             outcomeWindowDays?: number | null;
             outcomes?: components["schemas"]["CustomOutcomeInput"][] | null;
+            reportingCurrency?: string | null;
             reservationSeconds?: number | null;
             routes?: components["schemas"]["RouteInput"][] | null;
             timeZone?: string | null;
@@ -4159,6 +4224,7 @@ export interface components {
             createdAt: string;
             description: string;
             events: components["schemas"]["SiteEvent"][];
+            filterBots: boolean;
             id: string;
             /** @enum {string} */
             kind: "alloy" | "kevel" | "proffer";
@@ -4200,6 +4266,8 @@ export interface components {
             description?: string | null;
             /** @default [] */
             events?: components["schemas"]["SiteEventInput"][] | null;
+            /** @default true */
+            filterBots?: boolean | null;
             /** @enum {string} */
             kind: "alloy" | "kevel" | "proffer";
             /** @default false */
@@ -4250,6 +4318,7 @@ export interface components {
             callsPerSecondPerAddress?: number | null;
             description?: string | null;
             events?: components["schemas"]["SiteEventInput"][] | null;
+            filterBots?: boolean | null;
             id?: string;
             kind?: ("alloy" | "kevel" | "proffer") | null;
             mergeOnSignIn?: boolean | null;
@@ -4645,6 +4714,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -4718,6 +4788,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -4853,6 +4924,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -4926,6 +4998,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5300,6 +5373,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5373,6 +5447,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5502,6 +5577,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5575,6 +5651,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5686,6 +5763,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5763,6 +5841,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5871,6 +5950,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -5944,6 +6024,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6051,6 +6132,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6124,6 +6206,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6251,6 +6334,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6324,6 +6408,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6431,6 +6516,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6504,6 +6590,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6611,6 +6698,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -6710,6 +6798,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7052,6 +7141,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7125,6 +7215,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7149,6 +7240,7 @@ export interface operations {
             query?: {
                 dryRun?: boolean;
                 replace?: boolean;
+                publish?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7324,6 +7416,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7405,6 +7498,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7600,6 +7694,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -7673,6 +7768,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8064,6 +8160,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8137,6 +8234,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8374,6 +8472,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8447,6 +8546,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8732,6 +8832,7 @@ export interface operations {
             query: {
                 id: string;
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8805,6 +8906,7 @@ export interface operations {
         parameters: {
             query?: {
                 force?: boolean;
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
