@@ -10,7 +10,7 @@ use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::access::{ProfileId, StateReader};
-use proffer_engine::profile::command::{Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
+use proffer_engine::profile::command::{CountEvent, Respond, ShardCommand, ShardCommandV1, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::measured::{Measured, MeasuredOp};
 use proffer_engine::profile::merging::MergeStep;
 use proffer_engine::profile::orders::{Counter, Order, OrderRecord};
@@ -140,7 +140,11 @@ impl EscrowClient {
 
     fn note_respond(&mut self, state: &ShardState, respond: &Respond) {
         self.note_held(state, &respond.tenant, &respond.customer);
-        self.used.extend(respond.counts.iter().filter_map(|take| global(&take.account)));
+        for take in &respond.counts {
+            // Only an impression makes the shard ask ahead. Other outcomes wait for their unit, which must not lie idle on another shard.
+            let accounts = if take.count_on == CountEvent::Impression { &mut self.used } else { &mut self.touched };
+            accounts.extend(global(&take.account));
+        }
         self.note_refund(state, &respond.tenant, &respond.customer, respond.order.as_deref());
     }
 

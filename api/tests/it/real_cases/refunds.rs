@@ -382,3 +382,12 @@ async fn a_refund_lowers_a_property_by_its_own_number_and_never_below_the_orders
     let positive = shop.report("events", with(event("1", 10), json!({"type": "Order Refunded"}))).await;
     assert!(positive["warnings"].to_string().contains("refunded nothing"));
 }
+
+#[tokio::test]
+async fn orders_without_a_decision_get_every_unit_of_a_strict_cap() {
+    let shop = shop(caps(5, json!({"enforcement": "strict"}))).await;
+    for number in 0..7 {
+        let order = with(outcome("1", 80), json!({"customerId": format!("c{number}")}));
+        assert_eq!(shop.report("respond", order).await["overCap"], number >= 5, "order {number}");
+    }
+}
