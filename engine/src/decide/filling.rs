@@ -1,8 +1,6 @@
 //! Filling slots: the best that nothing bars, each choice counting for the next; mandatory offers before, fallback offers
 //! where nothing is left.
 
-use std::cell::RefCell;
-
 use smallvec::SmallVec;
 
 use crate::decide::candidates::{Show, SlotContext};
@@ -15,7 +13,7 @@ use crate::decide::qualify::FlowEvaluation;
 use crate::decide::rank::{Ranked, Scorer};
 use crate::decide::request::{Duplicates, EarlierChoice, Explain};
 use crate::decide::slots::OpenSlot;
-use crate::decide::ties::EarlyArrivals;
+use crate::decide::ties::KnownArrivals;
 use crate::decide::{mandatory, suppress};
 use crate::keys::{CreativeKey, PolicyKey};
 use crate::primitives::score;
@@ -58,7 +56,7 @@ pub(crate) struct Filling<'a, 'b> {
     pub(crate) mandatory: Vec<u32>,
     /// Positions of offers in the history.
     seen: Vec<u64>,
-    early: RefCell<[EarlyArrivals; 2]>,
+    arrivals: KnownArrivals,
     pub(super) chosen: SmallVec<[Chosen; 8]>,
     /// Propositions so far, fallback offers included.
     pub(super) filled: usize,
@@ -84,7 +82,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             pools,
             mandatory: mandatory::now_mandatory(case),
             seen,
-            early: RefCell::default(),
+            arrivals: KnownArrivals::default(),
             chosen: SmallVec::new(),
             filled: 0,
             most: case.request.limit.map_or(usize::MAX, |limit| limit as usize),
@@ -190,7 +188,7 @@ impl<'a, 'b> Filling<'a, 'b> {
     pub(super) fn scorer<'c>(&'c self, context: &'c SlotContext<'a, 'b>) -> Scorer<'a, 'b, 'c> {
         let plan_number = self.evaluation.plan_on(self.case, context.slot_scope);
         let plan = &self.case.shared.parts.plans.values()[plan_number];
-        Scorer { context, plan_number, plan, seen: &self.seen, paced: &self.pools.paced, early: &self.early }
+        Scorer { context, plan_number, plan, seen: &self.seen, paced: &self.pools.paced, arrivals: &self.arrivals }
     }
 
     /// Fills one slot with the best that nothing bars, else with its fallback offer.

@@ -3,7 +3,6 @@
 //! Exact: a block is skipped only if the best offer that it could hold comes after the last of the wanted. Equal scores rank by priority, then
 //! business value. Offers that can at most tie with the last of the wanted are left to `ties`.
 
-use std::cell::RefCell;
 use std::cmp::Ordering;
 
 use smallvec::SmallVec;
@@ -11,7 +10,7 @@ use smallvec::SmallVec;
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::case::Scratch;
 use crate::decide::pacing::ShortLists;
-use crate::decide::ties::{EarlyArrivals, PassedTies};
+use crate::decide::ties::{KnownArrivals, PassedTies, Tie};
 use crate::expr::Spender;
 use crate::keys::CreativeKey;
 use crate::learn::Propensity;
@@ -59,8 +58,7 @@ pub(crate) struct Scorer<'a, 'b, 'c> {
     pub(crate) seen: &'c [u64],
     /// The paced survivors of all slot scopes.
     pub(crate) paced: &'c ShortLists<'b>,
-    /// Of the base and the delta.
-    pub(crate) early: &'c RefCell<[EarlyArrivals; 2]>,
+    pub(crate) arrivals: &'c KnownArrivals,
 }
 
 const WORDS: usize = BLOCK / 64;
@@ -99,7 +97,10 @@ impl Scorer<'_, '_, '_> {
             let lift = self.lift(segment, columns);
             let (words, scores, standings) = (&left[part.range()], &columns.scores[..], &segment.standings[..]);
             let mut passed = PassedTies::default();
-            for ((block, bound), standing) in columns.order.iter().zip(&columns.bounds).zip(&columns.standings) {
+            let tie = |with: Ranked| Tie { part, columns, words, lift, want, with };
+            let mut settled = None;
+            let blocks = columns.order.iter().zip(&columns.bounds).zip(&columns.standings).enumerate();
+            'blocks: for (number, ((block, bound), standing)) in blocks {
                 if bound + lift < least {
                     break;
                 }
@@ -135,18 +136,30 @@ impl Scorer<'_, '_, '_> {
                             best.push(ranked);
                             continue;
                         }
-                        self.insert(&mut best, want, ranked);
+                        // Most of a large tie would be replaced again, so the search by time starts at its first member.
+                        let is_large = log_score == bound + lift
+                            && settled != Some((log_score, ranked.standing))
+                            && tie(ranked).leads_two_blocks(number);
+                        if is_large {
+                            self.settle_tie(&tie(ranked), &mut best);
+                            settled = Some((log_score, ranked.standing));
+                        } else {
+                            self.insert(&mut best, want, ranked);
+                        }
                         if let Some(Ranked { log_score, standing, .. }) = best.get(want - 1) {
                             if (*log_score, *standing) != (least, last) {
                                 passed.count = 0;
                             }
                             (least, last) = (*log_score, *standing);
+                            if is_large && best[want - 1].ties_with(&ranked) {
+                                break 'blocks;
+                            }
                         }
                     }
                 }
             }
             if passed.count > 0 {
-                self.settle_tie((part, columns), words, lift, &passed, &mut best);
+                self.settle_passed(&tie(best[want - 1]), &passed, &mut best);
             }
         }
         if all {

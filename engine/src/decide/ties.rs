@@ -1,12 +1,16 @@
 //! Ties: offers of equal score, priority and business value rank by their arrival time divided by their split (docs/adr/0054-ties-and-calibration.md).
 
+use std::cell::{OnceCell, RefCell};
 use std::cmp::Ordering;
+use std::ops::{ControlFlow, Range};
 
 use smallvec::SmallVec;
 
 use crate::decide::rank::{Ranked, Scorer, survivors};
-use crate::primitives::arrivals::{Arrivals, ROUNDS, Round};
+use crate::keys::OfferKey;
+use crate::primitives::arrivals::{Arrivals, Point, ROUNDS, Round};
 use crate::snapshot::columns::{BOUND_SLACK, PlanColumns};
+use crate::snapshot::segment::Positions;
 use crate::snapshot::{Part, bitset};
 
 /// A smaller split counts as this one, so that its turn is finite.
@@ -14,13 +18,17 @@ const SPLIT_MIN: f64 = 1e-300;
 /// This many of the largest splits of a tie are checked directly. The next largest decides how long the search by time takes.
 const HEAVY_MAX: usize = 64;
 /// Visiting this many cells costs about as much as scoring one offer and finding its time.
-const CELLS_PER_OFFER: usize = 8;
+const CELLS_PER_OFFER: usize = 12;
+/// A round with more cells than this is listed in two steps, because the first is often enough.
+const CELLS_AT_ONCE: usize = 64;
+/// This many offers are handled one by one.
+const FEW: usize = 8;
 
 /// The survivors that the ranking passed by because they can at most tie with the last of the wanted offers.
 #[derive(Default)]
 pub(super) struct PassedTies {
     /// All of them, unless there are more than fit.
-    positions: [u32; 8],
+    positions: [u32; FEW],
     pub(super) count: usize,
 }
 
@@ -37,13 +45,130 @@ impl PassedTies {
     }
 }
 
-/// The earliest arrivals among the offers of one part of the snapshot. All slots of a decision share them.
+/// The survivors of one part of the snapshot that can at most tie with an offer.
+pub(super) struct Tie<'a> {
+    pub(super) part: &'a Part,
+    pub(super) columns: &'a PlanColumns,
+    /// All survivors of the part.
+    pub(super) words: &'a [u64],
+    pub(super) lift: f64,
+    /// The number of offers that the ranking wants.
+    pub(super) want: usize,
+    pub(super) with: Ranked,
+}
+
+impl Tie<'_> {
+    /// Orders the best offer that a block could hold against the tie. `number` is the block's place in the order of bounds.
+    fn compare_block(&self, number: usize) -> Ordering {
+        Ranked::new(self.columns.bounds[number] + self.lift, 0, self.columns.standings[number]).compare(&self.with)
+    }
+
+    /// Returns true if the bounds of a block and of the next one both equal the tie.
+    #[inline]
+    pub(super) fn leads_two_blocks(&self, number: usize) -> bool {
+        number + 1 < self.columns.bounds.len()
+            && self.compare_block(number + 1).is_eq()
+            && self.compare_block(number).is_eq()
+    }
+
+    fn is_level(&self, position: u32) -> bool {
+        let most = self.columns.scores[position as usize] + self.lift;
+        most.to_bits() == self.with.log_score.to_bits()
+            && self.part.segment.standings[position as usize] == self.with.standing
+    }
+
+    fn has(&self, position: u32) -> bool {
+        bitset::has(self.words, position) && self.is_level(position)
+    }
+
+    fn members(&self) -> impl Iterator<Item = u32> {
+        let blocks = (0..self.columns.order.len()).take_while(|number| self.compare_block(*number).is_le());
+        let all = blocks.flat_map(|number| survivors(self.words, self.columns.order[number]));
+        all.filter(|position| self.is_level(*position))
+    }
+}
+
+/// What a decision has found out about its customer's arrivals. All its slots share this.
 #[derive(Default)]
-pub(crate) struct EarlyArrivals {
-    /// The number of rounds listed so far.
+pub(crate) struct KnownArrivals {
+    customer: OnceCell<Arrivals>,
+    /// Of the base and the delta.
+    early: RefCell<[EarlyArrivals; 2]>,
+}
+
+/// The earliest arrivals among the offers of one part of the snapshot.
+#[derive(Default)]
+struct EarlyArrivals {
+    /// The number of rounds listed in full.
     rounds: usize,
-    /// Positions with times, earliest first.
-    arrivals: Vec<(u32, f64)>,
+    /// True if the next round is listed up to `Point::DOUBLED`.
+    is_begun: bool,
+    /// All arrivals before this time are listed.
+    end: f64,
+    /// Positions with rounds and points, earliest first.
+    arrivals: Vec<(u32, u8, Point)>,
+}
+
+impl EarlyArrivals {
+    /// Appends the arrivals of the next round, or of a part of it. It leaves out the offers in `failed`.
+    fn extend(&mut self, customer: Arrivals, part: &Part, failed: Option<&[u64]>) {
+        let (round, known) = (ROUNDS[self.rounds], self.arrivals.len());
+        let cells = cells(part, round);
+        let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
+        let from = if self.is_begun { Point::DOUBLED } else { Point::START };
+        let until = if is_last_step { Point::END } else { Point::DOUBLED };
+        match (&part.segment.positions, failed) {
+            // The usual case has a loop of its own. A key without an offer has a position beyond `failed`.
+            (Positions::Dense(positions), Some(failed)) => {
+                let positions = &positions[..];
+                self.list(customer, cells, from..until, move |key| {
+                    let position = *positions.get(key.0 as usize)?;
+                    (failed.get(position as usize / 64)? >> (position % 64) & 1 == 0).then_some(position)
+                });
+            }
+            (positions, _) => self.list(customer, cells, from..until, |key| {
+                positions.get(key).filter(|position| failed.is_none_or(|failed| !bitset::has(failed, *position)))
+            }),
+        }
+        self.arrivals[known..].sort_unstable_by_key(|(_, _, point)| point.order());
+        self.end = if is_last_step { round.end() } else { round.time(until) };
+        self.rounds += usize::from(is_last_step);
+        self.is_begun = !is_last_step;
+    }
+
+    // Not inlined, so that the loop keeps its values in registers.
+    #[inline(never)]
+    fn list(
+        &mut self,
+        customer: Arrivals,
+        cells: Range<u32>,
+        span: Range<Point>,
+        find: impl Fn(OfferKey) -> Option<u32>,
+    ) {
+        let round = ROUNDS[self.rounds];
+        for cell in cells {
+            _ = customer.in_cell((round, cell), span.end, |key, point| {
+                if !point.is_before(span.start)
+                    && let Some(position) = find(key)
+                {
+                    self.push(position, point);
+                }
+                ControlFlow::<()>::Continue(())
+            });
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn push(&mut self, position: u32, point: Point) {
+        self.arrivals.push((position, self.rounds as u8, point));
+    }
+}
+
+/// Returns the cells that hold the keys of a part.
+fn cells(part: &Part, round: Round) -> Range<u32> {
+    let cells = round.cells(&part.segment.key_range);
+    *cells.start()..*cells.end() + 1
 }
 
 fn split(part: &Part, position: u32) -> f64 {
@@ -57,10 +182,12 @@ fn latest(turn: f64, split: f64) -> f64 {
 
 impl Scorer<'_, '_, '_> {
     fn arrivals(&self) -> Arrivals {
-        Arrivals::of(&self.context.case.request.tenant, self.context.case.bucketing_id())
+        let case = self.context.case;
+        *self.arrivals.customer.get_or_init(|| Arrivals::of(&case.request.tenant, case.bucketing_id()))
     }
 
     /// Returns an offer's turn, and keeps it. A turn after `before` may be returned as infinity.
+    #[inline(always)]
     fn turn(&self, ranked: &mut Ranked, before: f64) -> f64 {
         if ranked.turn.is_nan() {
             let (part, position) = self.context.case.locate(ranked.global);
@@ -100,84 +227,82 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
-    /// Considers the offers of a part that can at most tie with the last of `best`, which is full. `words` are the part's survivors.
-    ///
-    /// It goes through the arrivals of all keys, earliest round first, until none can enter. Where few offers tie, it scores them all instead.
-    #[inline(never)]
-    pub(super) fn settle_tie(
-        &self,
-        (part, columns): (&Part, &PlanColumns),
-        words: &[u64],
-        lift: f64,
-        passed: &PassedTies,
-        best: &mut SmallVec<[Ranked; 8]>,
-    ) {
-        let (segment, want) = (&*part.segment, best.len());
-        let Ranked { log_score: least, standing, .. } = best[want - 1];
-        let may_tie = |position: &u32| {
-            let position = *position as usize;
-            segment.standings[position] == standing && (columns.scores[position] + lift).total_cmp(&least).is_eq()
-        };
-        let survives = |position: &u32| bitset::has(words, *position) && may_tie(position);
-        let consider = |best: &mut SmallVec<[Ranked; 8]>, position: u32| {
-            let global = part.first() + position;
-            let log_score = self.log_score(segment, columns, global, position);
-            self.insert(best, want, Ranked::new(log_score, global, standing));
-        };
-        if let Some(few) = passed.positions.get(..passed.count) {
-            return few.iter().for_each(|position| consider(best, *position));
+    /// Scores a member of a tie, and puts it among the best if it belongs there. `time` is its first arrival that was not considered, or NaN.
+    fn consider(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>, position: u32, time: f64) {
+        let global = tie.part.first() + position;
+        // A repeated arrival either finds its offer among the best, or loses as the first did. Searching a long list would cost more than it saves.
+        let is_short = best.len() <= FEW;
+        if is_short && best.iter().any(|other| other.global == global) {
+            return;
         }
-        let blocks = columns.order.iter().zip(columns.bounds.iter().zip(&columns.standings));
-        let blocks = blocks
-            .take_while(|(_, (bound, first))| *bound + lift > least || *bound + lift == least && **first <= standing);
-        let mut members = blocks.flat_map(|(block, _)| survivors(words, *block)).filter(may_tie);
-        let mut found = Vec::new();
-        let alike = segment.by_split(standing);
-        let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
-        let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
-        heavy.filter(survives).for_each(|position| consider(best, position));
-        self.turn(&mut best[want - 1], f64::INFINITY);
-        let early = &mut self.early.borrow_mut()[usize::from(part.offset > 0)];
-        let mut read = 0;
-        loop {
-            for (position, time) in early.arrivals[read..].iter().filter(|(position, _)| survives(position)) {
-                if *time > latest(best[want - 1].turn, usual) {
-                    return;
-                }
-                consider(best, *position);
-            }
-            read = early.arrivals.len();
-            if ROUNDS[..early.rounds].last().is_some_and(|round| round.end() > latest(best[want - 1].turn, usual)) {
-                return;
-            }
-            let Some(round) = ROUNDS.get(early.rounds) else { break };
-            let cells = round.cells(&segment.key_range);
-            let break_even = (cells.end() - cells.start()) as usize / CELLS_PER_OFFER;
-            found.extend(members.by_ref().take(break_even.saturating_sub(found.len())));
-            if found.len() < break_even {
-                break;
-            }
-            self.list_round(part, *round, early);
-        }
-        found.into_iter().chain(members).for_each(|position| consider(best, position));
+        let log_score = self.log_score(&tie.part.segment, tie.columns, global, position);
+        let turn = if is_short { time / split(tie.part, position) } else { f64::NAN };
+        self.insert(best, tie.want, Ranked { log_score, global, standing: tie.with.standing, turn });
     }
 
-    /// Appends the arrivals of the next round, except those of offers that the customer does not qualify for.
-    fn list_round(&self, part: &Part, round: Round, early: &mut EarlyArrivals) {
-        let (arrivals, segment, known) = (self.arrivals(), &*part.segment, early.arrivals.len());
-        let failed = self.context.evaluation.fail.get(part.range());
-        let cells = round.cells(&segment.key_range);
-        for cell in *cells.start()..*cells.end() + 1 {
-            for arrival in arrivals.in_cell(round, cell) {
-                if let Some(position) = segment.position(arrival.offer)
-                    && failed.is_none_or(|failed| !bitset::has(failed, position))
-                {
-                    early.arrivals.push((position, round.time(arrival)));
-                }
-            }
+    /// Considers the offers that the ranking passed by. They can at most tie with the last of `best`, which is full.
+    #[inline(never)]
+    pub(super) fn settle_passed(&self, tie: &Tie, passed: &PassedTies, best: &mut SmallVec<[Ranked; 8]>) {
+        match passed.positions.get(..passed.count) {
+            Some(few) => few.iter().for_each(|position| self.consider(tie, best, *position, f64::NAN)),
+            None => self.settle_tie(tie, best),
         }
-        // The bits of positive numbers sort as the numbers do.
-        early.arrivals[known..].sort_unstable_by_key(|(_, time)| time.to_bits());
-        early.rounds += 1;
+    }
+
+    /// Puts the members of a tie among the best, as far as they belong there. `best` has room for at least one of them, or ends with the tie.
+    ///
+    /// It goes through the arrivals of all keys, earliest first, until none can enter. Where few offers tie, it scores them all instead.
+    #[inline(never)]
+    pub(super) fn settle_tie(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>) {
+        let (mut members, mut found) = (tie.members(), SmallVec::<[u32; 2 * FEW]>::new());
+        let mut has_members = |count: usize| {
+            while found.len() < count {
+                let Some(position) = members.next() else { return false };
+                found.push(position);
+            }
+            true
+        };
+        if !(has_members(FEW) && self.search_by_time(tie, best, has_members)) {
+            found.into_iter().chain(members).for_each(|position| self.consider(tie, best, position, f64::NAN));
+        }
+    }
+
+    /// Returns true if the search has settled the tie. It gives up before a round that costs more than scoring the members.
+    fn search_by_time(
+        &self,
+        tie: &Tie,
+        best: &mut SmallVec<[Ranked; 8]>,
+        mut has_members: impl FnMut(usize) -> bool,
+    ) -> bool {
+        let part = tie.part;
+        let alike = part.segment.by_split(tie.with.standing);
+        let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
+        let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
+        heavy.filter(|position| tie.has(*position)).for_each(|position| self.consider(tie, best, position, f64::NAN));
+        // No member that arrives later than this can enter.
+        let deadline = |best: &mut [Ranked]| match best.get_mut(tie.want - 1) {
+            Some(last) if last.ties_with(&tie.with) => latest(self.turn(last, f64::INFINITY), usual),
+            Some(_) | None => f64::INFINITY,
+        };
+        let early = &mut self.arrivals.early.borrow_mut()[usize::from(part.offset > 0)];
+        let (mut read, mut until) = (0, deadline(best));
+        loop {
+            for (position, round, point) in early.arrivals[read..].iter().filter(|(position, ..)| tie.has(*position)) {
+                let time = ROUNDS[usize::from(*round)].time(*point);
+                if time > until {
+                    return true;
+                }
+                self.consider(tie, best, *position, time);
+                until = deadline(best);
+            }
+            read = early.arrivals.len();
+            if early.end > until {
+                return true;
+            }
+            if !ROUNDS.get(early.rounds).is_some_and(|round| has_members(cells(part, *round).len() / CELLS_PER_OFFER)) {
+                return false;
+            }
+            early.extend(self.arrivals(), part, self.context.evaluation.fail.get(part.range()));
+        }
     }
 }

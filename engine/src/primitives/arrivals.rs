@@ -3,7 +3,7 @@
 //! For each customer, every offer key has an independent, exponentially distributed time with mean 1. The times are the first arrivals of a
 //! Poisson process. So one offer's time takes a few hashes, and the earliest of many offers are found without visiting the others.
 
-use std::ops::RangeInclusive;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -14,8 +14,6 @@ use crate::primitives::stable_hash::{GAMMA, mix};
 const KEY_BITS: u32 = 14;
 /// 2^−50, the distance between uniform numbers.
 const STEP: f64 = 1.0 / (1u64 << (64 - KEY_BITS)) as f64;
-/// 1/e. A cell has no more arrivals in its round once the product of its uniform numbers is below this (Knuth's Poisson sampler).
-const ROUND_END: f64 = 0.367_879_441_171_442_33;
 
 /// A stretch of time in which each cell of keys expects one arrival.
 #[derive(Clone, Copy, Debug)]
@@ -32,19 +30,49 @@ impl Round {
         Round { bits, start: earlier as f64 / (1u32 << KEY_BITS) as f64 }
     }
 
-    /// Returns the time at which the round ends.
-    pub fn end(self) -> f64 {
-        self.start + 1.0 / f64::from(1u32 << self.bits)
-    }
-
     /// Returns the cells that hold these keys.
     pub fn cells(self, keys: &RangeInclusive<OfferKey>) -> RangeInclusive<u32> {
         keys.start().0 >> self.bits..=keys.end().0 >> self.bits
     }
 
-    /// Returns the time of an arrival in this round.
-    pub fn time(self, arrival: Arrival) -> f64 {
-        self.start - libm::log(arrival.product) / f64::from(1u32 << self.bits)
+    /// Returns the time at a point of this round.
+    pub fn time(self, point: Point) -> f64 {
+        self.start - libm::log(point.0) / f64::from(1u32 << self.bits)
+    }
+
+    /// Returns the time at which the round ends.
+    pub fn end(self) -> f64 {
+        self.start + 1.0 / f64::from(1u32 << self.bits)
+    }
+}
+
+/// A point in a round, as a product of uniform numbers. Points compare without the logarithm that their times need.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Point(f64);
+
+impl Point {
+    /// The start of a round.
+    pub const START: Point = Point(1.0);
+    /// The point at which about twice as much time has passed as at the start of the round.
+    pub const DOUBLED: Point = Point(0.7);
+    /// 1/e. A cell has no more arrivals in its round once the product is below this (Knuth's Poisson sampler).
+    pub const END: Point = Point(0.367_879_441_171_442_33);
+
+    /// Returns true if this point is earlier than another of the same round.
+    pub fn is_before(self, other: Point) -> bool {
+        self.0 > other.0
+    }
+
+    /// Returns a number by which the points of a round sort, earliest first.
+    pub fn order(self) -> u64 {
+        // The bits of positive numbers sort as the numbers do.
+        !self.0.to_bits()
+    }
+
+    /// Returns the point that a random number puts after this one.
+    #[inline(always)]
+    fn then(self, random: u64) -> Point {
+        Point(self.0 * (((random >> KEY_BITS) as i64 as f64 + 0.5) * STEP))
     }
 }
 
@@ -53,14 +81,6 @@ pub const ROUNDS: [Round; 7] =
     [Round::new(14), Round::new(12), Round::new(10), Round::new(8), Round::new(6), Round::new(4), Round::new(2)];
 /// The time after the rounds. Each key is a cell, and only its first arrival is drawn.
 const REST: Round = Round::new(0);
-
-/// One arrival of a key. A key can arrive several times; its first arrival is its time.
-#[derive(Clone, Copy, Debug)]
-pub struct Arrival {
-    /// The key, which need not belong to an offer.
-    pub offer: OfferKey,
-    product: f64,
-}
 
 /// One customer's arrival times.
 #[derive(Clone, Copy, Debug)]
@@ -72,37 +92,49 @@ impl Arrivals {
         Arrivals(xxh3_64_with_seed(customer.0.as_bytes(), xxh3_64(tenant.0.as_bytes())))
     }
 
-    /// Returns the arrival after `previous` others in a cell, whose product was `product`. It reads one position of the customer's SplitMix64 sequence.
+    /// Returns the state of the customer's SplitMix64 sequence at the first number of a cell. Its further numbers are 2^32 positions apart.
     #[inline(always)]
-    fn next(self, round: Round, cell: u32, previous: u64, product: f64) -> Arrival {
-        let position = u64::from(round.bits) << 56 | previous << 32 | u64::from(cell);
-        let random = mix(self.0.wrapping_add(position.wrapping_mul(GAMMA)));
-        let offer = OfferKey(cell << round.bits | random as u32 & ((1 << round.bits) - 1));
-        Arrival { offer, product: product * (((random >> KEY_BITS) as i64 as f64 + 0.5) * STEP) }
+    fn state(self, round: Round, cell: u32) -> u64 {
+        let of_round = self.0.wrapping_add((u64::from(round.bits) << 56).wrapping_mul(GAMMA));
+        of_round.wrapping_add(u64::from(cell).wrapping_mul(GAMMA))
     }
 
-    /// Returns the arrivals in one cell during a round, earliest first.
+    /// Visits the arrivals in one cell before `until`, earliest first. A key can arrive several times, and need not belong to an offer.
     #[inline(always)]
-    pub fn in_cell(self, round: Round, cell: u32) -> impl Iterator<Item = Arrival> {
-        let (mut previous, mut product) = (0, 1.0);
-        std::iter::from_fn(move || {
-            let arrival = self.next(round, cell, previous, product);
-            (previous, product) = (u64::wrapping_add(previous, 1), arrival.product);
-            (product > ROUND_END).then_some(arrival)
-        })
+    pub fn in_cell<T>(
+        self,
+        (round, cell): (Round, u32),
+        until: Point,
+        mut visit: impl FnMut(OfferKey, Point) -> ControlFlow<T>,
+    ) -> ControlFlow<T> {
+        let mut state = self.state(round, cell);
+        let mut random = mix(state);
+        // Many cells are empty, and an integer comparison shows that. The margin leaves close cases to the exact comparison.
+        if random < (((until.0 / STEP) as u64).saturating_sub(1) << KEY_BITS) {
+            return ControlFlow::Continue(());
+        }
+        let mut point = Point::START.then(random);
+        while point.is_before(until) {
+            visit(OfferKey(cell << round.bits | random as u32 & ((1 << round.bits) - 1)), point)?;
+            state = state.wrapping_add(GAMMA << 32);
+            random = mix(state);
+            point = point.then(random);
+        }
+        ControlFlow::Continue(())
     }
 
-    /// Returns an offer's time. It may return infinity instead of a time after `latest`, which saves work.
+    /// Returns an offer's time, which is its first arrival. It may return infinity instead of a time after `latest`, which saves work.
     pub fn time(self, offer: OfferKey, latest: f64) -> f64 {
-        for round in ROUNDS {
+        let find = |key, point| if key == offer { ControlFlow::Break(point) } else { ControlFlow::Continue(()) };
+        for round in &ROUNDS {
             if round.start > latest {
                 return f64::INFINITY;
             }
-            if let Some(first) = self.in_cell(round, offer.0 >> round.bits).find(|arrival| arrival.offer == offer) {
+            if let ControlFlow::Break(first) = self.in_cell((*round, offer.0 >> round.bits), Point::END, find) {
                 return round.time(first);
             }
         }
-        REST.time(self.next(REST, offer.0, 0, 1.0))
+        REST.time(Point::START.then(mix(self.state(REST, offer.0))))
     }
 }
 
