@@ -120,6 +120,8 @@ proptest! {
             };
             // An answer may be among the noise; that it ends is what counts.
             let (_, ()) = tokio::join!(asked, answering);
+            // After such an answer, the node has yet to notice that the connection is closed.
+            sleep(ms(5)).await;
             let second = start(&network, { let mut second = config(2); second.boots = 2; second }, 22);
             let mut standing = node.peers.watch(2);
             timeout(ms(2_500), standing.wait_for(|standing| standing.is_up)).await.expect("dialled again").unwrap();

@@ -110,7 +110,7 @@ pub(super) fn ms(ms: u64) -> Duration {
 impl Actor {
     pub(super) async fn ask(&self, node: u64, class: Class, text: &str, within: u64) -> Result<String, Unreached> {
         let answer = self.peers.ask(node, class, text.as_bytes().to_vec(), ms(within)).await?;
-        Ok(String::from_utf8(answer).unwrap())
+        Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
     pub(super) fn under_way(&self) -> usize {
