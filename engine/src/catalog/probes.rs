@@ -43,7 +43,7 @@ pub enum Probe {
     },
 }
 
-/// What some entities read of customers. It holds the first few hundred names and conditions, and drops the rest.
+/// The customer data that some entities read. It holds the first few hundred names and conditions, and drops the rest.
 #[derive(Clone, Debug, Default)]
 pub struct CustomerReads {
     attributes: BTreeSet<String>,

@@ -88,7 +88,7 @@ impl Tie<'_> {
     }
 }
 
-/// What a decision has found out about its customer's arrivals. All its slots share this.
+/// The customer's arrivals that a decision has listed so far. All slots of the decision share them.
 #[derive(Default)]
 pub(crate) struct KnownArrivals {
     customer: OnceCell<Arrivals>,

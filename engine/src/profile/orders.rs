@@ -60,7 +60,7 @@ pub struct Order {
     pub refund: Option<Refund>,
 }
 
-/// What a refund needs to know of the catalog.
+/// The identity of a refund, and the catalog facts that applying it needs.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Refund {
     /// XXH3-64 of the [`RefundId`].

@@ -141,7 +141,7 @@ struct Change {
     after: Value,
 }
 
-/// What applying a file would do.
+/// The changes that applying a file would make.
 struct Diff {
     changes: Vec<Change>,
     gone: Vec<Missing>,

@@ -91,7 +91,7 @@ pub(super) struct Imported {
     /// Things that are valid, and likely not what was meant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// What the lines read of customers.
+    /// The attributes and segments that the lines read.
     #[serde(skip)]
     reads: CustomerReads,
     /// The entities that the lines change.

@@ -60,7 +60,7 @@ pub(super) fn is_piped(cell: &str) -> bool {
     cell.contains('|') && !cell.contains("{{") && !cell.contains("||")
 }
 
-/// How much a cell resembles a list.
+/// The degree to which a cell resembles a list.
 #[derive(Clone, Copy)]
 enum Sign {
     /// `a|b`, `"a","b"`, `{a,b}`
@@ -75,7 +75,7 @@ enum Sign {
     Prose,
 }
 
-/// How likely it is that a column holds lists, with a cell that shows it.
+/// The likelihood that a column holds lists, with a cell that shows it.
 pub(super) enum Suspicion<'a> {
     Likely(&'a Sample),
     Possible(&'a Sample),
