@@ -174,7 +174,7 @@ pub(super) fn create_model(dice: &mut Dice, key: &str) -> Op {
         ("key", text(key)),
         ("modelType", text(kind)),
         ("config", config),
-        ("status", text(if dice.chance(80) { "active" } else { "paused" })),
+        ("status", text(if dice.chance(70) { "active" } else { "paused" })),
     ];
     Op::Create { kind: EntityKind::Model, id: key.to_owned(), body: Value::map(members) }
 }
