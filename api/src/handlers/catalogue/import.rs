@@ -253,6 +253,7 @@ impl Plan {
     ) -> Result<Plan, Problem> {
         let mut scratch =
             DryRun::of(ctx, if dry_run { IMPORT_CHANGES_MAX } else { 0 }, ctx.query.flag("replace")?, pace);
+        scratch.publish = ctx.query.flag("publish")?;
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), naming, dry_run };
         for mut batch in batches {
             if naming == Naming::KindsAndLines {
@@ -371,6 +372,8 @@ struct DryRun<'a> {
     changes_listed: usize,
     /// Parts that a line gives are replaced, not merged.
     replace: bool,
+    /// True if the import also publishes the flows that it changes.
+    publish: bool,
     pace: &'a dyn Fn(),
 }
 
@@ -378,7 +381,7 @@ impl<'a> DryRun<'a> {
     fn of(ctx: &'a RequestContext, changes_listed: usize, replace: bool, pace: &'a dyn Fn()) -> Self {
         let view = &ctx.view;
         let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), changes_listed, replace, pace }
+        DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), changes_listed, replace, publish: false, pace }
     }
 
     fn tenant(&self) -> &TenantCatalog {
@@ -401,7 +404,7 @@ impl<'a> DryRun<'a> {
         Ok(match &batch.kind {
             Kind::Entity(kind) => {
                 let (mut commands, mut tried) = self.plan_entities(*kind, &mut batch.lines, bad);
-                if *kind == EntityKind::Flow && self.ctx.query.flag("publish")? {
+                if *kind == EntityKind::Flow && self.publish {
                     commands.extend(self.plan_publishing(&mut batch.lines, &mut tried, bad));
                 }
                 (Writes::Entities(commands), tried)

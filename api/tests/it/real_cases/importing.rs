@@ -97,3 +97,9 @@ async fn one_field_of_a_creatives_content_leaves_the_others() {
     shop.post("import?replace=true", kinds).await;
     assert_eq!(shop.get("creatives/B").await["content"], json!({"text": "New"}));
 }
+
+#[tokio::test]
+async fn a_bad_value_of_publish_is_refused_also_without_a_flow() {
+    let problem = Shop::open().await.refused("POST", "import?publish=maybe", json!({})).await;
+    assert!(problem.contains("/query/publish"), "{problem}");
+}
