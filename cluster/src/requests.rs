@@ -22,6 +22,7 @@ use proffer_engine::profile::pages::PageKey;
 use proffer_engine::profile::receptions::FeatureBins;
 use proffer_engine::profile::shard::CHUNKS;
 use proffer_engine::profile::state::Exposure;
+use proffer_engine::profile::trust::Trust;
 use proffer_engine::profile::whole::WholeHistory;
 use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
@@ -59,8 +60,8 @@ pub struct Call {
     pub at: Option<Timestamp>,
     /// The only offer that a dry run explains.
     pub focus: Option<OfferKey>,
-    /// Anybody could have made this call. It is refused well before the tenant's tables or the node's memory are full.
-    pub is_anonymous: bool,
+    /// The caller's proof of identity.
+    pub trust: Trust,
     /// Decides as if every global cap were used up. A dry run leaves out the offers with profile caps too.
     pub spares_budgets: bool,
     /// If the customer's id is an alias, a decision ends the alias instead of following it.
@@ -79,7 +80,7 @@ impl Call {
             page: None,
             at: None,
             focus: None,
-            is_anonymous: false,
+            trust: Trust::Key,
             spares_budgets: false,
             ends_alias: false,
         }
@@ -98,17 +99,17 @@ impl Encode for Call {
             page,
             at,
             focus,
-            is_anonymous,
+            trust,
             spares_budgets,
             ends_alias: _,
         } = self;
-        (idempotency, supersedes, dry_run, trace, page, at, focus, is_anonymous, spares_budgets).encode(encoder)
+        (idempotency, supersedes, dry_run, trace, page, at, focus, trust, spares_budgets).encode(encoder)
     }
 }
 
 impl<C> Decode<C> for Call {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (idempotency, supersedes, dry_run, trace, page, at, focus, is_anonymous, spares_budgets) =
+        let (idempotency, supersedes, dry_run, trace, page, at, focus, trust, spares_budgets) =
             Decode::decode(decoder)?;
         Ok(Call {
             deadline: Instant::now(),
@@ -119,7 +120,7 @@ impl<C> Decode<C> for Call {
             page,
             at,
             focus,
-            is_anonymous,
+            trust,
             spares_budgets,
             ends_alias: false,
         })

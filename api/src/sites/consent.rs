@@ -5,7 +5,7 @@ use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
 
 use crate::problem::Problem;
-use crate::sites::visit::{Limited, Person, Trust, Visit, bot_is_refused, too_many_calls};
+use crate::sites::visit::{Limited, Person, Proof, Visit, bot_is_refused, too_many_calls};
 use crate::wire::resolve::channel_of_activity;
 
 impl Visit {
@@ -31,8 +31,8 @@ impl Visit {
     /// # Errors
     /// 403 if the profile is a known customer's and the caller has no proof, or if the caller is a bot. 429 and 503 as for any write.
     pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
-        let (ctx, Person { customer, trust }) = (&self.ctx, person);
-        if *trust == Trust::Claimed {
+        let (ctx, Person { customer, proof }) = (&self.ctx, person);
+        if *proof == Proof::Claimed {
             return Err(Problem::Forbidden(
                 "a known customer's consent needs a customer token or an API key".to_owned(),
             ));
@@ -49,7 +49,7 @@ impl Visit {
             return Ok(());
         }
         // Each new visitor who opts out costs a profile.
-        if *trust == Trust::Visitor && found.profile.is_none() {
+        if *proof == Proof::Visitor && found.profile.is_none() {
             self.take(Limited::Consents, None).ok_or_else(too_many_calls)?;
         }
         let opt_outs = match is_given {

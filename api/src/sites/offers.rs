@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::admission::sites::Degraded;
 use crate::limits::{LAST_WORD, PROPOSITIONS_MAX};
-use crate::sites::visit::{Limited, Person, Trust, Visit};
+use crate::sites::visit::{Limited, Person, Proof, Visit};
 use crate::tokens::site::{EventToken, TokenDecision};
 use crate::wire::answer::{Content, Words};
 use crate::wire::resolve::for_activities;
@@ -148,8 +148,8 @@ impl Visit {
             return Err(Degraded::Rate);
         }
         let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
-        let Some(person @ Person { customer, trust }) = &recipient else { return Ok((self.no_offers(), None)) };
-        let is_anonymous = trust.is_anonymous();
+        let Some(person @ Person { customer, proof }) = &recipient else { return Ok((self.no_offers(), None)) };
+        let is_anonymous = proof.is_anonymous();
         // The place is taken first, so that concurrent calls cannot all pass the limit.
         let reserve = || self.take(Limited::Reservations, (!is_anonymous).then_some(customer));
         let reservation = if self.is_bot { None } else { reserve() };
@@ -170,7 +170,7 @@ impl Visit {
         let call = Call {
             idempotency: self.call_key(question).filter(|_| !self.is_bot),
             dry_run: self.is_bot,
-            is_anonymous,
+            trust: self.trust(person),
             spares_budgets: reservation.is_none(),
             ends_alias: person.is_visitor(),
             ..Call::until(self.ctx.deadline)
@@ -192,12 +192,12 @@ impl Visit {
         }
     }
 
-    /// Returns the idempotency key. It holds the trust, so a stranger cannot repeat the answer that a customer got.
+    /// Returns the idempotency key. It holds the trust level, so a stranger cannot repeat the answer that a customer got.
     fn call_key(&self, question: &Question<'_>) -> Option<CallKey> {
         let request_id = question.request_id?;
         let mut hash = Xxh3::new();
-        let trust = [u8::from(question.person.trust.is_anonymous()), question.place as u8];
-        [self.site.id.as_bytes(), &[0], &trust, request_id.as_bytes()].iter().for_each(|part| hash.update(part));
+        let proof = [u8::from(question.person.proof.is_anonymous()), question.place as u8];
+        [self.site.id.as_bytes(), &[0], &proof, request_id.as_bytes()].iter().for_each(|part| hash.update(part));
         let key = hash.digest128();
         for (activity, limit) in &question.slots {
             hash.update(&(u64::from(activity.0) << 32 | u64::from(*limit)).to_le_bytes());
@@ -211,8 +211,8 @@ impl Visit {
         let life_ms = catalog.outcome_window_ms().min(catalog.quotas().outcome_key_ms());
         let decision = TokenDecision {
             customer: person.customer.clone(),
-            is_anonymous: person.trust.is_anonymous(),
-            is_claimed: person.trust == Trust::Claimed,
+            trust: self.trust(person),
+            is_claimed: person.proof == Proof::Claimed,
             id: decided.id,
             at: decided.at,
             expires_at: decided.at.plus_ms(life_ms),

@@ -8,6 +8,7 @@ use proffer_cluster::requests::{Call, CallKey, RespondRequest};
 use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
 use proffer_engine::keys::{Micros, OutcomeKey, Revision};
 use proffer_engine::profile::decision::PropositionKind;
+use proffer_engine::profile::trust::Trust;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::admission::sites::Rate;
@@ -29,7 +30,7 @@ struct Report {
     key: CallKey,
     /// The revision that knows its offer.
     revision: Revision,
-    is_anonymous: bool,
+    trust: Trust,
 }
 
 impl Visit {
@@ -103,7 +104,7 @@ impl Visit {
                 key: ctx.table_key_of(&request.customer, CallKey { key, body: 0 }),
                 request,
                 revision: decision.revision,
-                is_anonymous: decision.is_anonymous,
+                trust: decision.trust,
             }
         });
         reports.collect()
@@ -134,17 +135,10 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
     }
 }
 
-async fn send(
-    app: &App,
-    Report { request, key, revision, is_anonymous }: &Report,
-    deadline: Instant,
-) -> Result<(), Error> {
+async fn send(app: &App, Report { request, key, revision, trust }: &Report, deadline: Instant) -> Result<(), Error> {
     app.handle.wait_for_revision(&request.tenant, *revision, deadline).await?;
     app.handle
-        .respond(
-            request.clone(),
-            Call { idempotency: Some(*key), is_anonymous: *is_anonymous, ..Call::until(deadline) },
-        )
+        .respond(request.clone(), Call { idempotency: Some(*key), trust: *trust, ..Call::until(deadline) })
         .await
         .map(drop)
 }

@@ -10,6 +10,7 @@ use proffer_engine::keys::{CustomerId, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
+use proffer_engine::profile::trust::Trust;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::admission::rates::network;
@@ -55,7 +56,7 @@ pub(super) struct Visit {
 pub(super) struct Person {
     /// The id of their profile.
     pub(super) customer: CustomerId,
-    pub(super) trust: Trust,
+    pub(super) proof: Proof,
 }
 
 impl Person {
@@ -67,7 +68,7 @@ impl Person {
 
 /// The proof that a caller has given of who the person is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trust {
+pub(super) enum Proof {
     /// None. The profile is one of the site's own visitors.
     Visitor,
     /// None, but the site has `trustClaimedIds`.
@@ -78,10 +79,10 @@ pub(super) enum Trust {
     Key,
 }
 
-impl Trust {
+impl Proof {
     /// Returns true if anybody could have made the call.
     pub(super) fn is_anonymous(self) -> bool {
-        matches!(self, Trust::Visitor | Trust::Claimed)
+        matches!(self, Proof::Visitor | Proof::Claimed)
     }
 }
 
@@ -107,6 +108,15 @@ impl Visit {
         self.ctx.identity.key.is_some()
     }
 
+    /// Returns the trust level of a call about `person`.
+    pub(super) fn trust(&self, person: &Person) -> Trust {
+        match person.proof {
+            Proof::Visitor | Proof::Claimed => Trust::Anonymous(self.site.key),
+            Proof::Signed { .. } => Trust::Token,
+            Proof::Key => Trust::Key,
+        }
+    }
+
     /// Returns the site's own visitor with this id.
     pub(super) fn visitor(&self, id: &str) -> Person {
         let site_key = &self.site.body.site_key;
@@ -115,7 +125,7 @@ impl Visit {
             true => format!("{VISITOR}{site_key}:{:032x}", self.digest(id)),
             false => [VISITOR, site_key, ":", id].concat(),
         };
-        Person { customer: CustomerId::new(&customer), trust: Trust::Visitor }
+        Person { customer: CustomerId::new(&customer), proof: Proof::Visitor }
     }
 
     /// Returns the customer of a valid token.
@@ -123,7 +133,7 @@ impl Visit {
         let CustomerToken { customer, expires_at, has_profile_access, issuer, version } = self.cipher().open(token)?;
         let is_revoked = issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none());
         let is_valid = self.ctx.now() < expires_at && version == self.site.body.token_version && !is_revoked;
-        is_valid.then_some(Person { customer, trust: Trust::Signed { has_profile_access } })
+        is_valid.then_some(Person { customer, proof: Proof::Signed { has_profile_access } })
     }
 
     /// Returns the person that a call names by `id`, or by a token in its place. `None` for a token that is not valid.
@@ -136,13 +146,13 @@ impl Visit {
                 );
                 return None;
             };
-            return Some(if self.has_key() { Person { trust: Trust::Key, ..person } } else { person });
+            return Some(if self.has_key() { Person { proof: Proof::Key, ..person } } else { person });
         }
         let is_trusted = self.has_key() || self.site.body.trust_claimed_ids && !id.starts_with(VISITOR);
         if !is_trusted || id.len() > CUSTOMER_ID_BYTES_MAX {
             return Some(self.visitor(id));
         }
-        Some(Person { customer: CustomerId::new(id), trust: if self.has_key() { Trust::Key } else { Trust::Claimed } })
+        Some(Person { customer: CustomerId::new(id), proof: if self.has_key() { Proof::Key } else { Proof::Claimed } })
     }
 
     /// Returns the random bits of a new visitor's id. A retry with the same `request_id` gets the same, and so is the same visitor.
@@ -156,7 +166,7 @@ impl Visit {
 
     /// Merges a visitor into the customer who has signed in, if the site says so. A merge that fails leaves both as they are.
     pub(super) async fn sign_in(&self, visitor: &str, person: &Person) {
-        if !self.site.body.merge_on_sign_in || person.trust.is_anonymous() || self.is_bot || self.admitted.is_err() {
+        if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || self.is_bot || self.admitted.is_err() {
             return;
         }
         let (ctx, from) = (&self.ctx, self.visitor(visitor).customer);
@@ -203,7 +213,7 @@ impl Visit {
     pub(super) async fn recipient(&self, person: &Person, browser: Option<&str>) -> Result<Option<Person>, Problem> {
         let ctx = &self.ctx;
         if let Some(browser) = browser.map(|id| self.visitor(id)).filter(|browser| browser != person) {
-            let found = match person.trust.is_anonymous() {
+            let found = match person.proof.is_anonymous() {
                 true => Box::pin(self.own_profile(&browser)).await?,
                 false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &browser.customer, ctx.deadline)).await?,
             };
@@ -211,7 +221,7 @@ impl Visit {
                 return Ok(None);
             }
         }
-        if person.trust == Trust::Claimed {
+        if person.proof == Proof::Claimed {
             let found = Box::pin(self.own_profile(person)).await?;
             if found.customer != person.customer {
                 return Ok((!self.is_opted_out(&found)).then(|| self.visitor(&person.customer.0)));

@@ -12,6 +12,7 @@ use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::receptions::FeatureBins;
+use proffer_engine::profile::trust::Trust;
 use proffer_engine::time::Timestamp;
 
 use crate::ids::random_bits;
@@ -67,8 +68,8 @@ impl Sealed for EventToken {
 pub struct TokenDecision {
     /// The profile that it was made for.
     pub customer: CustomerId,
-    /// True if the page has not proved who it is.
-    pub is_anonymous: bool,
+    /// The proof of identity that the caller showed.
+    pub trust: Trust,
     /// True if it only claimed to be a known customer.
     pub is_claimed: bool,
     /// The decision, as the shard knows it.

@@ -48,7 +48,7 @@ impl ShardLeader {
         {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
         }
-        if call.is_anonymous && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none() {
+        if call.trust.is_anonymous() && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none() {
             self.check_anonymous_room(view, &id)?;
         }
         if let Some(earlier) = call.supersedes

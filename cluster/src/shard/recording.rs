@@ -33,7 +33,7 @@ impl ShardLeader {
             call.idempotency.ok_or_else(|| Error::Invalid("what happened needs an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
         // A decision that took nothing has stored no profile, so its outcome is the first to need room.
-        if call.is_anonymous && self.overlay.view(&self.state).profile(&id).is_none() {
+        if call.trust.is_anonymous() && self.overlay.view(&self.state).profile(&id).is_none() {
             self.check_anonymous_room(view, &id)?;
         }
         self.trim(id, view, leader);

@@ -47,6 +47,7 @@ pub mod strata;
 pub mod survey;
 pub mod symbols;
 mod take;
+pub mod trust;
 pub mod usage;
 pub mod view;
 mod weight;

@@ -7,7 +7,7 @@ use proffer_engine::value::Value;
 use crate::problem::Problem;
 use crate::sites::alloy::identity::{Browser, Cookie, cookie_name};
 use crate::sites::json::Lenient;
-use crate::sites::visit::{Trust, Visit};
+use crate::sites::visit::{Proof, Visit};
 
 /// The consent cookie lives 180 days, as Adobe's does.
 const CONSENT_SECONDS: u32 = 180 * 86_400;
@@ -26,11 +26,11 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
     let is_given = said.unwrap_or(!was_out);
     let (visitor, person) = (visit.visitor(&browser.ecid), browser.person(body.at("identityMap")));
     // A new visitor who agrees has nothing to lift, so no shard is asked.
-    let may_change = said.is_some() && (!is_given || browser.is_known || !person.trust.is_anonymous());
-    let named = (person != visitor && person.trust != Trust::Claimed).then_some(&person);
+    let may_change = said.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
+    let named = (person != visitor && person.proof != Proof::Claimed).then_some(&person);
     for person in named.into_iter().chain([&visitor]).filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
-            Err(problem) if problem.retryable() && !person.trust.is_anonymous() => return Err(problem),
+            Err(problem) if problem.retryable() && !person.proof.is_anonymous() => return Err(problem),
             Err(problem) if problem.retryable() && is_given && was_out => return Err(problem),
             // The cookie alone stops this browser's events.
             Ok(()) | Err(_) => {}

@@ -142,7 +142,7 @@ async fn handle_events<'a>(
         let identity_map = event.at("xdm").at("identityMap");
         let person = browser.person(identity_map);
         if browser.is_known {
-            if person.trust.is_anonymous() && identity::has_signed_out(identity_map) {
+            if person.proof.is_anonymous() && identity::has_signed_out(identity_map) {
                 // If this fails, the visitor's next decision ends the link.
                 _ = Box::pin(visit.own_profile(&visit.visitor(&browser.ecid))).await;
             }

@@ -14,7 +14,7 @@ use crate::response::{json, no_content};
 use crate::sites::json::Lenient;
 use crate::sites::kevel::decisions::NEW_USER;
 use crate::sites::kevel::pixels::image;
-use crate::sites::visit::{Person, Trust, Visit, bot_is_refused};
+use crate::sites::visit::{Person, Proof, Visit, bot_is_refused};
 use crate::tokens::site::{CustomerToken, Sealed};
 use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
 use crate::wire::value::Json;
@@ -63,7 +63,7 @@ impl UserCall {
 pub(super) fn person(visit: &Visit, key: &str) -> Person {
     let named = (!key.starts_with(NEW_USER)).then(|| visit.named(key)).flatten();
     let person = named.unwrap_or_else(|| visit.visitor(key));
-    if visit.has_key() { Person { trust: Trust::Key, ..person } } else { person }
+    if visit.has_key() { Person { proof: Proof::Key, ..person } } else { person }
 }
 
 pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> HandlerResult {
@@ -83,7 +83,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
     let twin = Some(visit.visitor(key)).filter(|twin| visit.has_key() && twin.customer != person.customer && !is_token);
     let people: Vec<_> =
-        twin.map(|twin| Person { trust: Trust::Key, ..twin }).into_iter().chain([person.clone()]).collect();
+        twin.map(|twin| Person { proof: Proof::Key, ..twin }).into_iter().chain([person.clone()]).collect();
     let set_consent = async |is_given| {
         for person in &people {
             visit.set_consent(person, is_given).await?;
@@ -126,12 +126,12 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
 
 /// Admits a call that reads, changes or erases a profile.
 fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
-    match person.trust {
-        Trust::Key | Trust::Signed { has_profile_access: true } => visit.admitted.clone(),
-        Trust::Signed { has_profile_access: false } => {
+    match person.proof {
+        Proof::Key | Proof::Signed { has_profile_access: true } => visit.admitted.clone(),
+        Proof::Signed { has_profile_access: false } => {
             Err(Problem::Forbidden("the customer token was issued without profileAccess".to_owned()))
         }
-        Trust::Visitor | Trust::Claimed => {
+        Proof::Visitor | Proof::Claimed => {
             Err(Problem::Unauthenticated("a profile needs the SDK's apiKey, or a valid customer token as userKey"))
         }
     }
