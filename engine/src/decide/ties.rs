@@ -18,7 +18,7 @@ const SPLIT_MIN: f64 = 1e-300;
 /// This many of the largest splits of a tie are checked directly. The next largest decides how long the search by time takes.
 const HEAVY_MAX: usize = 64;
 /// Visiting this many cells costs about as much as scoring one offer and finding its time.
-const CELLS_PER_OFFER: usize = 12;
+const CELLS_PER_OFFER: usize = 18;
 /// A round with more cells than this is listed in two steps, because the first is often enough.
 const CELLS_AT_ONCE: usize = 64;
 /// This many offers are handled one by one.

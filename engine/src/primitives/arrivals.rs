@@ -8,12 +8,21 @@ use std::ops::{ControlFlow, RangeInclusive};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::keys::{CustomerId, OfferKey, TenantId};
-use crate::primitives::stable_hash::{GAMMA, mix};
+use crate::primitives::stable_hash::GAMMA;
 
-/// A cell of the first round has 2^14 keys. The low 14 bits of a random number choose the key, and the others the time.
+/// A cell of the first round has 2^14 keys. The low bits of a random number choose the key, and the high bits the time.
 const KEY_BITS: u32 = 14;
-/// 2^−50, the distance between uniform numbers.
-const STEP: f64 = 1.0 / (1u64 << (64 - KEY_BITS)) as f64;
+/// 2^64, which stands for 1 in a [`Point`].
+const ONE: f64 = (1u128 << 64) as f64;
+/// The increment of the generator wyrand (Wang Yi, 2019). Neighboring cells are neighbors in its sequence.
+const WYRAND_STEP: u64 = 0xA076_1D64_78BD_642F;
+
+/// Returns wyrand's output for a state. It takes less than half the instructions of SplitMix64.
+#[inline(always)]
+fn wyrand(state: u64) -> u64 {
+    let product = u128::from(state) * u128::from(state ^ 0xE703_7ED1_A0B4_28DB);
+    (product >> 64) as u64 ^ product as u64
+}
 
 /// A stretch of time in which each cell of keys expects one arrival.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +46,7 @@ impl Round {
 
     /// Returns the time at a point of this round.
     pub fn time(self, point: Point) -> f64 {
-        self.start - libm::log(point.0) / f64::from(1u32 << self.bits)
+        self.start - libm::log(point.0 as f64 / ONE) / f64::from(1u32 << self.bits)
     }
 
     /// Returns the time at which the round ends.
@@ -46,17 +55,17 @@ impl Round {
     }
 }
 
-/// A point in a round, as a product of uniform numbers. Points compare without the logarithm that their times need.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Point(f64);
+/// A point in a round, as a product of uniform numbers in units of 2^−64. Points compare without the logarithm that their times need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point(u64);
 
 impl Point {
     /// The start of a round.
-    pub const START: Point = Point(1.0);
+    pub const START: Point = Point(u64::MAX);
     /// The point at which about twice as much time has passed as at the start of the round.
-    pub const DOUBLED: Point = Point(0.7);
+    pub const DOUBLED: Point = Point((0.7 * ONE) as u64);
     /// 1/e. A cell has no more arrivals in its round once the product is below this (Knuth's Poisson sampler).
-    pub const END: Point = Point(0.367_879_441_171_442_33);
+    pub const END: Point = Point((ONE / std::f64::consts::E) as u64);
 
     /// Returns true if this point is earlier than another of the same round.
     pub fn is_before(self, other: Point) -> bool {
@@ -65,14 +74,13 @@ impl Point {
 
     /// Returns a number by which the points of a round sort, earliest first.
     pub fn order(self) -> u64 {
-        // The bits of positive numbers sort as the numbers do.
-        !self.0.to_bits()
+        !self.0
     }
 
     /// Returns the point that a random number puts after this one.
     #[inline(always)]
     fn then(self, random: u64) -> Point {
-        Point(self.0 * (((random >> KEY_BITS) as i64 as f64 + 0.5) * STEP))
+        Point(((u128::from(self.0) * u128::from(random)) >> 64) as u64)
     }
 }
 
@@ -92,11 +100,11 @@ impl Arrivals {
         Arrivals(xxh3_64_with_seed(customer.0.as_bytes(), xxh3_64(tenant.0.as_bytes())))
     }
 
-    /// Returns the state of the customer's SplitMix64 sequence at the first number of a cell. Its further numbers are 2^32 positions apart.
+    /// Returns the generator's state for the first number of a cell. Adding `GAMMA` leads to the cell's next number, far away in the sequence.
     #[inline(always)]
     fn state(self, round: Round, cell: u32) -> u64 {
-        let of_round = self.0.wrapping_add((u64::from(round.bits) << 56).wrapping_mul(GAMMA));
-        of_round.wrapping_add(u64::from(cell).wrapping_mul(GAMMA))
+        let of_round = self.0.wrapping_add((u64::from(round.bits) << 32).wrapping_mul(GAMMA));
+        of_round.wrapping_add(u64::from(cell).wrapping_mul(WYRAND_STEP))
     }
 
     /// Visits the arrivals in one cell before `until`, earliest first. A key can arrive several times, and need not belong to an offer.
@@ -108,16 +116,12 @@ impl Arrivals {
         mut visit: impl FnMut(OfferKey, Point) -> ControlFlow<T>,
     ) -> ControlFlow<T> {
         let mut state = self.state(round, cell);
-        let mut random = mix(state);
-        // Many cells are empty, and an integer comparison shows that. The margin leaves close cases to the exact comparison.
-        if random < (((until.0 / STEP) as u64).saturating_sub(1) << KEY_BITS) {
-            return ControlFlow::Continue(());
-        }
-        let mut point = Point::START.then(random);
+        let mut random = wyrand(state);
+        let mut point = Point(random);
         while point.is_before(until) {
             visit(OfferKey(cell << round.bits | random as u32 & ((1 << round.bits) - 1)), point)?;
-            state = state.wrapping_add(GAMMA << 32);
-            random = mix(state);
+            state = state.wrapping_add(GAMMA);
+            random = wyrand(state);
             point = point.then(random);
         }
         ControlFlow::Continue(())
@@ -134,7 +138,7 @@ impl Arrivals {
                 return round.time(first);
             }
         }
-        REST.time(Point::START.then(mix(self.state(REST, offer.0))))
+        REST.time(Point(wyrand(self.state(REST, offer.0)).max(1)))
     }
 }
 

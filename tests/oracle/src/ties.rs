@@ -17,8 +17,8 @@ fn arrival_time(seed: u64, key: u64) -> f64 {
     loop {
         let mut product = 1.0;
         for earlier in 0_u64.. {
-            let random = splitmix(seed, u64::from(size.ilog2()) << 56 | earlier << 32 | (key / size));
-            product *= ((random / 16_384) as f64 + 0.5) / (1_u64 << 50) as f64;
+            let random = wyrand(seed, u64::from(size.ilog2()) << 32 | earlier, key / size);
+            product *= random as f64 / (1_u128 << 64) as f64;
             let wait = -libm::log(product);
             // The last round, with one key in each cell, never ends.
             if wait >= 1.0 && size > 1 {
@@ -33,10 +33,10 @@ fn arrival_time(seed: u64, key: u64) -> f64 {
     }
 }
 
-/// Returns the number at `position` of the SplitMix64 sequence of `seed`.
-fn splitmix(seed: u64, position: u64) -> u64 {
-    let state = seed.wrapping_add(position.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let first = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let second = (first ^ first >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    second ^ second >> 31
+/// Returns the number at `position` of a wyrand sequence. `stream` moves the sequence's start away from `seed`.
+fn wyrand(seed: u64, stream: u64, position: u64) -> u64 {
+    let start = seed.wrapping_add(stream.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let state = start.wrapping_add(position.wrapping_mul(0xa076_1d64_78bd_642f));
+    let product = u128::from(state) * u128::from(state ^ 0xe703_7ed1_a0b4_28db);
+    (product >> 64) as u64 ^ product as u64
 }
