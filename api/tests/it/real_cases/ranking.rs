@@ -197,3 +197,18 @@ async fn only_models_with_a_value_of_their_own_can_be_calibrated() {
     let model = json!({"name": "Bandit", "modelType": "thompson_bandit", "config": {"calibrate": true}});
     assert!(Shop::open().await.refused("POST", "algorithm-models", model).await.contains("/config/calibrate"));
 }
+
+#[tokio::test]
+async fn a_parameter_that_was_nan_does_not_become_its_default() {
+    let shop = Shop::open().await;
+    let feature = json!({"expression": "customer.age", "coefficient": 1, "mean": null, "missing": null});
+    for (model_type, config, pointer) in [
+        ("logistic_regression", json!({"features": [feature]}), "/config/features/0/mean"),
+        ("bayesian", json!({"prior": null, "predictors": []}), "/config/prior"),
+    ] {
+        let body = json!({"name": "M", "modelType": model_type, "config": config}).to_string();
+        let reply = shop.node.call("POST", "/api/v1/algorithm-models", &body).await;
+        let text = String::from_utf8_lossy(&reply.bytes);
+        assert!(reply.status == 400 && text.contains(pointer) && !text.contains("missing"), "{text}");
+    }
+}

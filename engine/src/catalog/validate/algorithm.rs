@@ -29,6 +29,25 @@ const USERS_SHOWN: usize = 10;
 /// Scales, deviations and odds are at most this.
 const LARGEST: f64 = 1e12;
 
+/// Adds a fault for each null in `given` that stands for a number in `complete`. JSON writers turn NaN into null, and a default would hide that.
+fn refuse_null_numbers(given: &Value, complete: &Value, faults: &mut Faults) {
+    match (given, complete) {
+        (Value::Null, Value::Number(_)) => faults.add("must be a number: leave the member out to use its default"),
+        (Value::List(given), Value::List(complete)) => {
+            for (index, (given, complete)) in given.iter().zip(complete.iter()).enumerate() {
+                faults.within(&index.to_string(), |faults| refuse_null_numbers(given, complete, faults));
+            }
+        }
+        (Value::Map(given), Value::Map(complete)) => {
+            for (name, given) in given.iter() {
+                let complete = complete.get(name).unwrap_or(&Value::Null);
+                faults.within(name, |faults| refuse_null_numbers(given, complete, faults));
+            }
+        }
+        _ => {}
+    }
+}
+
 impl Authored for AlgorithmModel {
     stored_in!(models: ModelKey, EntityKind::Model, at most limits::MODELS_MAX);
     const UNIQUE_NAME: bool = true;
@@ -57,7 +76,9 @@ impl Authored for AlgorithmModel {
                 faults.add("a model that another one leaves scoring to cannot do so itself");
             }
             formula::check_reads(tenant, &names_read(&config), faults);
-            self.config = config.write();
+            let complete = config.write();
+            refuse_null_numbers(&self.config, &complete, faults);
+            self.config = complete;
         });
         if tenant.index.model_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
             findings.conflicts.add_at("key", format!("another algorithm model has the key {:?}", shown(&key)));
