@@ -106,7 +106,8 @@ fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], s
 
 fn of_mismatch(attribute: &str, stored: StoredType, condition: &Condition) -> String {
     let list = if stored.is_list { "list of " } else { "" };
-    let expected = condition.expected.as_list().and_then(<[Value]>::first).unwrap_or(&condition.expected);
+    let other_type = |values| <[Value]>::iter(values).find(|value| AttributeType::of(value) != Some(stored.item));
+    let expected = condition.expected.as_list().and_then(other_type).unwrap_or(&condition.expected);
     let expected = AttributeType::of(expected).unwrap_or(AttributeType::Text);
     format!(
         "the attribute {attribute:?} is stored as {list}{}, which a condition cannot compare with its {} value: those profiles never pass it",

@@ -95,6 +95,7 @@ async fn every_author_is_warned_of_a_type_but_only_a_customer_reader_of_data() {
     for (body, part, reveals_data) in [
         (rule("zip", "eq", json!(10115)), r#""zip" is stored as text"#, false),
         (rule("age", "in", json!(["40"])), r#""age" is stored as number"#, false),
+        (rule("tier", "in", json!(["gold", 1])), "with its number value", false),
         (rule("joined", "gt", json!(2025)), r#""joined" is stored as date"#, false),
         (rule("tags", "contains", json!(1)), r#""tags" is stored as list of text"#, false),
         // The segment of this name must not show through.
