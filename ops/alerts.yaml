@@ -1,5 +1,5 @@
 # Alert rules for Prometheus: `rule_files: [alerts.yaml]`, with a scrape job called `proffer` (docs/reference/metrics.md).
-# `promtool check rules alerts.yaml` checks them. What to do about each stands under its name in docs/operations/runbooks.md.
+# Each alert has a section in docs/operations/runbooks.md, and a test case in alerts.test.yaml (`ops/test-long alerts`).
 groups:
   - name: proffer
     rules:
@@ -29,7 +29,7 @@ groups:
           runbook: docs/operations/runbooks.md#proffershardunled
 
       - alert: ProfferNoSpareNode
-        expr: max(proffer_spare_nodes) == 0 and count(proffer_ready) > 2
+        expr: max(proffer_spare_nodes) == 0 and max(proffer_members) > 2
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -99,6 +99,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} can write nothing: its disk is full"
           runbook: docs/operations/runbooks.md#profferdiskfull
+
+      - alert: ProfferClockWrong
+        expr: abs(proffer_clock_offset_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off cluster time"
+          runbook: docs/operations/runbooks.md#profferclockwrong
+
+      - alert: ProfferCertificateExpiring
+        expr: proffer_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} for {{ $labels.listener }} expires in {{ $value | humanizeDuration }}"
+          runbook: docs/operations/runbooks.md#proffercertificateexpiring
+
+      # A restart resets a node's gauge, so the rule looks back.
+      - alert: ProfferBackupOld
+        expr: time() - max(max_over_time(proffer_backup_timestamp_seconds[26h])) > 26 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "no backup was taken in the last 26 hours"
+          runbook: docs/operations/runbooks.md#profferbackupold
 
       - alert: ProfferLogSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(proffer_log_sync_seconds_bucket[5m]))) > 0.05
@@ -196,7 +221,7 @@ groups:
           runbook: docs/operations/runbooks.md#profferbudgetstaysunused
 
       - alert: ProfferSitesDegraded
-        expr: sum by (degraded) (rate(proffer_site_decisions_total{degraded!="none"}[5m])) / scalar(sum(rate(proffer_site_decisions_total[5m]))) > 0.05
+        expr: sum by (degraded) (rate(proffer_site_decisions_total{degraded!~"none|bot"}[5m])) / scalar(sum(rate(proffer_site_decisions_total[5m]))) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:

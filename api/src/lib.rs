@@ -49,7 +49,7 @@ use proffer_cluster::Handle;
 use crate::context::app::App;
 use crate::server::routes::routes;
 
-pub use context::config::Config;
+pub use context::config::{CertificateExpiries, Config};
 pub use server::interface::Interface;
 
 /// Returns the HTTP interface of a node.

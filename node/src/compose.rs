@@ -5,6 +5,7 @@ use std::io::{self, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -221,9 +222,14 @@ impl Node {
     pub async fn start(composition: Composition) -> anyhow::Result<Node> {
         let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
         let switch = StartupSwitch::new(Starting::new(entropy.clone()));
+        let expiries = Arc::<api::CertificateExpiries>::default();
         let certificate = composition.certificate.clone().map(|pair| {
-            let files = vec![pair.certificate.clone(), pair.key.clone()];
-            follow(files, move || pair.for_clients())
+            let (files, expiries) = (vec![pair.certificate.clone(), pair.key.clone()], Arc::clone(&expiries));
+            follow(files, move || {
+                let config = pair.for_clients()?;
+                expiries.clients.store(pair.expiry()?, Ordering::Relaxed);
+                Ok(config)
+            })
         });
         let certificate = certificate.transpose()?;
         let scheme = if certificate.is_some() { "https" } else { "http" };
@@ -249,7 +255,9 @@ impl Node {
         let console_url = console.map(|bound| {
             format!("{scheme}://{}{}", advertised(*bound, composition.advertise.as_deref()), proffer_console::PATH)
         });
-        match recover(composition, (addresses[0], console_url.clone()), connections, &switch, clock, entropy).await {
+        match recover(composition, (addresses[0], console_url.clone()), connections, expiries, &switch, clock, entropy)
+            .await
+        {
             Ok((handle, interface, pending_key)) => {
                 switch.open(interface);
                 let mut tasks = JoinSet::new();
@@ -311,6 +319,7 @@ async fn recover(
     composition: Composition,
     (address, console_url): (SocketAddr, Option<String>),
     connections: Arc<Connections>,
+    certificate_expiries: Arc<api::CertificateExpiries>,
     switch: &StartupSwitch<Interface>,
     clock: Arc<SystemClock>,
     entropy: Arc<SystemEntropy>,
@@ -351,8 +360,12 @@ async fn recover(
                 (Arc::new(network), address)
             }
             Some(files) => {
-                let host = peer_host?;
-                let certificates = follow(files.all(), move || files.read(&host))?;
+                let (host, expiries) = (peer_host?, Arc::clone(&certificate_expiries));
+                let certificates = follow(files.all(), move || {
+                    let tls = files.read(&host)?;
+                    expiries.peers.store(files.pair.expiry()?, Ordering::Relaxed);
+                    Ok(tls)
+                })?;
                 let network = TlsNetwork::listen(peer, certificates).await.map_err(unbound)?;
                 let address = network.address();
                 (Arc::new(network), address)
@@ -390,7 +403,17 @@ async fn recover(
     let background = Some(offload.background().clone());
     let defaults = api::Config::new(clock.clone(), entropy, offload, token_keys);
     let has_tls = certificate.is_some();
-    let config = api::Config { connections, background, rates, trusted_proxies, has_tls, spans, issuer, ..defaults };
+    let config = api::Config {
+        connections,
+        background,
+        rates,
+        trusted_proxies,
+        has_tls,
+        certificate_expiries,
+        spans,
+        issuer,
+        ..defaults
+    };
     let interface = api::interface(handle.clone(), config);
     let waiting = handle.clone();
     let settled = tokio::spawn(async move { waiting.wait_until_started().await });

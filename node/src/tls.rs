@@ -57,6 +57,16 @@ impl Pair {
         self.for_clients().map(drop)
     }
 
+    /// Returns the Unix time in seconds at which the first of the chain's certificates expires.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn expiry(&self) -> anyhow::Result<u64> {
+        let first = certificates(&self.certificate)?.iter().filter_map(|certificate| not_after(certificate)).min();
+        let first = first.with_context(|| format!("a certificate in {} is damaged", self.certificate.display()))?;
+        Ok(first.max(1).cast_unsigned())
+    }
+
     /// Builds the TLS configuration for serving clients.
     ///
     /// # Errors

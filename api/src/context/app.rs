@@ -39,7 +39,7 @@ impl App {
     pub(crate) fn new(handle: Handle, config: Config, routes: &'static [Route]) -> Self {
         let pepper = Pepper::of_cluster(&handle.secret());
         let fairness = Fairness::new(config.offload.processors());
-        let meters = Meters { requests: Requests::new(routes), panics: Counter::default() };
+        let meters = Meters { requests: Requests::new(routes), panics: Counter::default(), backup_time: 0.into() };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
         let (load, site_rates, site_meters) = Default::default();
         App { handle, config, pepper, fairness, load, throttle, site_rates, site_meters, meters }

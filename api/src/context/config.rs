@@ -1,6 +1,7 @@
 //! Settings that the composition root supplies to the HTTP interface.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -15,6 +16,15 @@ use crate::auth::jwt::Issuer;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::spans::Spans;
 use crate::tokens::recommendation::TokenKeys;
+
+/// Unix times in seconds at which the node's certificates expire. 0 stands for a listener without TLS.
+#[derive(Debug, Default)]
+pub struct CertificateExpiries {
+    /// The expiry of the certificate for clients.
+    pub clients: AtomicU64,
+    /// The expiry of the certificate for other nodes.
+    pub peers: AtomicU64,
+}
 
 /// Configuration of [`crate::interface()`].
 #[derive(Clone)]
@@ -39,6 +49,8 @@ pub struct Config {
     pub trusted_proxies: Vec<IpNet>,
     /// True if the node speaks TLS to its clients.
     pub has_tls: bool,
+    /// The task that reloads the certificates keeps these times current.
+    pub certificate_expiries: Arc<CertificateExpiries>,
     /// Has calls followed, if somebody wants that.
     pub spans: Option<Arc<dyn Spans>>,
     /// The issuer whose tokens are also accepted; the same on every node. The task that tracks its keys swaps in new ones.
@@ -63,6 +75,7 @@ impl Config {
             rates: Rates::default(),
             trusted_proxies: Vec::new(),
             has_tls: false,
+            certificate_expiries: Arc::default(),
             spans: None,
             background: None,
             issuer: None,

@@ -1,5 +1,6 @@
 //! Requests of clients, as they were answered.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -83,6 +84,8 @@ pub struct Meters {
 
     /// Handlers that panicked; `/readyz?verbose` shows it too.
     pub panics: Counter,
+    /// Unix time in seconds at which the node last sent a backup to its end, or 0.
+    pub backup_time: AtomicU64,
 }
 
 #[cfg(test)]

@@ -31,6 +31,12 @@ impl<'a> MetricsEncoder<'a> {
         self.family(name, help, MetricType::Gauge, rows, |row, value| row.encode_gauge(&value))
     }
 
+    /// Writes a gauge of seconds, which may be negative. Without a value, the family has no row.
+    pub fn offset(&mut self, name: &str, help: &str, milliseconds: Option<i64>) -> Result<(), Error> {
+        let mut row = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        milliseconds.map_or(Ok(()), |milliseconds| row.encode_gauge(&(milliseconds as f64 / 1_000.0)))
+    }
+
     /// A number that only grows. Its name ends in `_total`, which is added here.
     pub fn counter(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
         count(&mut self.0.encode_descriptor(name, help, None, MetricType::Counter)?, value)

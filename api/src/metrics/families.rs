@@ -1,6 +1,7 @@
 //! Every metric by name, with its labels. No label names a customer, and each has a bounded number of values.
 
 use std::fmt::Error;
+use std::sync::atomic::Ordering;
 
 use proffer_cluster::client::gauges::Gauges;
 use proffer_cluster::inbox::meter::{EMPTY_REASONS, ShardMeter};
@@ -23,6 +24,7 @@ use crate::wire::node::NodeName;
 /// Writes all there are.
 pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {
     node(encoder, app, gauges)?;
+    maintenance(encoder, app, gauges)?;
     requests(encoder, &app.meters)?;
     decisions(encoder, &app.handle.meters().collect::<Vec<_>>())?;
     queues(encoder, app, gauges)?;
@@ -51,12 +53,24 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     encoder.gauge("proffer_groups_leaderless", help, gauges.unled as u64)?;
     let help = "Number of arbitrary nodes that the cluster can lose now and stay available.";
     encoder.gauge("proffer_spare_nodes", help, spare_nodes(&report) as u64)?;
+    encoder.gauge("proffer_members", "Nodes in the cluster, up or down.", report.nodes.len() as u64)?;
     let help = "Processor time of the process, in user and kernel mode.";
     encoder.seconds("process_cpu_seconds", help, app.config.clock.process_time())?;
     encoder.counter("proffer_peer_frames_received", "Frames received from other nodes.", gauges.frames_received)?;
     let others = report.nodes.iter().filter(|node| node.node != report.node);
     let rows = others.map(|node| ([("node", NodeName(node.node).to_string())], u64::from(node.is_up)));
     encoder.gauges("proffer_peer_up", "1 while the node has a connection to that other node.", rows)
+}
+
+fn maintenance(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {
+    encoder.offset("proffer_clock_offset_seconds", "The node's clock minus cluster time.", gauges.clock_ahead_ms)?;
+    let expiries = &app.config.certificate_expiries;
+    let rows = [("clients", &expiries.clients), ("peers", &expiries.peers)].into_iter();
+    let rows = rows.map(|(listener, expiry)| ([("listener", listener)], expiry.load(Ordering::Relaxed)));
+    let help = "Unix time at which a certificate in use expires.";
+    encoder.gauges("proffer_certificate_expiry_timestamp_seconds", help, rows.filter(|(_, expiry)| *expiry > 0))?;
+    let help = "Unix time at which this node last sent a backup to its end. 0 if it has sent none since it started.";
+    encoder.gauge("proffer_backup_timestamp_seconds", help, app.meters.backup_time.load(Ordering::Relaxed))
 }
 
 fn requests(encoder: &mut MetricsEncoder<'_>, meters: &Meters) -> Result<(), Error> {

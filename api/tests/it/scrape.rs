@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::group::Group;
 use proffer_cluster::types::invariants::{Invariant, Violation};
 use proffer_engine::catalog::Role;
@@ -199,8 +200,9 @@ fn check(query: &str, scrape: &Scrape) {
     let is_word = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let values: BTreeSet<(&str, &str)> =
         scrape.samples.iter().flat_map(|(_, labels, _)| labels).map(|(label, value)| (&**label, &**value)).collect();
-    let is_label =
-        |label: &str| ["instance", "job", "node"].contains(&label) || values.iter().any(|(known, _)| *known == label);
+    let is_label = |label: &str| {
+        ["instance", "job", "node", "listener"].contains(&label) || values.iter().any(|(known, _)| *known == label)
+    };
     let mut names = 0;
     for (at, _) in query.match_indices("proffer_").chain(query.match_indices("process_")) {
         let name = query[at..].split(|letter| !is_word(letter)).next().unwrap();
@@ -240,6 +242,15 @@ fn queries(value: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn a_backup_counts_only_once_it_was_sent_to_its_end() {
+    let node = Node::start().await;
+    let backup_time = async || Scrape::of(&node).await.sum("proffer_backup_timestamp_seconds", &[]);
+    assert_eq!(backup_time().await, 0.0);
+    assert_eq!(node.call_as(Role::Operator, "GET", "/cluster/backup", "").await.status, StatusCode::OK);
+    assert!((backup_time().await - node.clock.wall().0 as f64 / 1_000.0).abs() < 60.0);
+}
+
+#[tokio::test]
 async fn the_dashboard_asks_for_what_there_is() {
     let scrape = Scrape::of(&busy().await).await;
     let queries = queries(&serde_json::from_str(&read("ops/grafana/proffer.json")).unwrap());
@@ -251,7 +262,7 @@ async fn the_dashboard_asks_for_what_there_is() {
 }
 
 #[tokio::test]
-async fn every_alert_asks_for_what_there_is_and_has_a_runbook() {
+async fn every_alert_asks_for_what_there_is_and_has_a_runbook_and_test_cases() {
     let scrape = Scrape::of(&busy().await).await;
     let rules = YamlLoader::load_from_str(&read("ops/alerts.yaml")).unwrap();
     let groups = rules[0]["groups"].as_vec().unwrap();
@@ -264,6 +275,14 @@ async fn every_alert_asks_for_what_there_is_and_has_a_runbook() {
         assert_eq!(text(&rule["annotations"]["runbook"]), anchor);
         assert!(["critical", "warning"].contains(&&*text(&rule["labels"]["severity"])), "{name}");
         alerts.push(name);
+    }
+    let cases = YamlLoader::load_from_str(&read("ops/alerts.test.yaml")).unwrap();
+    let checks = cases[0]["tests"].as_vec().unwrap().iter().flat_map(|case| case["alert_rule_test"].as_vec().unwrap());
+    let checked: BTreeSet<(&str, bool)> =
+        checks.map(|check| (check["alertname"].as_str().unwrap(), check["exp_alerts"].is_array())).collect();
+    for name in &alerts {
+        let has_both = [true, false].iter().all(|fires| checked.contains(&(name.as_str(), *fires)));
+        assert!(has_both, "{name} needs a case in which it fires, and one in which it does not");
     }
     let page = read("docs/operations/runbooks.md");
     let headings: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("## ")).collect();

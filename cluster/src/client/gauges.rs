@@ -24,6 +24,8 @@ pub struct Gauges {
     pub status: Status,
     /// True if it holds a catalogue lease.
     pub is_leased: bool,
+    /// Milliseconds by which the node's clock is ahead of cluster time. `None` before its first lease.
+    pub clock_ahead_ms: Option<i64>,
     /// Groups that nobody leads, as far as it knows.
     pub unled: usize,
     /// Tenants whose newest catalogue cannot be compiled.
@@ -67,6 +69,7 @@ impl Handle {
         Gauges {
             status: self.status(),
             is_leased: inner.lease_holder.is_held(),
+            clock_ahead_ms: inner.lease_holder.clock().own_ahead(),
             unled: inner.unled().len(),
             broken: inner.views.load().broken.len(),
             shards: shards.map(|(shard, inbox)| inbox.gauges(shard)).collect(),

@@ -1,6 +1,6 @@
 //! Cluster time: the leader's clock as the newest grant carried it, moved on by the node's own `boottime`.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use proffer_engine::time::Timestamp;
 
 use super::{Clocks, Grant};
 use crate::ports::clock::Clock;
+use crate::types::limits::CLOCK_OFF_MS;
 
 /// There was no grant yet.
 const NONE: i64 = i64::MIN;
@@ -23,12 +24,15 @@ pub(crate) struct ClusterClock {
     asked_at: Mutex<Option<Duration>>,
     /// 0: it is not.
     off_ms: AtomicI64,
+    /// True if the last log line about the own clock said that it is wrong.
+    has_warned: AtomicBool,
 }
 
 impl ClusterClock {
     /// Creates a clock that does not know cluster time yet.
     pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
-        ClusterClock { own, ahead: AtomicI64::new(NONE), asked_at: Mutex::default(), off_ms: AtomicI64::new(0) }
+        let (asked_at, off_ms, has_warned) = Default::default();
+        ClusterClock { own, ahead: AtomicI64::new(NONE), asked_at, off_ms, has_warned }
     }
 
     /// A grant has come that was asked for at `asked_at`. One that was under way for longer than it holds says too little of what
@@ -42,6 +46,17 @@ impl ClusterClock {
         if newest.is_none_or(|newest| newest < asked_at) {
             *newest = Some(asked_at);
             self.ahead.store(grant.wall.0.saturating_sub(millis(now)), Ordering::SeqCst);
+            self.log_offset(self.own.wall().since_ms(grant.wall), millis(now.saturating_sub(asked_at)));
+        }
+    }
+
+    /// Logs when the own clock becomes wrong, and when it is right again. The grant's round trip is the error of `offset_ms`.
+    fn log_offset(&self, offset_ms: i64, round_trip_ms: i64) {
+        let distance = offset_ms.saturating_abs();
+        if distance > CLOCK_OFF_MS + round_trip_ms && !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(offset_ms, "this node's clock differs from cluster time; check its time synchronization");
+        } else if distance <= CLOCK_OFF_MS / 2 && self.has_warned.swap(false, Ordering::Relaxed) {
+            tracing::info!("this node's clock agrees with cluster time again");
         }
     }
 
@@ -125,6 +140,21 @@ mod tests {
         assert_eq!((clock.off_by(), clock.wall()), (Some(-4_999), Timestamp(5_250)));
         clock.judge_own(Clocks::Right);
         assert_eq!((clock.off_by(), clock.wall()), (None, Timestamp(5_250)));
+    }
+
+    #[test]
+    fn a_wrong_clock_is_logged_but_a_slow_grant_is_not() {
+        let own = Arc::new(ManualClock::new(Timestamp(0)));
+        let clock = ClusterClock::new(Arc::clone(&own) as _);
+        let has_warned_after = |round_trip: u32, offset_ms: i64| {
+            let (asked_at, sent) = (clock.boottime(), own.wall().0 - offset_ms);
+            own.advance(round_trip * MS);
+            clock.granted(asked_at, grant(sent));
+            clock.has_warned.load(Ordering::Relaxed)
+        };
+        assert!(!has_warned_after(1_900, 0));
+        assert!(has_warned_after(1, -172_800_000));
+        assert!(!has_warned_after(1, 0));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use proffer_launcher::ReservedPort;
 use proffer_node::client::{Client, Target};
 use proffer_node::processes::wait_whole;
+use proffer_node::tls::Pair;
 
 use crate::nodes::{ALONE, PATIENCE};
 use crate::process::{BINARY, Node};
@@ -40,6 +41,15 @@ async fn nodes_with_certificates_find_each_other_and_clients_that_trust_them() {
     let key = std::fs::read_to_string(directory.join("admin.key")).expect("it was written").trim().to_owned();
     let target = Target { key, ca: Some(directory.join("certs/ca.pem")), ..Target::dev(second.url.clone()) };
     wait_whole(&Client::new(target.clone()).expect("a client"), 2, PATIENCE).await.expect("both are up");
+    let mut metrics = Vec::new();
+    Client::new(target.clone()).expect("a client").download("/metrics", &mut metrics).await.expect("a scrape");
+    let metrics = String::from_utf8(metrics).expect("text");
+    let pair = Pair { certificate: directory.join("certs/node-2.pem"), key: directory.join("certs/node-2-key.pem") };
+    for listener in ["clients", "peers"] {
+        let expiry = pair.expiry().expect("a certificate");
+        let row = format!("proffer_certificate_expiry_timestamp_seconds{{listener=\"{listener}\"}} {expiry}\n");
+        assert!(metrics.contains(&row), "{row}");
+    }
 
     run(directory, &["certs", "init", "--out", "other", "node-1"]);
     let (plain, nobody) = (Node::start(None), ReservedPort::new().expect("there are free ports"));

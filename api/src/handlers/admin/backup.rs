@@ -1,10 +1,12 @@
 //! `GET /cluster/backup`: everything that the cluster holds, as one file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use proffer_cluster::maintenance::backup::Backup;
+use proffer_engine::time::SECOND_MS;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
@@ -17,15 +19,23 @@ pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
     let place = ctx.app.fairness.admit_backup()?;
     let backup = ctx.handle().back_up().await?;
     tracing::warn!(by = caller(&ctx), "a backup of the whole cluster was started");
-    Ok(stream_as("application/octet-stream", File(backup), place))
+    Ok(stream_as("application/octet-stream", File { backup, ctx }, place))
 }
 
-struct File(Backup);
+struct File {
+    backup: Backup,
+    ctx: Arc<RequestContext>,
+}
 
 impl Lines for File {
     async fn next(&mut self) -> Option<Bytes> {
-        match self.0.next().await {
-            Ok(bytes) => bytes.map(Bytes::from),
+        match self.backup.next().await {
+            Ok(Some(bytes)) => Some(bytes.into()),
+            Ok(None) => {
+                let now = self.ctx.handle().time().unwrap_or(self.ctx.now());
+                self.ctx.app.meters.backup_time.store((now.0 / SECOND_MS).cast_unsigned(), Ordering::Relaxed);
+                None
+            }
             Err(error) => {
                 tracing::error!(%error, "a backup failed: its file is truncated");
                 None
