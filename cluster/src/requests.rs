@@ -158,6 +158,8 @@ pub struct NodeReport {
     pub standing: NodeStanding,
     /// True if the node that says so has a connection to it.
     pub is_up: bool,
+    /// False while the node announces that its disk is full.
+    pub can_write: bool,
     /// Number of groups that the node leads.
     pub leads: usize,
     /// Number of replicas that the node holds or is meant to hold.
@@ -183,6 +185,15 @@ pub struct GroupReport {
     pub target: Option<(Vec<u64>, Vec<u64>)>,
     /// The forced recovery that created the group's current generation, if there was one.
     pub recovery: Option<RecoveryReport>,
+}
+
+/// The progress of a group's replicas, as reported by its leader.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Progress {
+    /// The number of log entries that the replica on each node lacks; `None` for a replica that does not answer.
+    pub lags: BTreeMap<u64, Option<u64>>,
+    /// The groups whose members or leader have yet to change. Only the meta group's leader, which plans the moves, lists any.
+    pub moving: Vec<Group>,
 }
 
 /// A forced recovery: the group was re-created because its majority was permanently lost.

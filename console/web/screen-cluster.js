@@ -10,27 +10,30 @@ const DOCTOR_TIMEOUT_MS = 120_000;
 /** Says how many nodes may fail. @param {Api["Status"]} status */
 export function clusterSummary({ nodes, redundancy, isReady, reasons, node }) {
   const down = nodes.filter(({ isUp }) => !isUp).map((known) => known.node);
+  const full = nodes.filter(({ canWrite }) => !canWrite).map((known) => known.node);
   const spare = redundancy === "none" ? "No node may fail" : `Of ${count(nodes.length, "node")}, ${redundancy.replace(/ nodes?$/, "")} may fail`;
   return notice(
-    down.length || !isReady ? "bad" : redundancy === "none" ? "warn" : "good",
-    h("p", { class: "lead" }, spare, down.length > 0 && `. Down: ${down.join(", ")}`, "."),
+    down.length || full.length || !isReady ? "bad" : redundancy === "none" ? "warn" : "good",
+    h("p", { class: "lead" }, spare, down.length > 0 && `. Down: ${down.join(", ")}`, full.length > 0 && `. Disk full: ${full.join(", ")}`, "."),
     redundancy === "none" && nodes.length < 3 && p("A cluster needs three nodes to survive the loss of one."),
     isReady || p(`${node} is not ready: ${reasons.join("; ")}`),
   );
 }
 
 /** Says what is changing in a group. @param {Api["Shard"]} group */
-function movement({ target, renewing, leader }) {
+function movement({ target, renewing, leader, lag }) {
+  const behind = Object.entries(lag).filter(([, entries]) => entries !== 0);
   return [
     leader ? null : badge("bad", "no leader"),
     target && `Moving to ${target.voters.join(", ")}. `,
-    renewing.length > 0 && `New replica on ${renewing.join(", ")}.`,
+    renewing.length > 0 && `New replica on ${renewing.join(", ")}. `,
+    behind.map(([node, entries]) => (entries == null ? `${node} does not answer. ` : `Lag on ${node}: ${number(entries)}. `)),
   ];
 }
 
 /** @type {(view: View, out: HTMLElement, reload: () => Promise<void>) => Promise<Child>} */
 async function state({ signal }, out, reload) {
-  const [status, { shards }] = await Promise.all([call("get", "/cluster/status", { signal }), call("get", "/cluster/shards", { signal })]);
+  const [status, { shards, pending }] = await Promise.all([call("get", "/cluster/status", { signal }), call("get", "/cluster/shards", { signal })]);
   /** @type {(node: string, verb: "drain" | "undrain") => Promise<Child>} */
   const operate = async (node, verb) => {
     if (
@@ -43,9 +46,9 @@ async function state({ signal }, out, reload) {
       return false;
     return notice("good", p((await call("post", `/cluster/nodes/{node}/${verb}`, { id: node }).finally(reload)).message));
   };
-  const nodes = status.nodes.map(({ node, isUp, standing, httpAddress, zone, leads, replicas }) => [
+  const nodes = status.nodes.map(({ node, isUp, canWrite, standing, httpAddress, zone, leads, replicas }) => [
     [h("b", {}, node), node === status.node && " (this one)"],
-    [isUp ? badge("good", "up") : badge("bad", "down"), standing !== "up" && [" ", badge("warn", standing)]],
+    [isUp && canWrite ? badge("good", "up") : badge("bad", isUp ? "disk full" : "down"), standing !== "up" && [" ", badge("warn", standing)]],
     httpAddress,
     named(zone || "–"),
     leads,
@@ -72,7 +75,7 @@ async function state({ signal }, out, reload) {
     ),
     card(
       "Shards",
-      hint(moving ? `${count(moving, "group")} moving.` : "Nothing is moving.", " The group meta holds the catalogue."),
+      hint(moving ? `${count(moving, "group")} moving.` : pending.length ? "The cluster has not settled." : "Nothing is moving.", " The group meta holds the catalogue."),
       table("Shards", ["Shard", ...status.nodes.map(({ node }) => node), "Changes"], groups),
     ),
   ];

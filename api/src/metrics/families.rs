@@ -254,6 +254,11 @@ fn entries(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
 }
 
 fn log(encoder: &mut MetricsEncoder<'_>, gauges: &Gauges) -> Result<(), Error> {
+    let (name, help) = ("proffer_disk_free_bytes", "Free space on the disk of the data directory.");
+    match gauges.disk_free_bytes {
+        Some(free) => encoder.gauge(name, help, free)?,
+        None => encoder.gauges::<[(&str, &str); 0]>(name, help, [])?,
+    }
     let Some(log) = &gauges.log else { return Ok(()) };
     encoder.duration("proffer_log_sync_seconds", "Time to write and sync a batch of the log.", log.syncs)?;
     encoder.counter("proffer_log_written_bytes", "Bytes written to the log.", log.written_bytes)?;

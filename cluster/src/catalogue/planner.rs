@@ -65,6 +65,43 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
     ops
 }
 
+/// Returns the nodes to pass to [`next`] as silent. `gone`: nodes that are not heard at present.
+///
+/// A short absence starts no move. But while replicas move anyway, they leave the nodes that are down first, and none goes there. A member whose
+/// address a live new node has taken counts as silent at once.
+pub fn avoided(roster: &Roster, mut silent: BTreeSet<u64>, gone: &BTreeSet<u64>) -> BTreeSet<u64> {
+    silent.extend(roster.successions().filter(|(_, new)| !gone.contains(new)).map(|(old, _)| old));
+    if !gone.is_subset(&silent)
+        && shards(roster, &silent).iter().any(|(group, placed)| !is_placed(roster, *group, placed))
+    {
+        silent.extend(gone);
+    }
+    silent
+}
+
+/// Returns a dead member and the live node that has joined at its address, if every group has a live majority without that member.
+pub fn replaceable(roster: &Roster, gone: &BTreeSet<u64>) -> Option<(u64, u64)> {
+    roster.successions().find(|(old, new)| {
+        let is_dead = gone.contains(old) && roster.node(*old).is_some_and(|record| !is_removing(record));
+        is_dead && !gone.contains(new) && check_removal(roster, *old, gone, false).is_ok()
+    })
+}
+
+/// Returns the groups whose members or leader have yet to change, provided that all nodes are up. `leader` gives the node that leads a group now.
+pub fn pending(roster: &Roster, leader: impl Fn(Group) -> Option<u64>) -> Vec<Group> {
+    let is_pending = |(group, placed): &(Group, Placed)| {
+        let is_open = roster.group(*group).is_some_and(|record| record.target.is_some());
+        is_open || !is_placed(roster, *group, placed) || placed.leader.is_some_and(|node| leader(*group) != Some(node))
+    };
+    wanted(roster, &BTreeSet::new()).into_iter().filter(is_pending).map(|(group, _)| group).collect()
+}
+
+/// Returns true if a group's current members are on the nodes that `placed` names.
+fn is_placed(roster: &Roster, group: Group, placed: &Placed) -> bool {
+    let now = roster.group(group).map(|record| on_nodes(roster, &record.now));
+    now.is_none_or(|now| (&now.voters, &now.learners) == (&placed.voters, &placed.learners))
+}
+
 fn retarget(roster: &Roster, group: Group, placed: &Placed) -> MetaOp {
     let Placed { voters, learners, leader } = placed.clone();
     let pinned = roster.group(group).is_some_and(|record| record.pinned && record.leader == leader);
@@ -290,7 +327,7 @@ pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<
     let record = roster.group(group).ok_or_else(|| format!("there is no {group}"))?;
     roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
     if !takes(roster, gone, node) {
-        return Err(format!("node n{node} is not fit to lead: it is drained, removed or not heard"));
+        return Err(format!("node n{node} is not fit to lead: it is drained, removed, not heard or cannot write"));
     }
     let votes = |members: &Members| roster.nodes_of(&members.voters).contains(&node);
     if votes(&record.now) && votes(record.meant()) {
@@ -307,8 +344,7 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
     let (mut moving, mut led) = (0, 0);
     for (group, placed) in wanted(&free, silent).into_iter().filter(|(group, _)| *group != Group::Meta) {
         let Some(record) = roster.group(group) else { continue };
-        let is = on_nodes(roster, &record.now);
-        moving += usize::from((&is.voters, &is.learners) != (&placed.voters, &placed.learners));
+        moving += usize::from(!is_placed(roster, group, &placed));
         led += usize::from(record.leader != placed.leader);
     }
     match (moving, led) {

@@ -40,6 +40,8 @@ pub struct Gauges {
     pub replicas: Vec<ReplicaGauges>,
     /// Its log, if it has one.
     pub log: Option<LogGauges>,
+    /// Free space on its disk, in bytes; `None` if it has no disk or cannot tell.
+    pub disk_free_bytes: Option<u64>,
     /// Frames that it has received from other nodes since it started.
     pub frames_received: u64,
     /// The global accounts, if it leads the catalogue.
@@ -77,6 +79,7 @@ impl Handle {
             catalogue_shed: inner.meta.shed.get(),
             replicas: inner.groups.replicas(),
             log: inner.groups.log(),
+            disk_free_bytes: inner.leader_client.local.disk.free_bytes(),
             frames_received: inner.leader_client.peers.load().as_ref().map_or(0, |peers| peers.frames_received()),
             over_budget: inner.background.over_budget(),
             usage,

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::catalogue::command::{exclusion_patch, is_exclusion};
 use crate::catalogue::keyring::Identity;
-use crate::catalogue::roster::Roster;
+use crate::catalogue::roster::{NodeStanding, Roster};
 use crate::catalogue::view::{CatalogueAt, TenantSet, TenantView, Views};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
@@ -29,6 +29,7 @@ use crate::inbox::shard::ShardInbox;
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
 use crate::lease::LeaseHolder;
+use crate::membership::peer_admission::REMOVED;
 use crate::membership::step_down::StepDown;
 use crate::ports::entropy::Entropy;
 use crate::ports::spans::SpanPropagator;
@@ -427,6 +428,12 @@ impl Handle {
         for (tenant, catalog) in &self.inner.views.load().broken {
             let revision = catalog.revision();
             reasons.push(format!("the catalogue of tenant {tenant} at revision {revision} cannot be compiled"));
+        }
+        if self.inner.leader_client.directory.is_removed() {
+            // The other reasons follow from the removal, and would suggest a lost majority.
+            reasons = vec![format!("this node {REMOVED}")];
+        } else if self.roster().node(self.node()).is_some_and(|own| own.standing == NodeStanding::Removing) {
+            reasons.insert(0, "this node is being removed from the cluster".to_owned());
         }
         let mut remarks = self.inner.groups.remarks();
         remarks.extend(self.inner.memory.trouble());

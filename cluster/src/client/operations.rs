@@ -1,18 +1,21 @@
 //! Operator queries and operations on the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use proffer_engine::keys::ShardId;
 use tokio::time::Instant;
 
 use crate::catalogue::roster::{Members, Roster};
 use crate::client::handle::Handle;
 use crate::inbox::meta_request::MetaRequest;
-use crate::requests::{ClusterReport, GroupReport, NodeReport, Operation, RecoveryReport};
-use crate::routing::ToRecover;
+use crate::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
+use crate::routing::{Answer, ToLeader, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
+use crate::types::limits::PROGRESS_MS;
 
 impl Handle {
     /// Returns the id of this node.
@@ -38,6 +41,7 @@ impl Handle {
             zone: record.info.zone.clone(),
             standing: record.standing,
             is_up: node == own || peers.as_ref().is_some_and(|peers| peers.is_up(node)),
+            can_write: directory.can_write(node),
             leads: leads.get(&node).copied().unwrap_or(0),
             replicas: roster.replicas_of(node).count(),
         });
@@ -70,6 +74,19 @@ impl Handle {
             nodes: nodes.collect(),
             groups: groups.collect(),
         }
+    }
+
+    /// Asks the leader of each group for the progress of its replicas. A group whose leader does not answer in time is left out.
+    pub async fn progress(&self) -> BTreeMap<Group, Progress> {
+        let ask = |group: Group| async move {
+            let deadline = Instant::now() + Duration::from_millis(PROGRESS_MS);
+            let answer = self.inner.leader_client.call(group, &ToLeader::Progress, deadline).await;
+            if let Ok(Answer::Progress(progress)) = answer { Some((group, progress)) } else { None }
+        };
+        // The meta group goes first: a move that it calls finished has added its replicas before their lag is read.
+        let meta = ask(Group::Meta).await;
+        let shards: Vec<_> = self.inner.router.all().map(|shard| ask(Group::Shard(shard))).collect();
+        join_all(shards).await.into_iter().chain([meta]).flatten().collect()
     }
 
     /// Does what an operator wants. What it comes to is told in words, and so is why it is refused. What takes long goes on after the

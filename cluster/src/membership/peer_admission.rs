@@ -11,9 +11,14 @@ use crate::catalogue::roster::Roster;
 use crate::catalogue::roster::change::too_old;
 use crate::membership::stale_disk_check::StaleDiskCheck;
 use crate::raft::groups::RaftGroups;
+use crate::routing::directory::Directory;
 use crate::storage::identity::Reach;
 use crate::transport::{Hello, PeerAdmission};
 use crate::types::timing::Timing;
+
+/// The explanation for a removed node, which follows the node's name. The node recognizes this text in a peer's refusal.
+pub(crate) const REMOVED: &str =
+    "was removed from the cluster: stop it, or start it on an empty disk to join as a new node";
 
 /// The description of a node in its hello message.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -32,6 +37,7 @@ pub(crate) enum About {
 
 /// Judges by the newest roster that this node has applied, and by what it has heard before.
 pub(crate) struct RosterAdmission {
+    pub(crate) directory: Arc<Directory>,
     pub(crate) roster: watch::Receiver<Arc<Roster>>,
     pub(crate) groups: Arc<RaftGroups>,
     pub(crate) stale_disk_check: Arc<StaleDiskCheck>,
@@ -45,10 +51,7 @@ impl RosterAdmission {
     fn judge_disk(&self, hello: &Hello) -> Result<(), String> {
         let roster = self.roster.borrow();
         if roster.removed().any(|(node, disk)| node == hello.node || disk == hello.disk) {
-            return Err(format!(
-                "node n{} was removed from the cluster: stop it, or start it on an empty disk to join as a new node",
-                hello.node
-            ));
+            return Err(format!("node n{} {REMOVED}", hello.node));
         }
         match roster.node(hello.node) {
             Some(known) if known.info.disk != hello.disk => {
@@ -68,6 +71,12 @@ impl PeerAdmission for RosterAdmission {
     fn about(&self) -> Vec<u8> {
         let at = self.roster.borrow().level();
         codec::encode(&About::V1 { reaches: self.groups.reaches(), can: self.can, at, timing: self.timing })
+    }
+
+    fn refused(&self, reason: &str) {
+        if reason.ends_with(&format!("node n{} {REMOVED}", self.directory.own())) && self.directory.note_removed() {
+            tracing::error!("this node {REMOVED}");
+        }
     }
 
     fn judge(&self, hello: &Hello, is_met: bool) -> Result<(), String> {

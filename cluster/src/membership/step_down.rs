@@ -1,11 +1,12 @@
-//! Hands this node's leaderships to healthier nodes when it may not decide, its catalogue is behind, its clock is wrong, or it is about to
-//! end (docs/adr/0013).
+//! Hands this node's leaderships to healthier nodes when it may not decide, its catalogue is behind, its clock is wrong, its disk is full,
+//! or it is about to end (docs/adr/0013, docs/adr/0059).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::Revision;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 
 use crate::actors::root::Supervisor;
 use crate::lease::LeaseHolder;
@@ -16,6 +17,7 @@ use crate::types::group::Group;
 use crate::types::limits::{
     FENCE_LACKING_MS, HAND_OVER_RETRY_MS, REVISION_LACKING_MS, STEP_DOWN_AFTER_MS, STEP_DOWN_MS_MAX, STEP_DOWN_POLL_MS,
 };
+use crate::types::task;
 
 /// A revision that was announced to this node and is not yet in force here, and since when. The node may be cut off from the catalogue's leader and
 /// get its lease through another node.
@@ -44,6 +46,7 @@ impl StepDown {
     /// Looks again and again: stop it by dropping its task.
     pub(crate) async fn run(self) {
         let (mut fence, mut newest) = (Lacking::default(), Lacking::default());
+        let (mut transfers, mut was_full) = (JoinSet::new(), false);
         loop {
             tokio::time::sleep(Duration::from_millis(STEP_DOWN_POLL_MS)).await;
             let lost = self.lease_holder.lost_for();
@@ -58,14 +61,25 @@ impl StepDown {
             let is_unleased = lost.is_some_and(|lost| lost >= Duration::from_millis(STEP_DOWN_AFTER_MS));
             let is_unfit = is_unleased || lacks.contains(&true);
             self.directory.is_unfit(is_unfit);
+            let is_full = !self.groups.can_write();
+            match (std::mem::replace(&mut was_full, is_full), is_full) {
+                (false, true) => tracing::error!("the disk is full: this node cannot write until space is freed"),
+                (true, false) => tracing::info!("the disk has space again"),
+                (true, true) | (false, false) => {}
+            }
+            while transfers.try_join_next().is_some() {}
             for group in self.groups.led().into_keys() {
                 let is_wrong = group == Group::Meta && self.lease_holder.clock().off_by().is_some();
-                if is_unfit || is_wrong {
-                    // When all nodes start together none has a lease yet, and none could lead better.
-                    let has_heir = self.hand_over(group).await;
-                    if has_heir || is_wrong {
-                        tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalogue lease, an outdated catalogue or a wrong clock");
-                    }
+                if is_unfit || is_wrong || is_full {
+                    let node = self.clone();
+                    // On a full disk a transfer returns only when there is space, so no transfer waits for another.
+                    task::spawn_in(&mut transfers, async move {
+                        // When all nodes start together none has a lease yet, and none could lead better.
+                        let has_heir = node.hand_over(group).await;
+                        if (has_heir && is_unfit) || is_wrong {
+                            tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalogue lease, an outdated catalogue or a wrong clock");
+                        }
+                    });
                 }
             }
         }
@@ -78,7 +92,7 @@ impl StepDown {
         while Instant::now() < until {
             let mut is_left = false;
             for group in self.groups.led().into_keys() {
-                is_left |= self.hand_over(group).await;
+                is_left |= timeout_at(until, self.hand_over(group)).await.unwrap_or(false);
             }
             if !is_left {
                 return;
@@ -106,6 +120,10 @@ impl StepDown {
             *voter != replica.id() && node.is_some_and(|node| self.directory.can_lead(node))
         };
         let candidates = members.voters.iter().copied().filter(takes);
+        if !self.groups.can_write() && 2 * candidates.clone().count() <= members.voters.len() {
+            // This replica cannot record a vote. Without it no successor is elected, and the group would lose its reads too.
+            return None;
+        }
         candidates.min_by_key(|voter| members.behind.get(voter).copied().unwrap_or(u64::MAX))
     }
 }

@@ -1,5 +1,5 @@
 //! Tracks which nodes were heard from recently. Silence is measured in checks, each of which adds a bounded time. A process that was itself paused
-//! for an hour therefore does not declare all other nodes dead.
+//! for an hour therefore does not declare all other nodes dead. A node that cannot write counts as silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -12,6 +12,8 @@ use crate::types::limits::{NODE_GONE_MS, REPLACE_AFTER_MS, SILENCE_STEP_MS_MAX};
 /// Collects the nodes heard from between two checks. All code that communicates with other nodes reports here.
 pub(crate) struct Heartbeats {
     heard: Mutex<BTreeSet<u64>>,
+    /// The nodes whose disks are full.
+    full: Mutex<BTreeSet<u64>>,
     replace_after: Duration,
 }
 
@@ -24,7 +26,7 @@ impl Default for Heartbeats {
 impl Heartbeats {
     /// Creates an empty collector. A node's replicas are replaced once it has been silent for `replace_after`.
     pub(crate) fn new(replace_after: Duration) -> Self {
-        Heartbeats { heard: Mutex::default(), replace_after }
+        Heartbeats { heard: Mutex::default(), full: Mutex::default(), replace_after }
     }
 
     /// A node of the cluster was heard.
@@ -32,8 +34,19 @@ impl Heartbeats {
         self.heard.lock().expect("no holder panics").insert(node);
     }
 
+    /// Records whether a node can write, as it has announced.
+    pub(crate) fn set_can_write(&self, node: u64, can_write: bool) {
+        let mut full = self.full.lock().expect("no holder panics");
+        if can_write {
+            full.remove(&node)
+        } else {
+            full.insert(node)
+        };
+    }
+
     fn take(&self) -> BTreeSet<u64> {
-        std::mem::take(&mut *self.heard.lock().expect("no holder panics"))
+        let heard = std::mem::take(&mut *self.heard.lock().expect("no holder panics"));
+        &heard - &*self.full.lock().expect("no holder panics")
     }
 }
 
@@ -94,5 +107,12 @@ mod tests {
         heartbeats.hear(3);
         failure_detector.observe(&heartbeats, [2, 3].into_iter(), Instant::now());
         assert!(failure_detector.gone().is_empty());
+        heartbeats.set_can_write(3, false);
+        for _ in 0..4 {
+            [2, 3].into_iter().for_each(|node| heartbeats.hear(node));
+            tokio::time::advance(Duration::from_millis(500)).await;
+            failure_detector.observe(&heartbeats, [2, 3].into_iter(), Instant::now());
+        }
+        assert_eq!(failure_detector.gone(), [3].into(), "a node with a full disk is heard, but counts as gone");
     }
 }

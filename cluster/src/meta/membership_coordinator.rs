@@ -1,6 +1,6 @@
 //! The meta leader's work on the roster: it admits nodes, records the reports of groups, carries out operator requests, and runs the planner.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -66,8 +66,8 @@ pub(super) struct MembershipCoordinator {
     asked: VecDeque<(Queued, MetaReply)>,
     failure_detector: FailureDetector,
     next_round: Instant,
-    /// The roster that the planner has nothing to add to, and who was silent then.
-    settled: Option<(Arc<Roster>, std::collections::BTreeSet<u64>)>,
+    /// The roster that the planner has nothing to add to, and the nodes that were silent and gone then.
+    settled: Option<(Arc<Roster>, [BTreeSet<u64>; 2])>,
     /// This start was refused: it is not said again.
     is_barred: bool,
 }
@@ -204,15 +204,20 @@ impl MembershipCoordinator {
         let own = roster.node_of_disk(self.context.info.disk);
         let others = roster.nodes().map(|(node, _)| node).filter(|node| Some(*node) != own);
         self.failure_detector.observe(&self.context.heartbeats, others, now);
-        let silent = self.failure_detector.silent(&self.context.heartbeats);
+        let absent = [self.failure_detector.silent(&self.context.heartbeats), self.failure_detector.gone()];
         let is_settled =
-            self.settled.as_ref().is_some_and(|(known, before)| Arc::ptr_eq(known, roster) && *before == silent);
+            self.settled.as_ref().is_some_and(|(known, before)| Arc::ptr_eq(known, roster) && *before == absent);
         if is_settled {
             return Vec::new();
         }
-        let ops = planner::next(roster, &silent);
+        let [silent, gone] = &absent;
+        if let Some((old, new)) = planner::replaceable(roster, gone) {
+            tracing::warn!(old, new, "removing a dead node, because a new node has joined at its address");
+            return vec![MetaOp::SetStanding { node: old, standing: NodeStanding::Removing }];
+        }
+        let ops = planner::next(roster, &planner::avoided(roster, silent.clone(), gone));
         if ops.is_empty() {
-            self.settled = Some((Arc::clone(roster), silent));
+            self.settled = Some((Arc::clone(roster), absent));
         }
         ops
     }

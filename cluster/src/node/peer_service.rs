@@ -80,10 +80,11 @@ impl PeerService {
         match message {
             Message::Leading(claims) => {
                 for claim in claims {
-                    let node = claim.node;
+                    let (node, can_write) = (claim.node, claim.can_write);
                     if client.directory.hear(from, claim) {
                         // The node lives, though it may be heard by others only.
                         self.heartbeats.hear(node);
+                        self.heartbeats.set_can_write(node, can_write);
                     }
                 }
                 Ok(Answer::Heard)

@@ -35,6 +35,7 @@ use crate::meta::leader::Context as MetaContext;
 use crate::meta::membership_coordinator::Whereabouts;
 use crate::node::peer_service::PeerService;
 use crate::ports::Ports;
+use crate::ports::disk::DiskError;
 use crate::ports::offload::{self, Pool};
 use crate::raft::groups::{Groups, RaftGroups};
 use crate::raft::{self, ReplicaPorts};
@@ -42,7 +43,7 @@ use crate::routing::consistent_snapshot::ConsistentSnapshots;
 use crate::routing::directory::Directory;
 use crate::routing::{self, LeaderClient, Local, NearestGrantor, PeerCarrier, PeerLinks};
 use crate::shard::leader::Context as LeaderContext;
-use crate::storage::identity::{self, Belonging, FOUNDER, Reach};
+use crate::storage::identity::{self, Belonging, FOUNDER, IdentityError, Reach};
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::storage::log::{LogOptions, LogPorts};
 use crate::storage::snapshots::Snapshots;
@@ -80,8 +81,11 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
     let identity = offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy))
         .await
-        .map_err(|error| failed("the disk's identity", error.to_string()))?
         .map_err(|error| failed("the disk's identity", error.to_string()))?;
+    let identity = match identity {
+        Err(IdentityError::Disk(DiskError::Full { .. })) => return Err(StartError::DiskFull),
+        identity => identity.map_err(|error| failed("the disk's identity", error.to_string()))?,
+    };
     let info = NodeInfo {
         disk: identity.disk_id,
         boots: identity.boots,
@@ -417,6 +421,7 @@ fn meet(node: &mut Built, ports: &Ports, standing: Standing) {
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
     let roster = node.inner.roster.clone();
     let peer_admission = Arc::new(RosterAdmission {
+        directory: Arc::clone(&leader_client.directory),
         roster: roster.clone(),
         groups: Arc::clone(&groups),
         stale_disk_check: Arc::clone(&stale_disk_check),

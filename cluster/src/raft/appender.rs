@@ -4,6 +4,7 @@
 //! told that anything was written until it was.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ pub(super) enum Op {
 #[derive(Clone)]
 pub(super) struct Appender {
     queue: mpsc::Sender<Op>,
+    waits_for_room: Arc<AtomicBool>,
 }
 
 /// One write to the log.
@@ -51,6 +53,7 @@ struct Task {
     queue: mpsc::Receiver<Op>,
     /// Taken from the queue already.
     next: Option<Op>,
+    waits_for_room: Arc<AtomicBool>,
 }
 
 impl Appender {
@@ -58,8 +61,14 @@ impl Appender {
     /// the log [finish what was submitted](Log::wait_for_submitted) afterwards.
     pub(super) fn start(log: Log, group: GroupId, recent: Arc<Mutex<Recent>>) -> (Self, JoinHandle<()>) {
         let (sender, queue) = mpsc::channel(APPENDS_WAITING_MAX);
-        let task = task::spawn(Task { log, group, recent, queue, next: None }.run());
-        (Appender { queue: sender }, task)
+        let appender = Appender { queue: sender, waits_for_room: Arc::default() };
+        let waits_for_room = Arc::clone(&appender.waits_for_room);
+        (appender, task::spawn(Task { log, group, recent, queue, next: None, waits_for_room }.run()))
+    }
+
+    /// Returns true while a write waits for space on a full disk.
+    pub(super) fn waits_for_room(&self) -> bool {
+        self.waits_for_room.load(Ordering::Relaxed)
     }
 
     /// Hands an operation over; waits while too many do.
@@ -147,6 +156,7 @@ impl Task {
                 Write::Head(head) => log.save_state(group, head.clone()).await,
                 Write::Purge(through) => log.purge(group, *through).await,
             };
+            self.waits_for_room.store(matches!(result, Err(LogError::Full)), Ordering::Relaxed);
             match result {
                 Ok(()) => return Ok(()),
                 Err(LogError::Full) => tokio::time::sleep(Duration::from_millis(LOG_FULL_PROBE_MS)).await,

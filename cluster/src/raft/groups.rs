@@ -76,6 +76,10 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn hash_at(&self, _group: Group, _mark: Position, _deadline: Instant) -> BoxFuture<'_, Option<u128>> {
         Box::pin(async { None })
     }
+    /// Returns the lag of each member of a group that is led here, as in [`Progress::lags`](crate::requests::Progress::lags).
+    fn lags(&self, _group: Group) -> BoxFuture<'_, Option<BTreeMap<u64, Option<u64>>>> {
+        Box::pin(async { None })
+    }
     /// In which term a group is led here.
     fn term(&self, _group: Group) -> Option<u64> {
         None
@@ -304,6 +308,11 @@ impl RaftGroups {
         self.hosted().iter().filter_map(|(group, hosted)| Some((*group, term(hosted)?))).collect()
     }
 
+    /// Returns false while the disk is full.
+    pub(crate) fn can_write(&self) -> bool {
+        !self.ports.log.is_full()
+    }
+
     fn lock_assigned(&self) -> MutexGuard<'_, BTreeMap<Group, u64>> {
         self.assigned.lock().expect("no holder panics")
     }
@@ -464,6 +473,10 @@ impl Groups for RaftGroups {
             };
             offload::call(&*self.ports.offload, Pool::Bulk, hash).await.ok()
         })
+    }
+
+    fn lags(&self, group: Group) -> BoxFuture<'_, Option<BTreeMap<u64, Option<u64>>>> {
+        Box::pin(async move { self.replica(group)?.lags().await })
     }
 
     fn term(&self, group: Group) -> Option<u64> {

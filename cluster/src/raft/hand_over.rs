@@ -37,6 +37,8 @@ impl Replica {
     /// Transfers leadership to another voter, if this replica leads and the other has all entries. Returns when a new term has begun, or when it is
     /// clear that none will. In the second case this replica must be restarted, because openraft stays silent.
     ///
+    /// On a full disk the replica cannot record the new term. The other voter then leads at once, but this call returns only when there is space.
+    ///
     /// # Errors
     /// Why it was not begun; [`HandOver::Stuck`] if the replica must be started anew.
     pub(crate) async fn hand_over(&self, to: u64) -> Result<(), HandOver> {
@@ -64,10 +66,15 @@ impl Replica {
             }
         }
         raft.trigger().transfer_leader(to).await.map_err(|_| HandOver::Stuck)?;
-        let until = Instant::now() + Duration::from_millis(2 * self.ports.timing.election_max_ms());
+        let patience = 2 * self.ports.timing.longest_election();
+        let (mut until, mut was_blocked) = (Instant::now() + patience, false);
         while metrics.borrow_watched().current_term == term {
             match tokio::time::timeout_at(until, metrics.changed()).await {
                 Ok(Ok(())) => {}
+                // Once the disk has space, the new leader gets one more period to make itself known.
+                Err(_) if was_blocked || self.waits_for_room() => {
+                    (until, was_blocked) = (Instant::now() + patience, self.waits_for_room());
+                }
                 Ok(Err(_)) | Err(_) => return Err(HandOver::Stuck),
             }
         }

@@ -1,15 +1,18 @@
 //! One step of a group's membership at a time, guarded by the configuration it was decided on.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, Precondition};
 use proffer_engine::profile::command::{Leader, Position};
+use tokio::time::{Instant, sleep};
 
 use super::replica::Replica;
 use super::stored::log_id_of;
 use super::types::{LogId, ReplicaNode, leader_id, position_of};
+use crate::types::limits::{LAG_POLL_MS, LAG_WAIT_MS};
 
 /// A group's configuration as its leader has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +87,21 @@ impl Replica {
                 .map(|(replica, matching)| (*replica, lacks(matching)))
                 .collect(),
         })
+    }
+
+    /// Returns, by node, how many of the log's present entries each member lacks, if this replica leads. Entries that are in flight get
+    /// [`LAG_WAIT_MS`] to arrive, so a member that keeps up has a lag of 0 under any load. A member that does not answer has `None`.
+    pub(crate) async fn lags(&self) -> Option<BTreeMap<u64, Option<u64>>> {
+        let (end, until) = (self.log_end()?, Instant::now() + Duration::from_millis(LAG_WAIT_MS));
+        loop {
+            let (members, newer) = (self.members()?, self.log_end()?.saturating_sub(end));
+            let lag = |replica| members.behind.get(replica).map(|behind: &u64| behind.saturating_sub(newer));
+            let lags: BTreeMap<_, _> = members.nodes.iter().map(|(replica, host)| (host.node, lag(replica))).collect();
+            if lags.values().flatten().all(|lag| *lag == 0) || Instant::now() >= until {
+                return Some(lags);
+            }
+            sleep(Duration::from_millis(LAG_POLL_MS)).await;
+        }
     }
 
     /// Makes one step, if `leader` leads and the configuration is the one at `expected` still. Returns when it is committed.

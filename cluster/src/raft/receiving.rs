@@ -27,15 +27,17 @@ impl Replica {
     /// Answers another replica.
     pub(crate) async fn answer(&self, message: RaftMessage) -> RaftAnswer {
         let Some(raft) = self.raft() else { return RaftAnswer::Failed("the replica is starting".to_owned()) };
+        if self.waits_for_room() {
+            // openraft would keep every message in memory until the disk has space.
+            return RaftAnswer::Failed("the disk is full".to_owned());
+        }
         let result = match message {
             RaftMessage::Append(append) => match append.read() {
                 Ok(request) => self.append(raft, request).await,
                 Err(error) => Err(error.to_string()),
             },
-            RaftMessage::Vote(_) | RaftMessage::PreVote(_) | RaftMessage::Transfer { .. }
-                if Instant::now() < self.silent_until =>
-            {
-                Err("it has just started: it neither votes nor leads yet".to_owned())
+            RaftMessage::Vote(_) | RaftMessage::PreVote(_) if Instant::now() < self.silent_until => {
+                Err("the replica has just started, and does not vote yet".to_owned())
             }
             RaftMessage::Vote(ballot) => {
                 raft.vote(ballot.read()).await.map(|vote| RaftAnswer::of_vote(&vote)).map_err(|error| error.to_string())

@@ -94,7 +94,7 @@ pub(crate) struct Replica {
     /// Time when the replica was started from its on-disk state.
     pub(super) began: Instant,
     /// The replica neither votes nor campaigns before this time, unless it is alone. On a restart, openraft forgets which leader it made a promise
-    /// to.
+    /// to. The replica still accepts a leadership transfer, because that leader has given up its lease.
     pub(super) silent_until: Instant,
     /// The arrival of the last message from the replica's leader.
     heard: Mutex<Option<Instant>>,
@@ -209,19 +209,20 @@ impl Replica {
         let is_alone = raft.with_raft_state(move |state| {
             is_only_member(id, state.membership_state.effective(), state.membership_state.committed())
         });
-        if is_alone.await.unwrap_or(false) {
-            // Nobody was promised anything.
-            if raft.trigger().elect(false).await.is_err() {
+        let is_alone = is_alone.await.unwrap_or(false);
+        let campaign = async {
+            if !is_alone {
+                tokio::time::sleep_until(self.silent_until).await;
+            } else if raft.trigger().elect(false).await.is_err() {
                 tracing::debug!(replica = self.id, "the replica has already stopped");
             }
-        } else {
-            tokio::time::sleep_until(self.silent_until).await;
-        }
-        raft.runtime_config().elect(true);
+            raft.runtime_config().elect(true);
+        };
+        // A leadership that is transferred to this replica is served during the silence too.
         tokio::select! {
             biased;
             () = self.follow(&raft) => {}
-            () = self.keep_time(&raft) => {}
+            _ = futures_util::future::join(campaign, self.keep_time(&raft)) => {}
         }
         machine.abandon("its log has ended");
     }
@@ -435,6 +436,11 @@ impl Replica {
     /// Returns the reason why nothing can be written at the moment, if any.
     pub(crate) fn stuck(&self) -> Option<String> {
         self.ports.log.is_full().then(|| "the disk is full: nothing can be written".to_owned())
+    }
+
+    /// Returns true while one of this replica's own writes waits for space on a full disk.
+    pub(super) fn waits_for_room(&self) -> bool {
+        self.store.get().is_some_and(Store::waits_for_room)
     }
 
     /// Writes commands as one entry if `expected` leads, and waits until it is applied. See the contract of [`Propose`].

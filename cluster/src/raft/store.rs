@@ -133,6 +133,11 @@ impl Store {
         Ok(())
     }
 
+    /// Returns true while a write waits for space on a full disk.
+    pub(super) fn waits_for_room(&self) -> bool {
+        self.appender.waits_for_room()
+    }
+
     /// The last entry that is not here any more.
     pub(super) fn purged(&self) -> Option<LogId> {
         self.known().head.purged

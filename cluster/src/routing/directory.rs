@@ -29,6 +29,8 @@ pub(crate) struct LeadershipGossip {
     pub(crate) leads: Vec<(Group, u64)>,
     /// True if it takes more.
     pub(crate) takes_leads: bool,
+    /// False while its disk is full.
+    pub(crate) can_write: bool,
     /// The newest catalogue revision in force there.
     pub(crate) in_force: Revision,
     /// Age of the announcement in milliseconds, excluding time in transit.
@@ -39,6 +41,7 @@ struct Heard {
     word: (u64, u64),
     claims: LedGroups,
     takes_leads: bool,
+    can_write: bool,
     in_force: Revision,
     /// Time when the node made the announcement.
     at: Instant,
@@ -58,6 +61,8 @@ pub(crate) struct Directory {
     leaving: AtomicBool,
     /// It has no catalogue lease: what it leads is better led elsewhere.
     unfit: AtomicBool,
+    /// A peer has refused this node because it was removed from the cluster.
+    removed: AtomicBool,
     /// Counts changes.
     changed: watch::Sender<u64>,
 }
@@ -71,6 +76,7 @@ impl Directory {
             boots: Mutex::default(),
             leaving: AtomicBool::new(true),
             unfit: AtomicBool::new(false),
+            removed: AtomicBool::new(false),
             changed: watch::Sender::new(0),
         }
     }
@@ -82,7 +88,7 @@ impl Directory {
 
     /// The node `from` tells what a node says it leads: all of it. `true`: that is later than what was known. O(groups).
     pub(crate) fn hear(&self, from: u64, claim: LeadershipGossip) -> bool {
-        let LeadershipGossip { node, word, leads, takes_leads, in_force, age_ms } = claim;
+        let LeadershipGossip { node, word, leads, takes_leads, can_write, in_force, age_ms } = claim;
         let now = Instant::now();
         let is_itself = from == node;
         if (node == self.own && !is_itself) || age_ms >= GOSSIP_SILENT_MS {
@@ -102,7 +108,7 @@ impl Directory {
         let itself_at = if is_itself { Some(now) } else { before.and_then(|heard| heard.itself_at) };
         let at = now.checked_sub(Duration::from_millis(age_ms)).unwrap_or(now);
         let via = (!is_itself).then_some(from);
-        known.insert(node, Heard { word, claims, takes_leads, in_force, at, via, itself_at });
+        known.insert(node, Heard { word, claims, takes_leads, can_write, in_force, at, via, itself_at });
         drop(known);
         if is_news {
             self.changed.send_modify(|count| *count += 1);
@@ -120,6 +126,7 @@ impl Directory {
                 word: heard.word,
                 leads: heard.claims.iter().map(|(group, term)| (*group, *term)).collect(),
                 takes_leads: heard.takes_leads,
+                can_write: heard.can_write,
                 in_force: heard.in_force,
                 age_ms: u64::try_from(heard.at.elapsed().as_millis()).unwrap_or(u64::MAX),
             })
@@ -168,7 +175,22 @@ impl Directory {
     pub(crate) fn can_lead(&self, node: u64) -> bool {
         let lately = Duration::from_millis(GOSSIP_SILENT_MS);
         let is_heard = |heard: &Heard| heard.itself_at.is_some_and(|at| at.elapsed() < lately);
-        self.lock_gossip().get(&node).is_some_and(|heard| heard.takes_leads && is_heard(heard))
+        self.lock_gossip().get(&node).is_some_and(|heard| heard.takes_leads && heard.can_write && is_heard(heard))
+    }
+
+    /// Returns false if a node has announced that its disk is full.
+    pub(crate) fn can_write(&self, node: u64) -> bool {
+        self.lock_gossip().get(&node).is_none_or(|heard| heard.can_write)
+    }
+
+    /// Records that this node was removed from the cluster. Returns true the first time.
+    pub(crate) fn note_removed(&self) -> bool {
+        !self.removed.swap(true, Ordering::Relaxed)
+    }
+
+    /// Returns true if this node has learned that it was removed from the cluster.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed.load(Ordering::Relaxed)
     }
 
     /// Returns the node that relays the announcements of a node that is not heard directly. The relay may have a route to that node.
@@ -231,7 +253,15 @@ mod tests {
 
     fn says(node: u64, count: u64, leads: &[(Group, u64)]) -> LeadershipGossip {
         let leads = leads.to_vec();
-        LeadershipGossip { node, word: (1, count), leads, takes_leads: true, in_force: Revision(0), age_ms: 0 }
+        LeadershipGossip {
+            node,
+            word: (1, count),
+            leads,
+            takes_leads: true,
+            can_write: true,
+            in_force: Revision(0),
+            age_ms: 0,
+        }
     }
 
     #[tokio::test(start_paused = true)]

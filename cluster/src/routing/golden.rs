@@ -186,6 +186,7 @@ fn name(message: &Message) -> &'static str {
             ToLeader::Hold { .. } => "hold",
             ToLeader::Cut { .. } => "cut",
             ToLeader::Mark => "mark",
+            ToLeader::Progress => "progress",
         },
         Message::Node(request) => match request {
             ToNode::Condition => "condition",
@@ -211,6 +212,7 @@ pub(super) fn messages() -> Vec<Message> {
         word: (2, 3),
         leads: vec![(Group::Meta, 4), (GROUP, 5)],
         takes_leads: true,
+        can_write: false,
         in_force: Revision(6),
         age_ms: 7,
     };
@@ -380,6 +382,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
             Answer::Delivery(_) => "delivery",
             Answer::Days(_) => "days",
             Answer::Console(_) => "console",
+            Answer::Progress(_) => "progress",
             Answer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",

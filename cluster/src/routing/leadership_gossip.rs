@@ -21,8 +21,9 @@ pub(crate) async fn gossip_leadership(
     let own = leader_client.directory.own();
     let (mut last_sent, mut sent_at, mut words) = (None, Instant::now(), 0);
     loop {
-        let claims = groups.led();
-        let is_news = last_sent.as_ref() != Some(&claims);
+        let state = (groups.led(), groups.can_write());
+        let is_news = last_sent.as_ref() != Some(&state);
+        let (claims, can_write) = state;
         if is_news || sent_at.elapsed() >= Duration::from_millis(GOSSIP_INTERVAL_MS) {
             words += 1;
             let claim = LeadershipGossip {
@@ -30,6 +31,7 @@ pub(crate) async fn gossip_leadership(
                 word: (boots, words),
                 leads: claims.iter().map(|(group, term)| (*group, *term)).collect(),
                 takes_leads: leader_client.directory.takes_leads(),
+                can_write,
                 in_force: views.revision(),
                 age_ms: 0,
             };
@@ -37,7 +39,7 @@ pub(crate) async fn gossip_leadership(
             leader_client.directory.lose_silent();
             let heard = [claim].into_iter().chain(leader_client.directory.rumours()).collect();
             leader_client.tell_all(&Message::Leading(heard), Duration::from_millis(GOSSIP_INTERVAL_MS));
-            (last_sent, sent_at) = (Some(claims), Instant::now());
+            (last_sent, sent_at) = (Some((claims, can_write)), Instant::now());
         }
         tokio::time::sleep(Duration::from_millis(GOSSIP_POLL_MS)).await;
     }

@@ -10,7 +10,7 @@ use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{ShardAnswer, ShardRequest};
 use crate::learning::{Counted, Mark};
 use crate::raft::ReplicaSurvey;
-use crate::requests::Decided;
+use crate::requests::{Decided, Progress};
 use crate::routing::directory::LeadershipGossip;
 use crate::routing::{PeerCall, ToLeader, ToNode};
 use crate::storage::identity::Reach;
@@ -105,6 +105,8 @@ pub(crate) enum Answer {
     Days(DaysReport),
     /// The URL of the node's console, if it serves one.
     Console(Option<String>),
+    /// The progress of a group's replicas.
+    Progress(Progress),
 }
 
 impl TryFrom<Answer> for ShardAnswer {

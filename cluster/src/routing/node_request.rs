@@ -10,7 +10,9 @@ use tokio::time::Instant;
 
 use super::message::Condition;
 use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
+use crate::catalogue::planner;
 use crate::delivery::DeliveryQuery;
+use crate::requests::Progress;
 use crate::traces::KeptTrace;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -25,6 +27,8 @@ pub(crate) enum ToLeader {
     Cut { backup: u64 },
     /// Write a mark into the group's log.
     Mark,
+    /// Report the lag of the group's replicas.
+    Progress,
 }
 
 /// A request to a given node.
@@ -83,7 +87,7 @@ impl Request for ToLeader {
     type Answer = Answer;
 
     fn retry(&self) -> Retry {
-        Retry::IfNotApplied
+        if *self == ToLeader::Progress { Retry::Never } else { Retry::IfNotApplied }
     }
 
     async fn serve(&self, client: &LeaderClient, group: Group, _deadline: Instant) -> Result<Answer, Error> {
@@ -107,6 +111,14 @@ impl Request for ToLeader {
                 Ok(Answer::Cut { node: client.directory.own(), position: cut.position })
             }
             ToLeader::Mark => local.groups.mark(group).await.map(Answer::Marked).ok_or_else(not_led),
+            ToLeader::Progress => {
+                // Read before the lags: a move that ends in between must not hide a replica that the lags leave out.
+                let roster = Arc::clone(&local.roster.borrow());
+                let leader = |group| client.leader(group).map(|(node, _)| node);
+                let moving = if group == Group::Meta { planner::pending(&roster, leader) } else { Vec::new() };
+                let lags = local.groups.lags(group).await.ok_or_else(not_led)?;
+                Ok(Answer::Progress(Progress { lags, moving }))
+            }
         }
     }
 

@@ -141,9 +141,6 @@ pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<DiskIdentity, Ide
         let disk_id = u128::from(entropy.u64()) << 64 | u128::from(entropy.u64());
         DiskIdentity { disk_id, boots: 1, ..DiskIdentity::default() }
     };
-    if names.iter().any(|name| name == TEMPORARY) {
-        disk.remove(TEMPORARY)?;
-    }
     remember(disk, &identity)?;
     Ok(identity)
 }
@@ -156,7 +153,11 @@ pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<DiskIdentity, Ide
 pub fn remember(disk: &dyn Disk, identity: &DiskIdentity) -> Result<(), IdentityError> {
     let encoded = codec::encode_stored("the disk's identity", &(FORMAT, identity.clone()));
     let crc = crc32c::crc32c(&encoded).to_le_bytes();
-    disk.create(TEMPORARY)?;
+    match disk.create(TEMPORARY) {
+        // A crash or a full disk has interrupted an earlier write.
+        Err(DiskError::Exists { .. }) => disk.remove(TEMPORARY).and_then(|()| disk.create(TEMPORARY))?,
+        created => created?,
+    }
     disk.append(TEMPORARY, &[&crc[..], &encoded].concat())?;
     disk.sync_data(TEMPORARY)?;
     disk.rename(TEMPORARY, NAME)?;
@@ -274,6 +275,20 @@ mod tests {
                 assert_eq!(start(&disk, &entropy).unwrap(), DiskIdentity { boots: 2, ..first });
             }
         }
+    }
+
+    #[test]
+    fn every_write_to_a_full_disk_names_the_full_disk_and_the_first_one_with_space_succeeds() {
+        let disk = MemoryDisk::new();
+        let identity = DiskIdentity { log: Some(7), ..start(&disk, &SeededEntropy::new(1)).unwrap() };
+        disk.set_capacity(Some(0));
+        for _ in 0..3 {
+            let error = remember(&disk, &identity).unwrap_err().to_string();
+            assert!(error.contains("the disk is full"), "{error}");
+        }
+        disk.set_capacity(None);
+        remember(&disk, &identity).unwrap();
+        assert_eq!(peek(&disk), identity);
     }
 
     #[test]

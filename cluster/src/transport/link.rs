@@ -160,7 +160,8 @@ impl Dialler {
             let was_sound = (was_up && start.elapsed() >= SOUND) || matches!(ended, Ended::Replaced);
             if was_sound {
                 back_off = config.back_off_min;
-            } else if matches!(ended, Ended::Refused(_)) {
+            } else if let Ended::Refused(reason) = &ended {
+                common.peer_admission.refused(reason);
                 back_off = config.back_off_max;
             }
             let reason = ended.to_string();

@@ -183,6 +183,9 @@ pub trait PeerAdmission: Send + Sync + 'static {
     /// # Errors
     /// Why not, in words: both sides log it.
     fn judge(&self, hello: &Hello, is_met: bool) -> Result<(), String>;
+
+    /// Receives the reason why a connection that this node dialed was refused, by either side. Must not block.
+    fn refused(&self, _reason: &str) {}
 }
 
 /// A request as it arrives.
@@ -350,10 +353,11 @@ impl Peers {
         self.common.frames_received.get()
     }
 
-    /// Ends the links to a node.
+    /// Ends the connections to and from a node. If the node still runs, it dials again and is judged anew.
     pub fn forget(&self, node: u64) {
         let forgotten = self.nodes.lock().expect("no holder panics").remove(&node);
         drop(forgotten);
+        self.common.registry.disconnect(node);
     }
 
     /// Returns true if the control link to a node is up.

@@ -77,6 +77,11 @@ impl Registry {
         self.seen.lock().expect("no holder panics").meet(hello).map(drop)
     }
 
+    /// Ends all connections with a node.
+    pub(super) fn disconnect(&self, node: u64) {
+        self.seen.lock().expect("no holder panics").nodes.get(&node).into_iter().for_each(Process::disconnect);
+    }
+
     /// Notes a connection with the process that says `hello`. One of the same process and lane is replaced.
     ///
     /// # Errors
@@ -127,13 +132,17 @@ impl Seen {
                 return Err(format!("node {node} runs twice: its disk was doubled"));
             }
         }
-        process.connections.iter().flatten().for_each(|(_, replaced)| replaced.notify_one());
+        process.disconnect();
         *process = fresh();
         Ok(process)
     }
 }
 
 impl Process {
+    fn disconnect(&self) {
+        self.connections.iter().flatten().for_each(|(_, replaced)| replaced.notify_one());
+    }
+
     fn is_connected(&self) -> bool {
         self.connections.iter().any(Option::is_some)
     }

@@ -285,6 +285,11 @@ pub enum StartError {
         /// The reason why it cannot be read.
         reason: String,
     },
+    /// The start cannot be recorded, because the disk is full.
+    #[error(
+        "the disk is full: free some space outside the data directory or enlarge the volume, then start the node again"
+    )]
+    DiskFull,
     /// The cluster did not let the node in.
     #[error("cannot join: {reason}")]
     Join {

@@ -373,6 +373,12 @@ pub const RECONCILE_MS: u64 = 50;
 pub const SETTLED_MS: u64 = 2_000;
 /// Entries that a replica may lack when it is made a voter.
 pub const CAUGHT_UP_ENTRIES: u64 = 64;
+/// Time that entries in flight get to reach a replica before they count as its lag, in milliseconds.
+pub const LAG_WAIT_MS: u64 = 200;
+/// Interval between checks of the replicas' lag during that time, in milliseconds.
+pub const LAG_POLL_MS: u64 = 10;
+/// Timeout for asking a group's leader for the lag of its replicas, in milliseconds.
+pub const PROGRESS_MS: u64 = 600;
 /// Maximum time that a starting node waits for every shard to have a leader, in milliseconds.
 pub const START_UNLED_MS_MAX: u64 = 10_000;
 /// Interval at which a node checks whether the set of groups it leads has changed, in milliseconds.

@@ -152,6 +152,7 @@ async fn a_node_whose_disk_is_full_still_shuts_down() {
     disk.set_capacity(Some(0));
     assert_eq!(decide(&handle, 21).await.unwrap_err(), Error::Unknown);
     tokio::time::timeout(Duration::from_secs(60), handle.shutdown()).await.expect("it does not wait for room");
+    assert!(matches!(try_node(&disk, "still stuffed").await, Err(StartError::DiskFull)));
     disk.set_capacity(None);
     let handle = try_node(&disk, "roomy").await.unwrap();
     all_is_there(&handle, 0..20).await;

@@ -142,7 +142,7 @@ fn said(operation: &'static str, name: &str, error: &io::Error) -> DiskError {
         DiskError::NotFound { name }
     } else if kind == ErrorKind::AlreadyExists {
         DiskError::Exists { name }
-    } else if kind == ErrorKind::StorageFull || kind == ErrorKind::QuotaExceeded {
+    } else if [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::FileTooLarge].contains(&kind) {
         DiskError::Full { name }
     } else {
         DiskError::Io { operation, name, reason: error.to_string() }

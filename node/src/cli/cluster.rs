@@ -2,12 +2,14 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Subcommand, ValueEnum};
 use form_urlencoded::Serializer;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use crate::cli::table;
 use crate::client::{Client, Problem, Target};
@@ -15,6 +17,11 @@ use crate::client::{Client, Problem, Target};
 /// The pages for an operator whose cluster lacks a leader.
 const RUNBOOKS: &str =
     "see docs/operations/runbooks.md, and docs/operations/recovery.md if a majority of nodes is lost";
+
+/// Interval between the requests of `wait`.
+const WAIT_POLL: Duration = Duration::from_millis(250);
+/// Number of reasons that `wait` lists when it times out.
+const REASONS_LISTED_MAX: usize = 10;
 
 /// Arguments of `proffer cluster`.
 #[derive(Debug, clap::Args)]
@@ -41,8 +48,17 @@ enum Output {
 enum ClusterCommand {
     /// Show the nodes, and how many of them the cluster can lose.
     Status,
-    /// Show each Raft group's leader, members and pending membership change.
+    /// Show each Raft group's leader, members, their lag and the pending membership change.
     Shards,
+    /// Wait until every replica has caught up and no move is pending. Fails at the timeout, and lists what is left.
+    Wait {
+        /// Longest wait, in seconds.
+        #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+        timeout: u32,
+        /// Also wait until the cluster has at least this many nodes.
+        #[arg(long, default_value_t = 1)]
+        nodes: usize,
+    },
     /// Compare the replicas' state, and check clocks, disks and stranded units. Fails if it finds a problem.
     Doctor,
     /// Show where a customer's profile is stored.
@@ -125,7 +141,9 @@ impl ClusterCommand {
         let none = || json!({});
         match self {
             ClusterCommand::Status => Ok((Method::GET, "/cluster/status".to_owned(), Value::Null)),
-            ClusterCommand::Shards => Ok((Method::GET, "/cluster/shards".to_owned(), Value::Null)),
+            ClusterCommand::Shards | ClusterCommand::Wait { .. } => {
+                Ok((Method::GET, "/cluster/shards".to_owned(), Value::Null))
+            }
             ClusterCommand::Doctor => Ok((Method::GET, "/cluster/doctor".to_owned(), Value::Null)),
             ClusterCommand::Locate { customer } => {
                 let query = Serializer::new(String::new()).append_pair("customerId", customer).finish();
@@ -153,6 +171,7 @@ impl ClusterCommand {
         match self {
             ClusterCommand::Status => status(answer),
             ClusterCommand::Shards => shards(answer),
+            ClusterCommand::Wait { .. } => "every replica has caught up, and no move is pending\n".to_owned(),
             ClusterCommand::Doctor => diagnosis(answer),
             ClusterCommand::Locate { .. } => location(answer),
             ClusterCommand::Tenants => tenants(answer),
@@ -174,7 +193,11 @@ impl ClusterCommand {
 pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     let (method, path, body) = args.command.call()?;
-    let answer = client.call(method, &path, &body).await.map_err(with_runbooks)?;
+    let answer = if let ClusterCommand::Wait { timeout, nodes } = args.command {
+        wait(&client, &path, timeout, nodes).await?
+    } else {
+        client.call(method, &path, &body).await.map_err(with_runbooks)?
+    };
     let mut out = std::io::stdout().lock();
     match args.output {
         Output::Table => write!(out, "{}", args.command.render(&answer)),
@@ -186,6 +209,41 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
         "the doctor found problems, which docs/operations/monitoring.md explains; {RUNBOOKS}"
     );
     Ok(())
+}
+
+/// Polls `path` until the cluster has settled with at least `nodes` nodes, and returns the last answer. A node that is down or not ready is asked
+/// again. Fails after `seconds`, or at once if the node refuses the request.
+async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow::Result<Value> {
+    let mut reasons = vec!["the node does not answer".to_owned()];
+    let is_final =
+        |Problem { status, .. }: &Problem| status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS;
+    let settled = timeout(Duration::from_secs(seconds.into()), async {
+        loop {
+            match client.call(Method::GET, path, &Value::Null).await {
+                Ok(answer) => {
+                    reasons = answer["pending"].as_array().into_iter().flatten().map(table::text).collect();
+                    // Every node holds a replica of the meta group, which is listed first.
+                    let members = answer["shards"][0]["lag"].as_object().map_or(0, |lags| lags.len());
+                    if reasons.is_empty() && members >= nodes {
+                        return Ok(answer);
+                    } else if reasons.is_empty() {
+                        reasons.push(format!("the cluster has {members} of {nodes} nodes"));
+                    }
+                }
+                Err(error) if error.downcast_ref().is_some_and(is_final) => return Err(error),
+                Err(error) => reasons = vec![format!("{error:#}")],
+            }
+            sleep(WAIT_POLL).await;
+        }
+    });
+    if let Ok(settled) = settled.await {
+        return settled;
+    }
+    if reasons.len() > REASONS_LISTED_MAX {
+        let more = reasons.drain(REASONS_LISTED_MAX..).count();
+        reasons.push(format!("and {more} more"));
+    }
+    anyhow::bail!("the cluster has not settled within {seconds} s:\n  {}", reasons.join("\n  "))
 }
 
 /// Adds the next steps to a 503, which is the answer of a node without a majority.
@@ -202,10 +260,12 @@ pub fn status(answer: &Value) -> String {
     let listed = answer["nodes"].as_array().into_iter().flatten();
     for node in listed {
         let standing = table::text(&node["standing"]);
-        let state = match (node["isUp"] == true, standing.as_str()) {
-            (true, _) => standing,
-            (false, "up") => "down".to_owned(),
-            (false, _) => format!("{standing}, down"),
+        let fault =
+            if node["isUp"] == true { (node["canWrite"] == false).then_some("disk full") } else { Some("down") };
+        let state = match (fault, standing.as_str()) {
+            (None, _) => standing,
+            (Some(fault), "up") => fault.to_owned(),
+            (Some(fault), _) => format!("{standing}, {fault}"),
         };
         nodes.add_row([
             table::text(&node["node"]),
@@ -239,7 +299,7 @@ pub fn status(answer: &Value) -> String {
 }
 
 fn shards(answer: &Value) -> String {
-    let mut shards = table::new_table(&["shard", "leader", "term", "voters", "learners", "becoming"]);
+    let mut shards = table::new_table(&["shard", "leader", "term", "voters", "learners", "lag", "becoming"]);
     let names = |list: &Value| {
         let names: Vec<_> = list.as_array().into_iter().flatten().map(table::text).collect();
         names.join(" ")
@@ -251,16 +311,24 @@ fn shards(answer: &Value) -> String {
             (false, "") => names(&target["voters"]),
             (false, learners) => format!("{} + {learners}", names(&target["voters"])),
         };
+        let lagging = shard["lag"].as_object().into_iter().flatten().filter(|(_, lag)| **lag != 0);
+        let lag = |(node, lag): (&String, &Value)| {
+            format!("{node}: {}", lag.as_u64().map_or("?".to_owned(), |lag| lag.to_string()))
+        };
         shards.add_row([
             table::text(&shard["shard"]),
             shard["leader"].as_str().unwrap_or("none").to_owned(),
             table::text(&shard["term"]),
             names(&shard["voters"]),
             names(&shard["learners"]),
+            lagging.map(lag).collect::<Vec<_>>().join(", "),
             becoming,
         ]);
     }
     let mut out = format!("{shards}\n");
+    if !answer["pending"][0].is_null() {
+        out.push_str("the cluster has not settled; `proffer cluster wait` returns when it has\n");
+    }
     for shard in answer["shards"].as_array().into_iter().flatten().filter(|shard| !shard["recovered"].is_null()) {
         let recovered = &shard["recovered"];
         // Writing to a String cannot fail.
@@ -347,6 +415,7 @@ mod tests {
         for (line, method, path, body) in [
             ("status", Method::GET, "/cluster/status", Value::Null),
             ("shards --output json", Method::GET, "/cluster/shards", Value::Null),
+            ("wait --timeout 5 --nodes 3", Method::GET, "/cluster/shards", Value::Null),
             ("doctor", Method::GET, "/cluster/doctor", Value::Null),
             ("locate a&b=%é", Method::GET, "/cluster/locate?customerId=a%26b%3D%25%C3%A9", Value::Null),
             ("drain n2", Method::POST, "/cluster/nodes/n2/drain", json!({})),
@@ -380,6 +449,7 @@ mod tests {
             "transfer n1 n2",
             "transfer 1",
             "transfer 70000 n1",
+            "wait --timeout 0",
             "recover",
             "recover --shard meta",
         ] {
@@ -399,18 +469,24 @@ mod tests {
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
             "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
-            {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "leads": 3, "replicas": 5},
+            {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "leads": 3, "replicas": 5},
             {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "leads": 0, "replicas": 2}]});
         let said = status(&answer);
-        for part in ["one node", "led by n2", "draining, down", "h:1", "no leader for shard 3", "recovery.md"] {
+        for part in
+            ["one node", "led by n2", "draining, down", "disk full", "h:1", "no leader for shard 3", "recovery.md"]
+        {
             assert!(said.contains(part), "{part}: {said}");
         }
         let said = shards(&json!({"shards": [{"shard": "meta", "leader": null, "term": 4, "voters": ["n1"],
-            "learners": ["n2"], "target": {"voters": ["n1", "n2", "n3"], "learners": ["n4"]},
+            "learners": ["n2"], "lag": {"n1": 0, "n2": 70, "n3": null}, "target": {"voters": ["n1", "n2", "n3"], "learners": ["n4"]},
             "recovered": {"generation": 2, "by": "admin of acme", "at": "2026-11-22T12:00:00Z"}}]}));
-        for part in
-            ["meta", "none", "n1 n2 n3 + n4", "force-recovered by admin of acme at 2026-11-22T12:00:00Z: generation 2"]
-        {
+        for part in [
+            "meta",
+            "none",
+            " n2: 70, n3: ? ",
+            "n1 n2 n3 + n4",
+            "force-recovered by admin of acme at 2026-11-22T12:00:00Z: generation 2",
+        ] {
             assert!(said.contains(part), "{part}: {said}");
         }
         let said = diagnosis(&json!({

@@ -378,6 +378,8 @@ fn host_and_port(text: &str) -> Result<String, String> {
 /// # Errors
 /// When the configuration is refused, the data directory cannot be recovered or the address is taken.
 pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
+    // With a handler, a write beyond the file size limit fails as on a full disk. Without one, it ends the process.
+    let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
     let mut node = Node::start(args.composition()?).await?;
     // Whoever reads that it listens may stop it at once.
     let stopped = stop_signal();

@@ -1,11 +1,12 @@
 //! `/cluster/…`: nodes, groups, and what operators do to them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use proffer_cluster::catalogue::keyring::Identity;
 use proffer_cluster::catalogue::roster::NodeStanding;
-use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, RecoveryReport};
+use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
 use proffer_cluster::types::group::Group;
 use proffer_engine::calendar::iso;
 use proffer_engine::keys::{CustomerId, ShardId};
@@ -40,6 +41,8 @@ struct Node {
     zone: String,
     standing: &'static str,
     is_up: bool,
+    /// False while the node's disk is full. Such a node does not count toward `redundancy`.
+    can_write: bool,
     leads: usize,
     replicas: usize,
 }
@@ -57,6 +60,7 @@ impl From<NodeReport> for Node {
                 NodeStanding::Removing => "removing",
             },
             is_up: report.is_up,
+            can_write: report.can_write,
             leads: report.leads,
             replicas: report.replicas,
         }
@@ -66,6 +70,8 @@ impl From<NodeReport> for Node {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Shards {
     shards: Vec<Shard>,
+    /// The reasons why the cluster has not settled. Empty when every replica has caught up and no move is pending.
+    pending: Vec<String>,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -77,6 +83,8 @@ struct Shard {
     learners: Vec<NodeName>,
     /// Voters that get a new replica in place of one that was given up.
     renewing: Vec<NodeName>,
+    /// The number of log entries that each replica lacks, by node; null for a replica that does not answer. Empty if the leader does not answer.
+    lag: BTreeMap<String, Option<u64>>,
     /// The target membership, until it is reached.
     target: Option<Target>,
     /// Number of recoveries of the shard and the most recent one, if it was ever recovered.
@@ -107,8 +115,9 @@ struct Target {
     learners: Vec<NodeName>,
 }
 
-impl From<GroupReport> for Shard {
-    fn from(report: GroupReport) -> Self {
+impl Shard {
+    fn new(report: GroupReport, progress: &BTreeMap<Group, Progress>) -> Self {
+        let lags = progress.get(&group_of(&report)).into_iter().flat_map(|progress| &progress.lags);
         let target =
             report.target.map(|(voters, learners)| Target { voters: names(voters), learners: names(learners) });
         Shard {
@@ -118,6 +127,7 @@ impl From<GroupReport> for Shard {
             voters: names(report.voters),
             learners: names(report.learners),
             renewing: names(report.renewing),
+            lag: lags.map(|(node, lag)| (NodeName(*node).to_string(), *lag)).collect(),
             target,
             recovered: report.recovery.map(|RecoveryReport { generation, by, at }| Recovered {
                 generation,
@@ -126,6 +136,40 @@ impl From<GroupReport> for Shard {
             }),
         }
     }
+}
+
+fn group_of(report: &GroupReport) -> Group {
+    report.shard.map_or(Group::Meta, Group::Shard)
+}
+
+/// Returns the reasons why the cluster has not settled: nodes first, then groups.
+fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<String> {
+    let mut reasons = Vec::new();
+    for node in &report.nodes {
+        let states = [
+            (!node.is_up, "is down"),
+            (!node.can_write, "has a full disk"),
+            (node.standing == NodeStanding::Removing, "is being removed"),
+        ];
+        let states = states.into_iter().filter(|(holds, _)| *holds);
+        reasons.extend(states.map(|(_, state)| format!("{} {state}", NodeName(node.node))));
+    }
+    let moving = progress.get(&Group::Meta).map_or(&[][..], |meta| &meta.moving);
+    for group in
+        std::iter::once(Group::Meta).chain(report.groups.iter().filter_map(|group| group.shard).map(Group::Shard))
+    {
+        let name = group.in_words();
+        let Some(Progress { lags, .. }) = progress.get(&group) else {
+            reasons.push(format!("{name}: no leader answers"));
+            continue;
+        };
+        reasons.extend(moving.contains(&group).then(|| format!("{name}: a move is pending")));
+        reasons.extend(lags.iter().filter(|(_, lag)| **lag != Some(0)).map(|(node, lag)| match lag {
+            Some(lag) => format!("{name}: the replica on {} lacks {lag} entries", NodeName(*node)),
+            None => format!("{name}: the replica on {} does not answer", NodeName(*node)),
+        }));
+    }
+    reasons
 }
 
 fn names(nodes: Vec<u64>) -> Vec<NodeName> {
@@ -189,8 +233,11 @@ pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// `GET /cluster/shards`.
 pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
-    let shards = ctx.handle().report().groups.into_iter().map(Shard::from).collect();
-    Ok(json(StatusCode::OK, &Shards { shards }))
+    let progress = ctx.handle().progress().await;
+    let report = ctx.handle().report();
+    let pending = pending(&report, &progress);
+    let shards = report.groups.into_iter().map(|group| Shard::new(group, &progress)).collect();
+    Ok(json(StatusCode::OK, &Shards { shards, pending }))
 }
 
 /// `GET /cluster/locate?customerId=`: of the caller's tenant.
@@ -272,9 +319,9 @@ fn operation_response(done: Result<String, String>) -> HandlerResult {
     }
 }
 
-/// Returns the number of arbitrary nodes that the cluster can lose now while every group keeps a majority.
+/// Returns the number of arbitrary nodes that the cluster can lose now while every group keeps a majority. A node that cannot write is lost already.
 pub fn spare_nodes(report: &ClusterReport) -> usize {
-    let is_up = |node: &&u64| report.nodes.iter().any(|known| known.node == **node && known.is_up);
+    let is_up = |node: &&u64| report.nodes.iter().any(|known| known.node == **node && known.is_up && known.can_write);
     let spare = |group: &GroupReport| {
         let majority = group.voters.len() / 2 + 1;
         let votes = |node: &&u64| is_up(node) && !group.renewing.contains(*node);
@@ -304,6 +351,7 @@ mod tests {
             zone: String::new(),
             standing: NodeStanding::Up,
             is_up: *is_up,
+            can_write: true,
             leads: 0,
             replicas: 0,
         });

@@ -11,6 +11,8 @@ use crate::ports::entropy::{Entropy, SeededEntropy};
 struct Fixture {
     roster: Roster,
     silent: BTreeSet<u64>,
+    /// Nodes that are not heard at present, but not silent for long.
+    gone: BTreeSet<u64>,
     zones: u128,
     index: u64,
     draws: SeededEntropy,
@@ -19,7 +21,7 @@ struct Fixture {
 impl Fixture {
     fn of(shards: u16, zones: u128, seed: u64) -> Self {
         let (roster, draws) = (founded(shards), SeededEntropy::new(seed));
-        Fixture { roster, silent: BTreeSet::new(), zones, index: 2, draws }
+        Fixture { roster, silent: BTreeSet::new(), gone: BTreeSet::new(), zones, index: 2, draws }
     }
 
     fn join(&mut self, disk: u128) -> u64 {
@@ -47,7 +49,7 @@ impl Fixture {
 
     /// One round of the planner, and of some group's leader. `false`: nothing is left to do.
     fn step(&mut self) -> bool {
-        let ops = next(&self.roster, &self.silent);
+        let ops = next(&self.roster, &avoided(&self.roster, self.silent.clone(), &self.gone));
         let is_done = ops.is_empty();
         for op in ops {
             self.index += 1;
@@ -228,6 +230,50 @@ fn what_a_silent_node_held_is_replaced_where_there_are_others_and_kept_where_not
     assert_eq!(fixture.roster.nodes_of(&meta.voters), [1, two, four].into());
     fixture.silent.clear();
     fixture.finish_moves();
+}
+
+#[test]
+fn a_node_that_is_down_starts_no_move_but_gives_up_its_replicas_first_when_another_joins() {
+    let mut fixture = Fixture::of(16, 1, 5);
+    let [_, _, down] = [2, 3, 4].map(|disk| fixture.join(disk));
+    fixture.finish_moves();
+    let replicas = |fixture: &Fixture| fixture.roster.replicas().filter(|(_, of)| of.node < down).collect::<Vec<_>>();
+    let before = replicas(&fixture);
+    fixture.gone = [down].into();
+    assert!(!fixture.step(), "it may be restarting");
+    let new = fixture.join(5);
+    assert!(pending(&fixture.roster, |_| None).len() > SHARDS_MOVING_MAX, "moves that have not begun are pending too");
+    assert!((0..2_000).any(|_| !fixture.step()));
+    assert_eq!([down, new].map(|node| fixture.roster.replicas_of(node).count()), [1, 13]);
+    assert_eq!(replicas(&fixture), before, "the live nodes keep theirs");
+    fixture.gone.clear();
+    fixture.finish_moves();
+    assert_eq!(pending(&fixture.roster, |group| fixture.roster.group(group)?.leader), []);
+}
+
+#[test]
+fn only_a_new_node_at_a_dead_members_address_replaces_it_and_only_with_a_majority() {
+    let mut fixture = Fixture::of(4, 1, 5);
+    let (two, three) = (fixture.join(2), fixture.join(3));
+    fixture.finish_moves();
+    let at_address_of_three = |disk, boots| NodeInfo { disk, boots, ..says(3, 1) };
+    let mut swapped = fixture.roster.clone();
+    swapped.enroll(&at_address_of_three(2, 2), 0, 900).unwrap();
+    assert_eq!(replaceable(&swapped, &[three].into()), None, "members that trade addresses replace nobody");
+
+    let (new, _) = fixture.roster.enroll(&at_address_of_three(4, 1), 0, 900).unwrap();
+    let mut pieces = fixture.roster.encode_pieces();
+    let roster = Roster::decode_pieces(fixture.roster.len(), fixture.roster.last_id(), &mut pieces).unwrap();
+    for (gone, expected) in
+        [(&[three][..], Some((three, new))), (&[], None), (&[three, two], None), (&[three, new], None)]
+    {
+        assert_eq!(replaceable(&roster, &gone.iter().copied().collect()), expected, "{gone:?}");
+    }
+    for restarted in [says(3, 2), says(4, 2)] {
+        let mut roster = roster.clone();
+        roster.enroll(&restarted, 0, 901).unwrap();
+        assert_eq!(replaceable(&roster, &[three].into()), None, "after {restarted:?}");
+    }
 }
 
 #[test]

@@ -54,6 +54,9 @@ impl Roster {
         if info.boots == last && record.info != *info {
             return Err(format!("start {last} of node n{node} is known with other addresses: its disk was copied"));
         }
+        if info.boots > last {
+            self.successors.remove(&node);
+        }
         record.info = info.clone();
         Ok((node, replica))
     }
@@ -79,6 +82,8 @@ impl Roster {
             return Err(format!("there are {NODES_MAX} nodes, which is the most"));
         }
         let (node, replica) = (self.next_node_id(), self.next_id(index));
+        let displaced = self.nodes.iter().filter(|(_, old)| old.info.peer_address == info.peer_address);
+        self.successors.extend(displaced.map(|(old, _)| (*old, node)));
         self.nodes.insert(node, record);
         self.replicas.insert(replica, ReplicaRecord { group: Group::Meta, node });
         let meta = self.groups.entry(Group::Meta).or_default();
@@ -266,6 +271,7 @@ impl Roster {
         self.removed.insert(node, record.info.disk);
         self.nodes.remove(&node);
         self.able.remove(&node);
+        self.successors.retain(|old, new| *old != node && *new != node);
         while self.removed.len() > REMOVED_NODES_MAX {
             self.removed.pop_first();
         }

@@ -184,6 +184,8 @@ pub struct Roster {
     level: Level,
     /// The highest feature level of each node that supports more than the first.
     able: BTreeMap<u64, Level>,
+    /// For each member that has not started since a new node joined at its peer address, that new node.
+    successors: BTreeMap<u64, u64>,
     last_id: u64,
 }
 
@@ -206,6 +208,13 @@ impl Roster {
     /// The node that a disk is. O(nodes).
     pub fn node_of_disk(&self, disk: u128) -> Option<u64> {
         self.nodes.iter().find(|(_, record)| record.info.disk == disk).map(|(node, _)| *node)
+    }
+
+    /// Returns each member whose peer address a new node has joined at and still has, with that new node.
+    pub fn successions(&self) -> impl Iterator<Item = (u64, u64)> {
+        let address = |node| self.node(node).map(|record| &record.info.peer_address);
+        let all = self.successors.iter().map(|(old, new)| (*old, *new));
+        all.filter(move |(old, new)| address(*old).is_some() && address(*old) == address(*new))
     }
 
     /// Returns true if this start of a disk is known: a roster that does not know of it may be older than what the node has acted on before

@@ -19,6 +19,7 @@ enum Part {
     /// The feature level, if it is not the first.
     Level(Level),
     Able(u64, Level),
+    Successor(u64, u64),
 }
 
 /// Some of the parts, by format version.
@@ -31,7 +32,8 @@ impl Roster {
     /// Returns the number of parts.
     pub(crate) fn len(&self) -> u64 {
         let tables = [self.nodes.len(), self.replicas.len(), self.groups.len(), self.removed.len()];
-        let later = [self.recovered.len(), usize::from(self.level > Level::FIRST), self.able.len()];
+        let later =
+            [self.recovered.len(), usize::from(self.level > Level::FIRST), self.able.len(), self.successors.len()];
         tables.into_iter().chain(later).sum::<usize>() as u64
     }
 
@@ -43,7 +45,8 @@ impl Roster {
         let recovered = self.recovered.iter().map(|(group, recovery)| Part::Recovered(*group, recovery.clone()));
         let level = (self.level > Level::FIRST).then_some(Part::Level(self.level));
         let able = self.able.iter().map(|(node, level)| Part::Able(*node, *level));
-        nodes.chain(replicas).chain(groups).chain(removed).chain(recovered).chain(level).chain(able)
+        let successors = self.successors.iter().map(|(old, new)| Part::Successor(*old, *new));
+        nodes.chain(replicas).chain(groups).chain(removed).chain(recovered).chain(level).chain(able).chain(successors)
     }
 
     /// The parts in pieces, to be read in order.
@@ -91,6 +94,7 @@ impl Roster {
             Part::Recovered(group, recovery) => self.recovered.insert(group, recovery).is_none(),
             Part::Level(level) => std::mem::replace(&mut self.level, level) == Level::FIRST,
             Part::Able(node, level) => self.able.insert(node, level).is_none(),
+            Part::Successor(old, new) => self.successors.insert(old, new).is_none(),
         }
     }
 }

@@ -41,6 +41,8 @@ impl Replica {
             let heard = *self.heard.lock().expect("no holder panics");
             // The only voter elects itself on a tick, even while a leader that has lost its vote sends heartbeats.
             let needs_ticks = !is_leader && (is_only_voter || heard.is_none_or(|at| at.elapsed() >= patience));
+            // A node that cannot write does not stand for election.
+            let needs_ticks = needs_ticks && !self.ports.log.is_full();
             if std::mem::replace(&mut ticks, needs_ticks) != needs_ticks {
                 raft.runtime_config().tick(needs_ticks);
             }

@@ -9,11 +9,12 @@ use proffer_engine::time::{Span, Timestamp};
 use super::tenant;
 use crate::delivery::{Bucket, Count, Day, DaysReport, DeliveryQuery, DeliveryReport, Fate, Window};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
-use crate::requests::Spending;
-use crate::routing::{Answer, Message, ToNode};
+use crate::requests::{Progress, Spending};
+use crate::routing::{Answer, Message, ToLeader, ToNode};
 use crate::traces::TraceSummary;
+use crate::types::group::Group;
 
-pub(super) fn answers() -> [Answer; 5] {
+pub(super) fn answers() -> [Answer; 6] {
     let span = Span { from: Timestamp(1), until: Timestamp(2) };
     let summary = TraceSummary {
         id: "i".to_owned(),
@@ -47,12 +48,13 @@ pub(super) fn answers() -> [Answer; 5] {
             buckets: vec![Bucket { window: Window::Day, since: Timestamp(1), total, counts }],
             last_proposed: vec![(OfferKey(6), Timestamp(2))],
         }),
+        Answer::Progress(Progress { lags: [(1, Some(2)), (3, None)].into(), moving: vec![Group::Meta] }),
         Answer::Console(Some("u".to_owned())),
         Answer::Days(DaysReport { since: Timestamp(1), days: vec![day] }),
     ]
 }
 
-pub(super) fn messages() -> [Message; 6] {
+pub(super) fn messages() -> [Message; 7] {
     [
         Message::Meta(MetaRequest::Spending(tenant())),
         Message::Node(ToNode::ListTraces(tenant())),
@@ -62,6 +64,7 @@ pub(super) fn messages() -> [Message; 6] {
             now: Timestamp(1),
             offer: Some(OfferKey(6)),
         })),
+        Message::Leader(Group::Meta, ToLeader::Progress),
         Message::Node(ToNode::Console),
         Message::Node(ToNode::Days(tenant())),
     ]
