@@ -71,6 +71,7 @@ fn colour(kind: Kind) -> &'static str {
         Kind::Partition => "#8b5cf6",
         Kind::Restart => "#3b82f6",
         Kind::Wipe => "#ec4899",
+        Kind::Full => "#a16207",
         Kind::Corrupt => "#84cc16",
         Kind::Membership => "#14b8a6",
     }

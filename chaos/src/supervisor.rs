@@ -294,6 +294,36 @@ impl Cluster {
         Ok(())
     }
 
+    /// Makes every write of a running node fail, or lets the node write again. A file size limit of 0 does this without privileges. The node's log
+    /// lacks the lines of that time.
+    ///
+    /// # Errors
+    /// When the node does not run, or the system refuses.
+    #[cfg(target_os = "linux")]
+    pub fn set_disk_full(&self, number: usize, is_full: bool) -> anyhow::Result<()> {
+        use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+        self.note(number, if is_full { "its disk is full" } else { "its disk has space again" })?;
+        let pid =
+            self.pid(number).and_then(|pid| Pid::from_raw(pid.try_into().ok()?)).context("the node does not run")?;
+        let inherited = getrlimit(Resource::Fsize);
+        prlimit(
+            Some(pid),
+            Resource::Fsize,
+            if is_full { Rlimit { current: Some(0), ..inherited } } else { inherited },
+        )?;
+        Ok(())
+    }
+
+    /// Fails, because only Linux can change the limits of another process.
+    ///
+    /// # Errors
+    /// Always.
+    #[cfg(not(target_os = "linux"))]
+    pub fn set_disk_full(&self, _number: usize, _is_full: bool) -> anyhow::Result<()> {
+        bail!("the fault `full` needs Linux: leave it out of --nemesis")
+    }
+
     /// Takes a node that is down out of the cluster's places, with its disk.
     ///
     /// # Errors

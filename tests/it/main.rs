@@ -4,5 +4,6 @@ mod coverage;
 mod imports;
 mod layers;
 mod packages;
+mod sick_nodes;
 mod simulation;
 mod style;

@@ -77,7 +77,7 @@ pub struct Report {
 }
 
 /// The coverage goals that a batch must reach in at least one run. Otherwise it has not tested the critical cases.
-pub const SOMETIMES: [&str; 13] = [
+pub const SOMETIMES: [&str; 15] = [
     "the catalogue's leader changed while units were in flight",
     "a shard's leader changed under load",
     "the last unit was sold while things went wrong",
@@ -91,6 +91,8 @@ pub const SOMETIMES: [&str; 13] = [
     "a node lost what it had acknowledged, and the others went on",
     "a node joined while things went wrong",
     "a node was removed for good",
+    "a node with an empty disk replaced its predecessor",
+    "a node with a full disk handed over a leadership",
 ];
 
 /// The same of a large batch: few runs come to it.
@@ -399,6 +401,10 @@ impl Run {
                 let is_meta = seen.group == Group::Meta;
                 let (in_flight, over) = (self.were_in_flight, self.workload.is_over);
                 self.reach("the catalogue's leader changed while units were in flight", is_meta && in_flight);
+                let is_full = self.sim.host(before.0).inspect(|handle| {
+                    handle.report().nodes.iter().any(|node| node.node == handle.node() && !node.can_write)
+                });
+                self.reach("a node with a full disk handed over a leadership", is_full == Some(true));
                 self.reach("a shard's leader changed under load", !is_meta && !over);
             }
         }

@@ -3,11 +3,12 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
 use fastrand::Rng;
-use serde_json::json;
-use tokio::time::sleep;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use super::Nemesis;
 use crate::supervisor::Started;
@@ -20,29 +21,51 @@ const HEAD_BYTES: u64 = 4_096;
 const FLIPS_MAX: usize = 4;
 
 impl Nemesis {
-    /// A node loses its disk: it joins as a new one, and the old one is removed.
+    /// A node loses its disk: it joins as a new one, which replaces the old one.
     pub(super) async fn lose_disk(&mut self) -> anyhow::Result<String> {
         let victim = self.victim().await;
         let old = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
         self.say(format!("kill node {victim} ({old}) and empty its disk"));
         self.cluster.kill(victim).await?;
         sleep(self.millis(1, 1_000)).await;
-        self.replace(victim, &old).await?;
-        Ok(format!("node {victim} ({old}) lost its disk and came back as a new node"))
+        let ms = self.replace(victim, &old).await?.as_millis();
+        Ok(format!("node {victim} ({old}) lost its disk, and a new node restored redundancy after {ms} ms"))
     }
 
-    async fn replace(&mut self, victim: usize, old: &str) -> anyhow::Result<()> {
+    /// A node can write nothing for a while. The others must lead everything, and count the node as lost.
+    pub(super) async fn fill_disk(&mut self) -> anyhow::Result<String> {
+        self.whole().await.context("before a disk is filled")?;
+        let victim = self.victim().await;
+        let id = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
+        self.say(format!("fill the disk of node {victim} ({id})"));
+        let filled = Instant::now();
+        self.cluster.set_disk_full(victim, true)?;
+        let is_relieved = |status: &Value| {
+            let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
+            let Some(node) = nodes.iter().find(|node| node["node"] == *id) else { return false };
+            // With few shards, the node may hold only its replica of the catalog.
+            let is_lost = status["redundancy"] == "none" || node["replicas"] == 1;
+            status["isReady"] == true && node["canWrite"] == false && node["leads"] == 0 && is_lost
+        };
+        self.operator.until_elsewhere(&self.cluster, victim, &format!("led without {id}"), is_relieved).await?;
+        let ms = filled.elapsed().as_millis();
+        sleep(self.millis(1_000, 6_000)).await;
+        self.cluster.set_disk_full(victim, false)?;
+        self.whole().await.context("after a full disk")?;
+        Ok(format!("the disk of node {victim} ({id}) was full, and the others led everything after {ms} ms"))
+    }
+
+    /// Starts a killed node on an empty disk. Returns the time until the new node has replaced `old`, and the cluster is whole.
+    async fn replace(&mut self, victim: usize, old: &str) -> anyhow::Result<Duration> {
+        let started = Instant::now();
         self.cluster.note(victim, "its disk is emptied")?;
         self.cluster.wipe(victim)?;
         self.revive(&[victim]).await?;
-        self.say(format!("remove {old}"));
-        let path = format!("/cluster/nodes/{old}/remove");
-        self.operator.insist(&self.cluster, &path, &json!({"reduceRedundancy": false})).await?;
-        let is_gone = |status: &serde_json::Value| {
+        let is_gone = |status: &Value| {
             status["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node["node"] != old))
         };
         self.operator.until(&self.cluster, &format!("without {old}"), is_gone).await?;
-        self.whole().await.context("after a node was replaced").map(drop)
+        self.whole().await.context("after a node was replaced").map(|_| started.elapsed())
     }
 
     /// Bits of a killed node's log are flipped: the node may refuse to start, or make good what is lost; but it must not go on as if nothing were.

@@ -33,8 +33,10 @@ pub enum Kind {
     Partition,
     /// Restart one node gracefully, restart all nodes in turn, or kill all nodes at once.
     Restart,
-    /// Wipe a node's disk. The node joins as a new one, and the old one is removed.
+    /// Wipe a node's disk. The node joins as a new one, which must replace the old one without an operator.
     Wipe,
+    /// Make every write of a node fail as on a full disk. The node must hand over its leaderships. Linux only.
+    Full,
     /// Flip bits in the log of a killed node.
     Corrupt,
     /// Add, drain and remove nodes, and transfer leaderships.
@@ -50,6 +52,7 @@ impl Kind {
             Kind::Partition => "partition",
             Kind::Restart => "restart",
             Kind::Wipe => "wipe",
+            Kind::Full => "full",
             Kind::Corrupt => "corrupt",
             Kind::Membership => "membership",
         }
@@ -59,7 +62,7 @@ impl Kind {
     fn destroys(self) -> bool {
         match self {
             Kind::Wipe | Kind::Corrupt => true,
-            Kind::Kill | Kind::Pause | Kind::Partition | Kind::Restart | Kind::Membership => false,
+            Kind::Kill | Kind::Pause | Kind::Partition | Kind::Restart | Kind::Full | Kind::Membership => false,
         }
     }
 }
@@ -161,6 +164,7 @@ impl Nemesis {
             Kind::Partition => self.part().await,
             Kind::Restart => self.restart().await,
             Kind::Wipe => self.lose_disk().await,
+            Kind::Full => self.fill_disk().await,
             Kind::Corrupt => self.flip_bits().await,
             Kind::Membership => self.change_members().await,
         }

@@ -1,5 +1,5 @@
-//! A minute of the run that `proffer-chaos` makes for longer: nodes are killed, stopped, cut off, restarted and replaced, and all that their
-//! clients saw holds.
+//! A minute of the run that `proffer-chaos` makes for longer: nodes are killed, stopped, cut off, restarted, out of space and replaced, and all
+//! that their clients saw holds.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn no_fault_loses_what_was_acknowledged_or_sells_a_unit_twice() {
         out: out.path().to_owned(),
         seed,
         faults: Duration::from_secs(60),
-        kinds: vec![Kind::Kill, Kind::Pause, Kind::Partition, Kind::Restart, Kind::Membership],
+        kinds: vec![Kind::Kill, Kind::Pause, Kind::Partition, Kind::Restart, Kind::Wipe, Kind::Full, Kind::Membership],
         nodes: 3,
         shards: 8,
         clients: 12,

@@ -82,6 +82,7 @@ async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_an
         nodes.wipe(*number);
     }
     let entry = nodes.client(0).target().url.clone();
+    cluster(&entry, &["wait", "--timeout", "2"], Some(&format!("{} is down", lost[0]))).await;
     for shard in &gone {
         let said = cluster(&entry, &["recover", "--shard", shard], Some("--accept-loss")).await;
         assert!(said.contains("is lost"), "{said}");
@@ -94,6 +95,8 @@ async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_an
     for node in &lost {
         cluster(&entry, &["remove", node, "--reduce-redundancy"], None).await;
     }
+    cluster(&entry, &["wait", "--timeout", "60"], None).await;
+    cluster(&entry, &["wait", "--timeout", "2", "--nodes", "9"], Some("of 9 nodes")).await;
     nodes.whole().await;
 
     let mut customers = 60;

@@ -44,6 +44,7 @@ impl Run {
             }
         }
         tell!(self.sim, "all nodes serve");
+        self.await_replacement(until);
         let until = self.sim.now_ms + LAPSED_MS;
         while self.sim.now_ms < until {
             self.step();
@@ -61,6 +62,20 @@ impl Run {
         self.reach("a node was removed for good", is_removed);
         self.read_all();
         self.compare_all();
+    }
+
+    /// Checks that a node that has joined with an emptied disk replaces its predecessor by `until_ms`, without an operator.
+    fn await_replacement(&mut self, until_ms: u64) {
+        let Some((host, lost)) = self.faults.wiped else { return };
+        // The host does not serve if the nodes that it would join through were removed.
+        while let Some(is_listed) = self.sim.host(host).inspect(|handle| handle.roster().node(lost).is_some()) {
+            if !is_listed {
+                return self.reach("a node with an empty disk replaced its predecessor", true);
+            } else if self.sim.now_ms > until_ms {
+                return self.violated(format!("n{lost} was not replaced by the new node on h{host} within 30 s"));
+            }
+            self.step();
+        }
     }
 
     /// Conservation under refunds: the cap has spent one unit for each order that took one and still stands, and each refund has counted once.

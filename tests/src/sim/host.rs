@@ -151,7 +151,7 @@ impl Host {
             } else {
                 Config::default().erase_within
             },
-            node: format!("h{}-{}", self.number, self.starts),
+            node: format!("s{}-h{}-{}", self.seed, self.number, self.starts),
             peer_address: address(self.number),
             http_address: format!("host-{}:7070", self.number),
             ..Config::default()

@@ -63,6 +63,8 @@ pub struct Faults {
     pub struck: BTreeMap<Kind, u64>,
     /// Hosts whose disk has lost something that was acknowledged: what they say at a start is no fault of theirs.
     pub harmed: BTreeSet<usize>,
+    /// The host whose disk was emptied, and the node that was lost with the disk.
+    pub wiped: Option<(usize, u64)>,
     /// Hosts that are expected to end themselves.
     pub doomed: BTreeSet<usize>,
     /// The node that is to be removed, once it holds nothing.
@@ -99,6 +101,7 @@ impl Faults {
             undo: BTreeSet::new(),
             struck: BTreeMap::new(),
             harmed: BTreeSet::new(),
+            wiped: None,
             doomed: BTreeSet::new(),
             removing: None,
             gone: BTreeSet::new(),
@@ -417,6 +420,7 @@ impl Faults {
             tell!(sim, "h{one} comes back with an empty disk: n{node} is lost");
             sim.crash(one, true, &self.draws);
             sim.host_mut(one).disk = Arc::default();
+            self.wiped = Some((one, node));
         } else if kind == Kind::OldCopy {
             let Some(copy) = self.copies.remove(&one) else { return false };
             tell!(sim, "h{one} comes back with an older copy of its disk: n{node} is lost");
