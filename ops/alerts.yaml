@@ -92,6 +92,14 @@ groups:
           summary: "{{ $labels.instance }} has found the {{ $labels.invariant }} invariant violated"
           runbook: docs/operations/runbooks.md#profferinvariantviolated
 
+      - alert: ProfferDiskLow
+        expr: proffer_disk_free_bytes < 2^30 or predict_linear(proffer_disk_free_bytes[1h], 4 * 3600) < 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has less than 1 GiB free, or will be full within four hours"
+          runbook: docs/operations/runbooks.md#profferdisklow
+
       - alert: ProfferDiskFull
         expr: proffer_log_disk_full == 1
         for: 5s
