@@ -183,7 +183,7 @@ pub const FLOW_CALLS_DEPTH_MAX: usize = 4;
 pub const FLOW_WAYS_MAX: usize = 64;
 /// Nodes on one way through a flow, those of the flows it calls included.
 pub const FLOW_STEPS_MAX: usize = 500;
-/// Published versions of one flow.
+/// Versions that a flow keeps. Publishing one more drops an old one.
 pub const FLOW_VERSIONS_MAX: usize = 1_000;
 /// Levels of nesting in a body.
 pub const BODY_DEPTH_MAX: usize = 32;
@@ -258,7 +258,7 @@ pub const REQUEST_TEXT_BYTES_MAX: usize = 8 * 1_024;
 
 /// Length of a `siteKey`, in bytes.
 pub const SITE_KEY_BYTES_MAX: usize = 64;
-/// Origins, slots and events of one site, each.
+/// Items in each list of one site, such as its origins or slots.
 pub const SITE_ITEMS_MAX: usize = 200;
 /// Length of a site's origin, scope or selector, in characters.
 pub const SITE_TEXT_CHARS_MAX: usize = 512;

@@ -234,10 +234,11 @@ fn put_back(tenant: &mut TenantCatalog, record: &Record) {
         Record::Model(model) => row(tenant, model),
         Record::Site(site) => row(tenant, site),
         Record::Version(flow, version) => {
-            tenant.flow_versions.entry(*flow).or_default().push(Arc::clone(version));
+            let versions = tenant.flow_versions.entry(*flow).or_default();
+            versions.insert(versions.partition_point(|known| known.number < version.number), Arc::clone(version));
         }
-        Record::Published(flow, count) => match tenant.flow_versions.get_mut(flow) {
-            Some(versions) if *count > 0 => versions.truncate(*count as usize),
+        Record::Published(flow, newest) => match tenant.flow_versions.get_mut(flow) {
+            Some(versions) if *newest > 0 => versions.retain(|version| version.number <= *newest),
             Some(_) | None => drop(tenant.flow_versions.remove(flow)),
         },
         Record::Settings(past) => {

@@ -274,10 +274,7 @@ fn append(
     if row.body.status == Status::Archived {
         return Err(Refusal::conflict("an archived decision flow cannot be published"));
     }
-    let number = tenant.flow_versions(row.key).len() as u32 + 1;
-    if number as usize > limits::FLOW_VERSIONS_MAX {
-        return Err(Refusal::conflict(format!("a flow has at most {} versions", limits::FLOW_VERSIONS_MAX)));
-    }
+    let number = tenant.current_version(row.key).map_or(1, |version| version.number + 1);
     let before = row.body.references(tenant);
     let after = flow::references_of(tenant, &config);
     tenant.history.replace(Record::Published(row.key, number - 1));
@@ -294,6 +291,7 @@ fn append(
     let version = FlowVersion { number, published_at: stamp.at, config, source };
     tenant.index.bytes = tenant.index.bytes + decoded_size(&version) + decoded_size(&body) - decoded_size(&row.body);
     tenant.flow_versions.entry(row.key).or_default().push(Arc::new(version));
+    drop_old_version(tenant, row.key);
     tenant.recount_flows();
     tenant.index.repoint(EntityRef::new(EntityKind::Flow, row.key), &before, &after);
     body.status = Status::Active;
@@ -309,6 +307,21 @@ fn append(
     tenant.flows.put(updated, &name, Some(&name));
     let effect = vec![Touched::Shared];
     Ok(Changed { id: row.id.clone(), kind: Some(EntityKind::Flow), also: Vec::new(), new_caps: Vec::new(), effect })
+}
+
+/// Drops the oldest version of a flow that has too many. The results of an experiment are found through a version that names it,
+/// so the last version of each experiment stays while the older half has another version to drop. O(versions · log versions).
+fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
+    let Some(versions) = tenant.flow_versions.get_mut(&flow).filter(|all| all.len() > limits::FLOW_VERSIONS_MAX) else {
+        return;
+    };
+    let experiments = versions.iter().map(|version| Some(&version.config.flow_config.experiment.as_ref()?.key));
+    let last: BTreeMap<_, _> = experiments.clone().zip(0..).collect();
+    let mut older_half = experiments.zip(0..versions.len() / 2);
+    let spare = older_half.find(|(experiment, index)| experiment.is_none() || last[experiment] != *index);
+    let dropped = versions.remove(spare.map_or(0, |(_, index)| index));
+    tenant.index.bytes -= decoded_size(&dropped);
+    tenant.history.replace(Record::Version(flow, dropped));
 }
 
 /// Counts the `regex` conditions of a draft before any is compiled.

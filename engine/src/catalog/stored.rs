@@ -81,7 +81,7 @@ pub(crate) enum Record {
     Model(Arc<Entity<ModelKey, AlgorithmModel>>),
     /// Rows after this one were replaced by what followed this revision.
     Before(Before),
-    /// The flow had so many versions.
+    /// The number of the newest version that the flow had; 0 if it had none.
     Published(FlowKey, u32),
     /// Settings that were replaced.
     Settings(Box<PastSettings>),

@@ -1,9 +1,11 @@
 //! The way back to what a catalogue was.
 
 use super::{Fixture, json};
-use crate::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, TenantCatalog};
+use crate::catalog::{Actor, Catalog, Command, CommandV1, EntityKind, Op, Refusal, TenantCatalog};
 use crate::keys::{Revision, TenantId};
-use crate::limits::{BODY_TEXT_BYTES_MAX, PAST_BYTES_MAX, PAST_REVISIONS_MAX, TEXT_CHARS_MAX, TRAIL_BYTES_MAX};
+use crate::limits::{
+    BODY_TEXT_BYTES_MAX, FLOW_VERSIONS_MAX, PAST_BYTES_MAX, PAST_REVISIONS_MAX, TEXT_CHARS_MAX, TRAIL_BYTES_MAX,
+};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -73,6 +75,32 @@ fn a_deleted_flow_comes_back_with_its_versions() {
     let past = past(fixture.tenant(), &then).unwrap();
     assert_eq!(past.flow_versions(past.flow_by_key("base").unwrap().key).len(), 3);
     assert_eq!(records(&past), records(&then));
+}
+
+#[test]
+fn a_flow_drops_old_versions_instead_of_refusing_new_ones() {
+    let mut fixture = Fixture::furnished();
+    let publish = || Op::PublishFlow { id: "flow_base".to_owned() };
+    let roll_back = |version| Op::RollbackFlow { id: "flow_base".to_owned(), version };
+    let experiment = |value: &str| format!(r#"{{"draftConfig":{{"flowConfig":{{"experiment":{value}}}}}}}"#);
+    fixture.update(EntityKind::Flow, "flow_base", &experiment(r#"{"key":"spring","holdoutPercent":5}"#)).unwrap();
+    (0..2).for_each(|_| _ = fixture.apply(publish()).unwrap());
+    fixture.update(EntityKind::Flow, "flow_base", &experiment("null")).unwrap();
+    (2..FLOW_VERSIONS_MAX).for_each(|_| _ = fixture.apply(publish()).unwrap());
+    let then = fixture.tenant().clone();
+    fixture.apply(publish()).unwrap();
+    fixture.apply(roll_back(3)).unwrap();
+
+    // Version 2 is the last one of the experiment, whose results must stay readable.
+    let versions = fixture.tenant().flow_versions(then.flow_by_key("base").unwrap().key);
+    let numbers: Vec<_> = versions.iter().map(|version| version.number as usize).collect();
+    assert_eq!(numbers, [2].into_iter().chain(4..=FLOW_VERSIONS_MAX + 2).collect::<Vec<_>>());
+    assert!(matches!(fixture.apply(roll_back(3)), Err(Refusal::NotFound(_))));
+    let past = past(fixture.tenant(), &then).unwrap();
+    assert!(records(&past) == records(&then) && past.index == then.index);
+    let mut counted_anew = fixture.tenant().clone();
+    crate::catalog::stored::derive(&mut counted_anew).unwrap();
+    assert_eq!(counted_anew.index.bytes, fixture.tenant().index.bytes);
 }
 
 #[test]
