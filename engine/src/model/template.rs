@@ -131,6 +131,8 @@ impl Escape {
 /// Content with every text in it filled: values as `concat` writes them, escaped; fallbacks as they are written. A text that is no
 /// template stays as it is. O(content + values).
 pub fn fill(content: &Value, escape: Escape, value: &dyn Fn(&str) -> Value) -> Value {
+    // The texts inside an object or list are escaped when the answer is written as JSON.
+    let escape = if escape == Escape::Json && content.as_text().is_none() { Escape::None } else { escape };
     match content {
         Value::Text(text) => match pieces(text) {
             Ok(pieces) if pieces.iter().any(|piece| matches!(piece, Piece::Slot { .. })) => {
