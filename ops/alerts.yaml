@@ -229,7 +229,7 @@ groups:
           runbook: docs/operations/runbooks.md#profferbudgetstaysunused
 
       - alert: ProfferSitesDegraded
-        expr: sum by (degraded) (rate(proffer_site_decisions_total{degraded!~"none|bot"}[5m])) / scalar(sum(rate(proffer_site_decisions_total[5m]))) > 0.05
+        expr: sum by (degraded) (rate(proffer_site_decisions_total{degraded!~"none|bot|site_share"}[5m])) / scalar(sum(rate(proffer_site_decisions_total[5m]))) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -79,6 +79,8 @@ spec:
             - {name: PROFFER_PEER_CERT, value: /certs/cert.pem}
             - {name: PROFFER_PEER_KEY, value: /certs/key.pem}
             - {name: PROFFER_PEER_CA, value: /certs/ca.pem}
+            # If web pages call through an ingress, name its network. Otherwise all visitors count as one address.
+            # - {name: PROFFER_TRUSTED_PROXIES, value: 10.0.0.0/8}
             - {name: PROFFER_LOG_FORMAT, value: json}
           envFrom: [{configMapRef: {name: proffer-begin}}]
           ports:

@@ -220,3 +220,7 @@ pub const OUTCOME_RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub const RETRYING_CALLS_PER_TENANT: usize = 4_096;
 /// Rates of addresses and customers that a node tracks for all sites. Beyond that, only a site's own limits apply to a new one.
 pub const SITE_RATES_MAX: usize = 1 << 20;
+/// Units of a global cap that a caller of a site may take, however small its share is.
+pub const SHARE_UNITS_MIN: u64 = 5;
+/// Counts of callers' units that a node keeps for one tenant. Beyond that, it forgets the callers who took least.
+pub const SHARE_COUNTS_MAX: usize = 1 << 15;

@@ -62,7 +62,7 @@ pub struct Call {
     pub focus: Option<OfferKey>,
     /// The caller's proof of identity.
     pub trust: Trust,
-    /// Decides as if every global cap were used up. A dry run leaves out the offers with profile caps too.
+    /// A dry run leaves out the offers that have a cap.
     pub spares_budgets: bool,
     /// If the customer's id is an alias, a decision ends the alias instead of following it.
     pub ends_alias: bool,

@@ -8,15 +8,16 @@ import { action, output, perform, region, roleHint } from "./widgets.js";
 const DOCTOR_TIMEOUT_MS = 120_000;
 
 /** Says how many nodes may fail. @param {Api["Status"]} status */
-export function clusterSummary({ nodes, redundancy, isReady, reasons, node }) {
+export function clusterSummary({ nodes, redundancy, isReady, reasons, notice: advice, node }) {
   const down = nodes.filter(({ isUp }) => !isUp).map((known) => known.node);
   const full = nodes.filter(({ canWrite }) => !canWrite).map((known) => known.node);
   const spare = redundancy === "none" ? "No node may fail" : `Of ${count(nodes.length, "node")}, ${redundancy.replace(/ nodes?$/, "")} may fail`;
   return notice(
-    down.length || full.length || !isReady ? "bad" : redundancy === "none" ? "warn" : "good",
+    down.length || full.length || !isReady ? "bad" : redundancy === "none" || advice ? "warn" : "good",
     h("p", { class: "lead" }, spare, down.length > 0 && `. Down: ${down.join(", ")}`, full.length > 0 && `. Disk full: ${full.join(", ")}`, "."),
     redundancy === "none" && nodes.length < 3 && p("A cluster needs three nodes to survive the loss of one."),
     isReady || p(`${node} is not ready: ${reasons.join("; ")}`),
+    advice && p(`${node}: ${advice}.`),
   );
 }
 

@@ -4,4 +4,5 @@ pub mod connections;
 pub(crate) mod load;
 pub mod proxies;
 pub mod rates;
+pub(crate) mod shares;
 pub mod sites;

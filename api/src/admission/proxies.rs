@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 pub use ipnet::IpNet;
 
 /// The header to which each proxy appends the address of its caller.
-pub const FORWARDED_FOR: &str = "x-forwarded-for";
+const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// Parses a network such as `10.0.0.0/8`, or a single address.
 ///
@@ -23,20 +23,48 @@ pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
     }
 }
 
-/// Returns the address of the visitor whose call came from `peer`. `None` if a proxy hides it.
+/// The sign that a proxy is set up wrongly. All visitors behind that proxy count as one address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxyFault {
+    /// A private address that is not trusted sends `X-Forwarded-For`.
+    Undeclared,
+    /// A public address that is not trusted sends `X-Forwarded-For`. Any stranger can do that.
+    Foreign,
+    /// A trusted proxy names no visitor.
+    Silent,
+}
+
+impl ProxyFault {
+    /// Returns a sentence that tells the operator how to set up the proxy at `peer`.
+    pub fn advice(self, peer: IpAddr) -> String {
+        let harm = "so all visitors behind it share the limits of one address";
+        match self {
+            ProxyFault::Undeclared | ProxyFault::Foreign => format!(
+                "{peer} sends X-Forwarded-For but is not a trusted proxy, {harm}: \
+                 if it is your proxy, start each node with --trusted-proxies {peer}, or with the proxy's network"
+            ),
+            ProxyFault::Silent => {
+                format!("the trusted proxy {peer} names no visitor, {harm}: have it append to X-Forwarded-For")
+            }
+        }
+    }
+}
+
+/// Returns the address of the visitor whose call came from `peer`. With a fault, that is the address of `peer` itself.
 ///
 /// Each proxy appends the address of its caller to `X-Forwarded-For`. So the last entry that is no trusted proxy is the visitor,
 /// and entries before it are the visitor's own claims.
-pub fn visitor_address(trusted: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
+pub fn visitor_address(trusted: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> (IpAddr, Option<ProxyFault>) {
     let peer = peer.to_canonical();
     let is_trusted = |address: &IpAddr| trusted.iter().any(|network| network.contains(address));
     if !is_trusted(&peer) {
-        let is_proxy = trusted.is_empty() && is_private(peer) && headers.contains_key(FORWARDED_FOR);
-        return (!is_proxy).then_some(peer);
+        let fault = if is_private(peer) { ProxyFault::Undeclared } else { ProxyFault::Foreign };
+        return (peer, headers.contains_key(FORWARDED_FOR).then_some(fault));
     }
     let lines = headers.get_all(FORWARDED_FOR).iter().rev();
     let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
-    entries.map(parse_entry).find(|address| !address.as_ref().is_some_and(is_trusted))?
+    let visitor = entries.map(parse_entry).find(|address| !address.as_ref().is_some_and(is_trusted)).flatten();
+    visitor.map_or((peer, Some(ProxyFault::Silent)), |visitor| (visitor, None))
 }
 
 /// Some proxies add the port.
@@ -57,11 +85,12 @@ fn is_private(address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    fn found(trusted: &[&str], peer: &str, lines: &[&str]) -> Option<String> {
+    fn found(trusted: &[&str], peer: &str, lines: &[&str]) -> String {
         let trusted: Vec<_> = trusted.iter().map(|network| parse_network(network).unwrap()).collect();
         let mut headers = HeaderMap::new();
         lines.iter().for_each(|line| _ = headers.append(FORWARDED_FOR, line.parse().unwrap()));
-        visitor_address(&trusted, peer.parse().unwrap(), &headers).map(|address| address.to_string())
+        let (address, fault) = visitor_address(&trusted, peer.parse().unwrap(), &headers);
+        fault.map_or(address.to_string(), |fault| format!("{address} {fault:?}"))
     }
 
     #[test]
@@ -74,21 +103,21 @@ mod tests {
         let trusted = ["10.0.0.0/8", "192.0.2.1"];
         for lines in [&["198.51.100.1, 203.0.113.7, 192.0.2.1"][..], &["198.51.100.1", "203.0.113.7:4711", "10.1.1.1"]]
         {
-            assert_eq!(found(&trusted, "::ffff:10.0.0.1", lines).as_deref(), Some("203.0.113.7"));
+            assert_eq!(found(&trusted, "::ffff:10.0.0.1", lines), "203.0.113.7");
         }
-        assert_eq!(found(&trusted, "10.0.0.1", &["198.51.100.1, unknown"]), None);
-        assert_eq!(found(&trusted, "10.0.0.1", &[]), None);
+        assert_eq!(found(&trusted, "10.0.0.1", &["198.51.100.1, unknown"]), "10.0.0.1 Silent");
+        assert_eq!(found(&trusted, "10.0.0.1", &[]), "10.0.0.1 Silent");
     }
 
     #[test]
     fn the_header_of_a_stranger_changes_nothing() {
-        assert_eq!(found(&[], "203.0.113.7", &["198.51.100.1"]).as_deref(), Some("203.0.113.7"));
-        assert_eq!(found(&["10.0.0.0/8"], "192.168.0.1", &["198.51.100.1"]).as_deref(), Some("192.168.0.1"));
+        assert_eq!(found(&[], "203.0.113.7", &["198.51.100.1"]), "203.0.113.7 Foreign");
+        assert_eq!(found(&["10.0.0.0/8"], "192.168.0.1", &["198.51.100.1"]), "192.168.0.1 Undeclared");
     }
 
     #[test]
-    fn a_private_proxy_that_nobody_declared_hides_the_address() {
-        assert_eq!(found(&[], "10.0.0.1", &["198.51.100.1"]), None);
-        assert_eq!(found(&[], "10.0.0.1", &[]).as_deref(), Some("10.0.0.1"));
+    fn a_private_proxy_that_nobody_declared_is_one_address() {
+        assert_eq!(found(&[], "10.0.0.1", &["198.51.100.1"]), "10.0.0.1 Undeclared");
+        assert_eq!(found(&[], "10.0.0.1", &[]), "10.0.0.1");
     }
 }

@@ -101,8 +101,10 @@ impl SiteRates {
 /// The reason why a site's decision gave less than it could have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Degraded {
-    /// It exceeded a limit on reservations, so offers with global caps were left out.
-    Reservations,
+    /// The caller has used its share of a global cap, so that cap's offer was left out.
+    AddressShare,
+    /// The same for the share of all the site's anonymous callers.
+    SiteShare,
     /// It exceeded a limit on calls, and got the fallback offers.
     Rate,
     /// A table or the memory has no room for anonymous callers. It got the fallback offers.
@@ -115,13 +117,14 @@ pub enum Degraded {
 
 impl Degraded {
     /// All reasons, in the order of their numbers.
-    pub const ALL: [Degraded; 5] =
-        [Degraded::Reservations, Degraded::Rate, Degraded::Room, Degraded::Failure, Degraded::Bot];
+    pub const ALL: [Degraded; 6] =
+        [Degraded::AddressShare, Degraded::SiteShare, Degraded::Rate, Degraded::Room, Degraded::Failure, Degraded::Bot];
 
     /// Returns the word for headers and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
-            Degraded::Reservations => "reservations",
+            Degraded::AddressShare => "address_share",
+            Degraded::SiteShare => "site_share",
             Degraded::Rate => "rate",
             Degraded::Room => "room",
             Degraded::Failure => "failure",
@@ -167,7 +170,7 @@ pub struct SiteMeters {
     pub degraded: [Counter; Degraded::ALL.len()],
     /// Outcomes that a shard has stored, now or before.
     pub recorded: Counter,
-    /// Notifications with a forged, foreign or expired token, with an outcome that their caller may not report, or from a bot.
+    /// Notifications with a forged, foreign or expired token, with an outcome that their caller may not report, beyond a share of a cap, or from a bot.
     pub ignored: Counter,
     /// Valid outcomes that exceeded a rate, or that no shard took in time.
     pub lost: Counter,

@@ -9,6 +9,7 @@ use proffer_engine::model::quotas::TableUse;
 
 use crate::admission::load::Load;
 use crate::admission::rates::Throttle;
+use crate::admission::shares::Shares;
 use crate::admission::sites::{SiteMeters, SiteRates};
 use crate::auth::access::Route;
 use crate::auth::key::Pepper;
@@ -29,6 +30,8 @@ pub struct App {
     pub(crate) throttle: Throttle,
     /// Recent rates of sites and their callers.
     pub(crate) site_rates: SiteRates,
+    /// The units of global caps that the callers of sites have taken.
+    pub(crate) shares: Shares,
     /// Counts of the calls to sites.
     pub(crate) site_meters: SiteMeters,
     /// Metrics for monitoring the node.
@@ -41,8 +44,8 @@ impl App {
         let fairness = Fairness::new(config.offload.processors());
         let meters = Meters { requests: Requests::new(routes), panics: Counter::default(), backup_time: 0.into() };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        let (load, site_rates, site_meters) = Default::default();
-        App { handle, config, pepper, fairness, load, throttle, site_rates, site_meters, meters }
+        let (load, site_rates, shares, site_meters) = Default::default();
+        App { handle, config, pepper, fairness, load, throttle, site_rates, shares, site_meters, meters }
     }
 
     /// Returns a tenant's use of the tables that each node has for itself.

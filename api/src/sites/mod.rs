@@ -1,7 +1,7 @@
 //! The routes that browsers call without a key (docs/reference/sites.md, docs/adr/0051).
 //!
 //! This file is their gate: it finds the site, checks the origin, admits the call for its tenant and adds the CORS headers.
-//! `alloy`, `kevel` and `web` translate one protocol each. `visit`, `offers`, `outcomes` and `consent` do the work for all three.
+//! `alloy`, `kevel` and `web` translate one protocol each. `visit`, `offers`, `outcomes`, `shares` and `consent` do the work for all three.
 
 mod alloy;
 mod bots;
@@ -10,6 +10,7 @@ mod json;
 mod kevel;
 mod offers;
 mod outcomes;
+mod shares;
 mod visit;
 mod web;
 
@@ -20,17 +21,18 @@ use std::sync::{Arc, OnceLock};
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::request::Parts;
+use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use proffer_cluster::catalogue::keyring::Identity;
-use proffer_cluster::catalogue::view::TenantView;
+use proffer_cluster::catalogue::view::{SiteName, TenantView};
 use proffer_engine::model::site::SiteKind;
 use proffer_engine::snapshot::facts::NULL;
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
 
 use self::visit::{Limited, SiteRow, Visit, too_many_calls};
-use crate::admission::proxies::{FORWARDED_FOR, visitor_address};
+use crate::admission::proxies::{ProxyFault, visitor_address};
 use crate::admission::rates::Client;
 use crate::admission::sites::Fault;
 use crate::auth::access::{CHANNEL, Route, customer};
@@ -175,6 +177,7 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         (None, SiteKind::Kevel) => find_site(app, &kevel::network(asked)?, SiteKind::Kevel, deadline).await?,
         (None, SiteKind::Alloy | SiteKind::Proffer) => return Err(Problem::invalid("/query/configId", "is required")),
     };
+    check_host(app, &view, &site, &parts.headers)?;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
     let is_pixel = matches!(&endpoint, Endpoint::Kevel(action) if action.is_pixel());
     let foreign =
@@ -187,10 +190,8 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         None => Arc::new(Identity::anonymous(view.tenant.clone())),
     };
     let peer = parts.extensions.get::<Client>();
-    let address = peer.and_then(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers));
-    // The header of a trusted proxy gives another address than the peer's.
-    let is_untrusted = address == peer.map(|peer| peer.0.to_canonical()) && parts.headers.contains_key(FORWARDED_FOR);
-    let proxy = peer.map(|peer| peer.0).filter(|_| address.is_none() || is_untrusted);
+    let (address, proxy_fault) =
+        peer.map(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers)).unzip();
     let (app, headers, customer) = (Arc::clone(app), parts.headers, OnceLock::new());
     let ctx = RequestContext {
         app,
@@ -210,11 +211,13 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         visit.warn("origin", format_args!("refused the origin {shown:?}"));
         return Err(Problem::Forbidden(format!("the origin {foreign:?} is not among the site's allowedOrigins")));
     }
-    if let Some(proxy) = proxy {
-        visit.note(
-            Fault::Proxy,
-            format_args!("{proxy} acts as a proxy, but names no visitor or is not in --trusted-proxies"),
-        );
+    if let Some((proxy, fault)) = address.zip(proxy_fault.flatten()).filter(|_| !visit.has_key()) {
+        let advice = fault.advice(proxy);
+        visit.note(Fault::Proxy, format_args!("{advice}"));
+        // A stranger on the internet must not be able to fail the health check.
+        if fault != ProxyFault::Foreign {
+            visit.ctx.handle().post_notice(advice);
+        }
     }
     // The site's limits come first, so that a robot's refused calls cost its tenant nothing.
     visit.admitted = match visit.take(Limited::Calls, None) {
@@ -231,7 +234,7 @@ async fn find_site(
     deadline: Instant,
 ) -> Result<(Arc<TenantView>, Arc<SiteRow>), Problem> {
     let find = || {
-        let view = app.handle.tenant_of_site(site_key)?;
+        let view = app.handle.tenant_of_site(SiteName::Key, site_key)?;
         let site = Arc::clone(view.catalog.site(site_key).filter(|site| site.body.kind == kind)?);
         Some((view, site))
     };
@@ -241,6 +244,17 @@ async fn find_site(
     // A node without a lease may not know the site yet.
     Box::pin(app.handle.leased(deadline)).await?;
     find().ok_or_else(|| Problem::not_found(format!("a site of kind {} with this siteKey", kind.as_str())))
+}
+
+/// Refuses a call under a host that the site does not list. A site without hosts answers under any that no other tenant lists.
+fn check_host(app: &App, view: &TenantView, site: &SiteRow, headers: &HeaderMap) -> Result<(), Problem> {
+    let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let host = authority.as_ref().map_or("", Authority::host).trim_end_matches('.').to_ascii_lowercase();
+    let is_allowed = match site.body.hosts.is_empty() {
+        true => app.handle.tenant_of_site(SiteName::Host, &host).is_none_or(|owner| owner.tenant == view.tenant),
+        false => site.body.hosts.contains(&host),
+    };
+    is_allowed.then_some(()).ok_or_else(|| Problem::not_found("a site with this siteKey under this host"))
 }
 
 /// Returns the holder of a server's API key.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use proffer_cluster::Error;
 use proffer_cluster::catalogue::view::TenantView;
 use proffer_cluster::requests::{Call, CallKey, Decided};
-use proffer_engine::decide::request::{EarlierChoice, Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{EarlierChoice, Explain, Readable, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{ActivityKey, CreativeKey, OfferKey};
 use proffer_engine::model::activity::Activity;
 use proffer_engine::model::creative::Creative;
-use proffer_engine::model::offer::{CapScope, Offer};
+use proffer_engine::model::offer::Offer;
 use proffer_engine::model::site::SiteSlot;
 use proffer_engine::model::template::Escape;
 use proffer_engine::model::{Entity, Status};
@@ -23,7 +23,7 @@ use crate::limits::{LAST_WORD, PROPOSITIONS_MAX};
 use crate::sites::visit::{Limited, Person, Proof, Visit};
 use crate::tokens::site::{EventToken, TokenDecision};
 use crate::wire::answer::{Content, Words};
-use crate::wire::resolve::for_activities;
+use crate::wire::resolve::{channel_of_activity, for_activities};
 
 /// The activity of a slot, as the catalogue holds it.
 pub(super) type ActivityRow = Entity<ActivityKey, Activity>;
@@ -75,6 +75,8 @@ pub(super) struct Offers {
     pub(super) decided: Option<Decided>,
     /// Stand in for a decision.
     fallbacks: Vec<Proposition>,
+    /// The site's `allowActiveHtml`.
+    allows_active_html: bool,
     decision: Option<TokenDecision>,
 }
 
@@ -118,6 +120,15 @@ impl Visit {
         if question.slots.is_empty() || self.site.body.status != Status::Active {
             return self.no_offers();
         }
+        if !self.site.body.allow_active_html {
+            let view = &self.ctx.view;
+            let channels: Vec<_> = question
+                .slots
+                .iter()
+                .filter_map(|(activity, _)| channel_of_activity(&view.catalog, *activity))
+                .collect();
+            question.blocked.extend(view.snapshot.active_html(&channels));
+        }
         if !question.has_consent {
             return Box::pin(self.fall_back(&question)).await;
         }
@@ -130,14 +141,20 @@ impl Visit {
         if let Some(reason) = degraded {
             _ = self.degraded.set(reason);
         }
-        if let Some(reason) = degraded.filter(|reason| *reason != Degraded::Bot) {
+        if let Some(reason) = degraded.filter(|reason| !matches!(reason, Degraded::Bot | Degraded::SiteShare)) {
             self.warn(reason.as_str(), format_args!("a decision is degraded: {}", reason.as_str()));
         }
         offers
     }
 
     fn no_offers(&self) -> Offers {
-        Offers { view: Arc::clone(&self.ctx.view), decided: None, fallbacks: Vec::new(), decision: None }
+        Offers {
+            view: Arc::clone(&self.ctx.view),
+            decided: None,
+            fallbacks: Vec::new(),
+            allows_active_html: false,
+            decision: None,
+        }
     }
 
     async fn ask_shard(&self, question: &mut Question<'_>) -> Result<(Offers, Option<Degraded>), Degraded> {
@@ -150,9 +167,6 @@ impl Visit {
         let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
         let Some(person @ Person { customer, proof }) = &recipient else { return Ok((self.no_offers(), None)) };
         let is_anonymous = proof.is_anonymous();
-        // The place is taken first, so that concurrent calls cannot all pass the limit.
-        let reserve = || self.take(Limited::Reservations, (!is_anonymous).then_some(customer));
-        let reservation = if self.is_bot { None } else { reserve() };
         let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
         let earlier: Vec<_> = beside.clone().flat_map(choices).collect();
         let withheld = beside.flat_map(|decided| &decided.decision.ghosts).map(|ghost| ghost.offer);
@@ -165,25 +179,27 @@ impl Visit {
             earlier,
             counters: false,
             hides_profile: is_anonymous,
+            readable: (*proof == Proof::Claimed).then(|| {
+                let site = &self.site.body;
+                Box::new(Readable {
+                    attributes: site.claimed_attributes.clone(),
+                    segments: site.claimed_segments.clone(),
+                })
+            }),
             ..for_activities(&self.ctx.view, customer.clone(), question.slots.iter().map(slot).collect())
         };
         let call = Call {
             idempotency: self.call_key(question).filter(|_| !self.is_bot),
             dry_run: self.is_bot,
             trust: self.trust(person),
-            spares_budgets: reservation.is_none(),
+            spares_budgets: self.is_bot,
             ends_alias: person.is_visitor(),
             ..Call::until(self.ctx.deadline)
         };
-        let decided = self.ctx.handle().decide(request, call).await;
-        let may_take_units = match &decided {
-            Ok(decided) => !decided.duplicate && has_global_cap(decided),
-            Err(error) => error.outcome() != proffer_cluster::Outcome::NotApplied,
-        };
-        reservation.filter(|_| !may_take_units).inspect(|uses| self.give_back(*uses));
-        match decided {
-            Ok(decided) if self.is_bot => Ok((self.offers_of(decided, person), Some(Degraded::Bot))),
-            Ok(decided) => Ok((self.offers_of(decided, person), call.spares_budgets.then_some(Degraded::Reservations))),
+        match self.decide_within_shares(request, call).await {
+            Ok((decided, reason)) => {
+                Ok((self.offers_of(decided, person), reason.or(self.is_bot.then_some(Degraded::Bot))))
+            }
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
                 self.warn("error", format_args!("a decision failed: {error}"));
@@ -224,6 +240,7 @@ impl Visit {
             view: Arc::clone(&decided.view),
             decided: Some(decided),
             fallbacks: Vec::new(),
+            allows_active_html: self.site.body.allow_active_html,
             // The tokens of a dry run count nothing, whoever sends them back.
             decision: (!self.is_bot).then_some(decision),
         }
@@ -236,7 +253,7 @@ impl Visit {
         let view = handle.tenant(tenant).unwrap_or_else(|| Arc::clone(&self.ctx.view));
         let slots = slots.iter().zip(0..).filter(|_| is_leased);
         let fallbacks = slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot, blocked)).collect();
-        Offers { view, decided: None, fallbacks, decision: None }
+        Offers { view, decided: None, fallbacks, allows_active_html: self.site.body.allow_active_html, decision: None }
     }
 
     /// Returns the event token of `items`.
@@ -258,12 +275,6 @@ fn choices(decided: &Decided) -> impl Iterator<Item = EarlierChoice> {
         let mandatory = kind == PropositionKind::Mandatory;
         EarlierChoice { decision: decided.id, at: decided.at, offer, creative, channel, placement, mandatory }
     })
-}
-
-/// Returns true if an offer of the decision has a global cap. A soft cap reserves nothing, but the offer's outcomes use it up.
-fn has_global_cap(decided: &Decided) -> bool {
-    let mut caps = decided.decision.propositions.iter().flat_map(|chosen| decided.view.snapshot.caps(chosen.offer));
-    caps.any(|cap| cap.scope == CapScope::Global)
 }
 
 /// Returns an activity's fallback offer, with a creative for its placement, or else one for the whole channel.
@@ -333,6 +344,12 @@ impl Offers {
         own.filter_map(|(proposition, rank)| {
             let offer = words.catalog.offers().get(proposition.offer)?;
             let creative = words.catalog.creatives().get(proposition.creative)?;
+            // The decision left out active HTML, but a creative may have changed since the call began.
+            if !self.allows_active_html
+                && self.view.snapshot.active_html(&[proposition.channel]).any(|active| active == creative.key)
+            {
+                return None;
+            }
             let content = words.content(proposition, &offer.body, &creative.body);
             Some(Item { offer, creative, content, proposition, rank })
         })

@@ -51,7 +51,8 @@ impl Visit {
                 continue;
             }
             match reports.len() < PROPOSITIONS_MAX as usize && self.take(Limited::Outcomes, None).is_some() {
-                true => reports.push(report),
+                true if self.is_within_shares(&report.request, report.key, report.trust) => reports.push(report),
+                true => {}
                 false => ctx.app.site_meters.lost.add(1),
             }
         }

@@ -29,7 +29,7 @@ const VISITOR: &str = "visitor:";
 /// The longest id of a visitor that its profile id holds as it is.
 const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE_KEY_BYTES_MAX - 1;
 /// The prefix of an IPv6 address that providers give one household (RFC 6177).
-const HOUSEHOLD_BITS: u32 = 56;
+pub(super) const HOUSEHOLD_BITS: u32 = 56;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -41,7 +41,7 @@ pub(super) type SiteRow = Entity<SiteRowKey, Site>;
 pub(super) struct Visit {
     pub(super) ctx: RequestContext,
     pub(super) site: Arc<SiteRow>,
-    /// The visitor's address; `None` if a proxy hides it.
+    /// The visitor's address, or that of a proxy which hides it; `None` for a call that came over no connection.
     pub(super) address: Option<IpAddr>,
     /// True if no person makes the call: it is a bot's, a prefetch or a `HEAD`. It stores and counts nothing.
     pub(super) is_bot: bool,
@@ -90,7 +90,6 @@ impl Proof {
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) enum Limited {
     Calls,
-    Reservations,
     Outcomes,
     Consents,
 }
@@ -242,7 +241,6 @@ impl Visit {
         let ([of_caller, of_site], period) = match limited {
             Limited::Calls => (calls, SECOND),
             Limited::Outcomes => (calls.map(|count| count.saturating_mul(OUTCOMES_PER_DECISION)), SECOND),
-            Limited::Reservations => ([site.reservations_per_hour_per_address, site.reservations_per_hour], HOUR),
             Limited::Consents => ([CONSENTS_PER_HOUR_PER_ADDRESS, CONSENTS_PER_HOUR], HOUR),
         };
         let (rates, of_caller) = (&self.ctx.app.site_rates, Rate::new(of_caller, period));

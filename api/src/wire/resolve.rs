@@ -143,6 +143,8 @@ impl Resolver<'_> {
             counters: true,
             hides_profile: false,
             earlier: Vec::new(),
+            spared_caps: Vec::new(),
+            readable: None,
         }
     }
 

@@ -13,7 +13,7 @@ use proffer_engine::snapshot::Snapshot;
 
 use crate::catalogue::keyring::Keyring;
 use crate::catalogue::state::MetaState;
-use crate::catalogue::view::{InForce, TenantSet, TenantView};
+use crate::catalogue::view::{InForce, SiteName, TenantSet, TenantView};
 use crate::types::limits::COMPILES_MAX;
 
 /// The compiles that a node has to run, at most one for each tenant at a time.
@@ -117,8 +117,8 @@ impl Compiler {
             };
             broken.remove(&tenant);
             let view = TenantView { tenant: tenant.clone(), number, revision: catalog.revision(), catalog, snapshot };
-            let older = tenants.get(&tenant).into_iter().flat_map(|older| site_keys(older));
-            have_sites_changed |= !older.eq(site_keys(&view));
+            let older = tenants.get(&tenant).into_iter().flat_map(|older| site_names(older));
+            have_sites_changed |= !older.eq(site_names(&view));
             tenants.insert(tenant, Arc::new(view));
         }
         let mut lagging = BTreeMap::new();
@@ -140,15 +140,21 @@ impl Compiler {
     }
 }
 
-fn site_keys(view: &TenantView) -> impl Iterator<Item = &String> {
-    view.catalog.sites().iter().map(|site| &site.body.site_key)
+fn site_names(view: &TenantView) -> impl Iterator<Item = (SiteName, &String)> {
+    view.catalog.sites().iter().flat_map(|site| {
+        site.body.hosts.iter().map(|host| (SiteName::Host, host)).chain([(SiteName::Key, &site.body.site_key)])
+    })
 }
 
-/// Returns the tenant of each `siteKey`. A view that lags may still have a key that has moved on, so the newest view wins. O(sites).
-fn index_sites(tenants: &BTreeMap<TenantId, Arc<TenantView>>) -> BTreeMap<String, TenantId> {
+/// Returns the tenant of each `siteKey` and host. A view that lags may still have a name that has moved on, so the newest view wins. O(sites).
+fn index_sites(tenants: &BTreeMap<TenantId, Arc<TenantView>>) -> [BTreeMap<String, TenantId>; 2] {
     let mut views: Vec<_> = tenants.values().filter(|view| !view.catalog.sites().is_empty()).collect();
     views.sort_by_key(|view| view.revision);
-    views.into_iter().flat_map(|view| site_keys(view).map(|key| (key.clone(), view.tenant.clone()))).collect()
+    let mut index = [BTreeMap::new(), BTreeMap::new()];
+    for view in views {
+        site_names(view).for_each(|(kind, name)| _ = index[kind as usize].insert(name.clone(), view.tenant.clone()));
+    }
+    index
 }
 
 impl Compile {

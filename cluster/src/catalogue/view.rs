@@ -72,10 +72,19 @@ pub(crate) struct InForce {
     /// Tenants whose calls wait: their view lacks an emergency exclusion, or their first compile has not ended.
     pub(crate) held: BTreeSet<TenantId>,
     pub(crate) keys: Arc<Keyring>,
-    /// The tenant of each `siteKey` in the views.
-    pub(crate) sites: Arc<BTreeMap<String, TenantId>>,
+    /// The tenant of each `siteKey` and of each host in the views, by [`SiteName`].
+    pub(crate) sites: Arc<[BTreeMap<String, TenantId>; 2]>,
     /// Tenants whose catalogue of this revision cannot be compiled: an older one, or none, decides.
     pub(crate) broken: BTreeMap<TenantId, Arc<TenantCatalog>>,
+}
+
+/// A kind of name that the sites of only one tenant may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SiteName {
+    /// A `siteKey`.
+    Key,
+    /// One of a site's `hosts`.
+    Host,
 }
 
 /// A set of tenants in one word. It does not tell apart tenants whose numbers differ by a multiple of 64.
@@ -154,10 +163,10 @@ impl Views {
         self.in_force.load().keys.holder(mac).cloned()
     }
 
-    /// Returns the view that has the site with this `siteKey`.
-    pub(crate) fn of_site(&self, site_key: &str) -> Option<Arc<TenantView>> {
+    /// Returns the view that has a site with this name.
+    pub(crate) fn of_site(&self, kind: SiteName, name: &str) -> Option<Arc<TenantView>> {
         let in_force = self.in_force.load();
-        in_force.tenants.get(in_force.sites.get(site_key)?).cloned()
+        in_force.tenants.get(in_force.sites[kind as usize].get(name)?).cloned()
     }
 
     /// Returns [`InForce::revision`].

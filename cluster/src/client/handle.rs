@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::catalogue::command::{exclusion_patch, is_exclusion};
 use crate::catalogue::keyring::Identity;
 use crate::catalogue::roster::{NodeStanding, Roster};
-use crate::catalogue::view::{CatalogueAt, TenantSet, TenantView, Views};
+use crate::catalogue::view::{CatalogueAt, SiteName, TenantSet, TenantView, Views};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::inbox::background::Background;
@@ -183,9 +183,19 @@ impl Handle {
         identity.filter(|identity| !self.time().is_ok_and(|now| now >= identity.until))
     }
 
-    /// Returns the view of the tenant that has the site with this `siteKey`, lease or not.
-    pub fn tenant_of_site(&self, site_key: &str) -> Option<Arc<TenantView>> {
-        self.inner.views.of_site(site_key)
+    /// Returns the view of the tenant that has a site with this name, lease or not.
+    pub fn tenant_of_site(&self, kind: SiteName, name: &str) -> Option<Arc<TenantView>> {
+        self.inner.views.of_site(kind, name)
+    }
+
+    /// Shows `text` in this node's status and in the cluster's health check for ten minutes, in place of any earlier notice.
+    pub fn post_notice(&self, text: String) {
+        self.inner.leader_client.local.notice.store(Some(Arc::new((text, Instant::now()))));
+    }
+
+    /// Returns the notice that was posted on this node, unless it has expired.
+    pub fn notice(&self) -> Option<String> {
+        self.inner.leader_client.local.current_notice()
     }
 
     /// The catalogue of a tenant as it was at this revision, if it is in force or can be gone back to.

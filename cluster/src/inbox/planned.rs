@@ -48,7 +48,7 @@ pub(crate) struct Searched<'a, L: ?Sized> {
     reader: &'a L,
     tenant: u32,
     pub(crate) missed: RefCell<Vec<AccountId>>,
-    /// No unit counts as free. This is for a call that spares budgets, and the last resort of a decision that keeps losing units to others.
+    /// No unit counts as free. This is the last resort of a decision that keeps losing units to others.
     hides_escrow: bool,
     /// The present, in a dry run at another instant. Other periods than its own have units.
     present: Option<Timestamp>,

@@ -337,6 +337,7 @@ async fn build(
         drained_by.drain();
     });
     let local = Local {
+        notice: Default::default(),
         shards: inboxes.clone(),
         meta: Arc::clone(&meta),
         offload: Arc::clone(&ports.offload),

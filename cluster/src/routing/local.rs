@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwapOption;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::merging::OpenMerge;
 use proffer_engine::profile::shard::ShardState;
@@ -30,6 +31,7 @@ use crate::traces::Traces;
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::invariants::Violations;
+use crate::types::limits::NOTICE_LIFE;
 use crate::types::memory::Memory;
 
 /// The inboxes of this node.
@@ -56,11 +58,19 @@ pub(crate) struct Local {
     /// See [`Config::console_url`](crate::types::config::Config::console_url).
     pub(crate) console_url: Option<String>,
     pub(crate) large_answers: LargeAnswers,
+    /// The last notice for the operator that the HTTP interface posted, with its time.
+    pub(crate) notice: ArcSwapOption<(String, Instant)>,
     /// Set if this node follows calls.
     pub(crate) spans: OnceLock<Arc<dyn SpanPropagator>>,
 }
 
 impl Local {
+    /// Returns the posted notice, unless it has expired.
+    pub(crate) fn current_notice(&self) -> Option<String> {
+        let notice = self.notice.load_full()?;
+        (notice.1.elapsed() < NOTICE_LIFE).then(|| notice.0.clone())
+    }
+
     pub(crate) fn inbox(&self, shard: ShardId) -> Result<&Arc<ShardInbox>, Error> {
         let inbox = self.shards.get(usize::from(shard.0));
         inbox.ok_or_else(|| Error::NotFound(format!("shard {}", shard.0)))

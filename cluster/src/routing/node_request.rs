@@ -137,7 +137,7 @@ impl ToNode {
                 Ok(Answer::Condition(Condition {
                     clock_ahead_ms: local.lease_holder.clock().own_ahead(),
                     free_bytes: local.disk.free_bytes(),
-                    trouble: trouble.chain(local.violations.findings()).collect(),
+                    trouble: trouble.chain(local.current_notice()).chain(local.violations.findings()).collect(),
                 }))
             }
             ToNode::Hash { group, mark } => {

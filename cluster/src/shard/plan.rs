@@ -141,7 +141,7 @@ impl Planner<'_> {
         let Params { ref id, ref call, at, seed, ref learned } = *params;
         let now = at.now;
         let is_contended = attempts.contended >= CONTENTION_TRIES;
-        let hides_escrow = is_contended || call.spares_budgets;
+        let hides_escrow = is_contended;
         let mut request = request.clone();
         let explain = std::mem::replace(&mut request.explain, Explain::Off);
         request.exclude_offers.extend(&attempts.masked);

@@ -472,3 +472,5 @@ pub const ATTRIBUTES_PAGE: usize = 500;
 pub const ANONYMOUS_ROOM_PERCENT: u64 = 75;
 /// Steps of one search of the profiles for a write's warnings, over all shards. A step is about one value of one profile.
 pub const SURVEY_STEPS: u32 = 1_000_000;
+/// Time for which a node shows a notice of its HTTP interface to the operator.
+pub(crate) const NOTICE_LIFE: Duration = Duration::from_secs(600);

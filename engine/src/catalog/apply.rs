@@ -53,7 +53,7 @@ impl Catalog {
             mandatory::check_inputs(tenant, &stamp, op)?;
         }
         if actor.admin {
-            site::check_key_is_free(self, tenant_id, op)?;
+            site::check_names_are_free(self, tenant_id, op)?;
         }
         let changed = match op {
             Op::CreateTenant => {

@@ -6,6 +6,7 @@ use crate::catalog::entity::{Authored, for_kind};
 use crate::catalog::revocations::Kept;
 use crate::catalog::tenant::TenantCatalog;
 use crate::model::Status;
+use crate::model::site::SiteSlot;
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -31,6 +32,14 @@ impl TenantCatalog {
         {
             warnings.push(format!("the offer {name:?} is active but NOT LIVE: its endDate {} has passed", end.0));
         }
+        if let Some(creative) = self.creatives().by_id(id).filter(|_| kind == EntityKind::Creative)
+            && let Some(active) = creative.body.inspect_markup().active
+            && let Some(site) = self.site_refusing_active_html(&creative.body.channel_id.0)
+        {
+            warnings.push(format!(
+                "the creative {name:?} is NOT SHOWN on the site {site:?}, which lacks allowActiveHtml: it has {active}"
+            ));
+        }
         let Some(sent) = sent.as_map() else { return warnings };
         for Kept { member, reason } in self.kept(kind, id, sent) {
             warnings.push(format!("{member} was not changed: the {noun} {name:?} {reason}"));
@@ -45,6 +54,19 @@ impl TenantCatalog {
             }
         }
         warnings
+    }
+
+    /// Returns the name of a site that has a slot on the channel with this id, and serves no active HTML. O(slots of all sites).
+    fn site_refusing_active_html(&self, channel: &str) -> Option<&str> {
+        let is_on_channel = |slot: &SiteSlot| {
+            let activity = self.activities().by_id(&slot.activity_id.0);
+            let placement = activity.and_then(|activity| self.placements().by_id(&activity.body.placement_id.0));
+            placement.is_some_and(|placement| placement.body.channel_id.0 == channel)
+        };
+        let mut sites = self.sites().iter().map(|site| &site.body);
+        sites
+            .find(|site| !site.allow_active_html && site.slots.iter().any(is_on_channel))
+            .map(|site| site.name.as_str())
     }
 
     /// Returns the name of an entity that differs from `name` only in case or white space. O(log entities).

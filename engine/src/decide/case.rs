@@ -235,7 +235,8 @@ pub(crate) fn measures<'a>(
     request: &Request,
     at: &Instant,
 ) -> Measures<'a> {
-    Measures { metrics: &snapshot.shared.metrics, profile, channel: request.channel, now: at.now }
+    let readable = request.readable.is_some().then(|| &snapshot.shared.impression_metrics[..]);
+    Measures { metrics: &snapshot.shared.metrics, profile, readable, channel: request.channel, now: at.now }
 }
 
 /// The same as facts, for those that anything compiled reads. O(metrics that are read).

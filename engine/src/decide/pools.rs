@@ -173,8 +173,8 @@ impl<'a, 'b> Pools<'a, 'b> {
             (self.case, &*part.segment, true, self.paced.stock.borrow_mut());
         let Some(capped) = &segment.global_caps else { return true };
         let slot = &mut stocks[number];
-        let mut stock =
-            case.escrow.stamp().and_then(|stamp| Stock::follow(slot, segment, stamp, case.tenant_frame.valid));
+        let stamp = case.escrow.stamp().filter(|_| case.request.spared_caps.is_empty());
+        let mut stock = stamp.and_then(|stamp| Stock::follow(slot, segment, stamp, case.tenant_frame.valid));
         let pays = segment.has_paced_caps && !self.evaluation.by_priority;
         let (left, mut uncached) = (&mut left[part.range()], Vec::new());
         if stock.as_ref().is_none_or(|stock| bitset::any_both_except(left, &capped.0, stock.known())) {

@@ -11,9 +11,9 @@ use smallvec::SmallVec;
 use crate::catalog::ReferenceRow;
 use crate::decide::case::{Case, LazyBitset, Scratch, SlotScope};
 use crate::decide::contact::Contact;
-use crate::decide::request::Request;
+use crate::decide::request::{Readable, Request};
 use crate::expr::{Meter, Spender};
-use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot};
+use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot, Symbol};
 use crate::profile::view::Subject;
 use crate::snapshot::facts::{NULL, OfferFacts, RequestFacts};
 use crate::snapshot::flows::{Flow, Loading};
@@ -244,10 +244,25 @@ pub(crate) fn gather_facts<'a>(
     for (slot, value) in case.measured {
         facts[usize::from(slot.0)] = value;
     }
+    let readable = request.readable.as_deref();
+    let overlay = |facts: &mut [&'a Value], slots: &[u32], named: &'a [(Symbol, Value)]| match readable {
+        None => overlay(facts, slots, named),
+        Some(Readable { attributes, .. }) => {
+            let listed =
+                named.iter().filter(|(name, _)| attributes.iter().any(|one| **one == **subject.symbols.name(*name)));
+            overlay(facts, slots, listed);
+        }
+    };
     if let Some(profile) = subject.profile {
         overlay(&mut facts, binding.slots(CUSTOMER), &profile.attributes);
         let bound = profile.segments.iter().map(|symbol| binding.segments()[symbol.0 as usize]);
-        segments.extend(bound.filter(|segment| *segment != UNREAD));
+        match readable {
+            None => segments.extend(bound.filter(|segment| *segment != UNREAD)),
+            Some(Readable { segments: listed, .. }) => {
+                let listed = listed.iter().filter_map(|name| names.find_segment(name));
+                segments.extend(listed.filter(|segment| bound.clone().any(|own| own == *segment)));
+            }
+        }
     }
     // In order: a row may be named by what an earlier one says.
     for loading in &flow.enrich {
@@ -295,7 +310,7 @@ pub(crate) fn gather_facts<'a>(
     }
 }
 
-fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: &'a [(crate::keys::Symbol, Value)]) {
+fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: impl IntoIterator<Item = &'a (Symbol, Value)>) {
     for (symbol, value) in named {
         if let Some(fact) = facts.get_mut(slots[symbol.0 as usize] as usize) {
             *fact = value;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::keys::{ActivityKey, ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, TenantId};
+use crate::keys::{
+    ActivityKey, CapKey, ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, TenantId,
+};
 use crate::model::flow::Arbitration;
 use crate::profile::command::DecisionId;
 use crate::time::Timestamp;
@@ -47,6 +49,21 @@ pub struct Request {
     pub hides_profile: bool,
     /// Offers that earlier decisions chose for the same answer. Contact policies count them like this decision's own choices.
     pub earlier: Vec<EarlierChoice>,
+    /// Global caps that count as used up for this request, sorted. The caller has had its share of them.
+    pub spared_caps: Vec<CapKey>,
+    /// The only parts of the profile that rules, flows, policies and models may read; `None`: all.
+    pub readable: Option<Box<Readable>>,
+}
+
+/// The parts of a profile that a decision for a claimed id reads. Of the metrics, it reads only those that count impressions.
+///
+/// Opt-outs, the time zone and the history of impressions and outcomes always apply.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Readable {
+    /// Names of attributes, and of columns in the customer's rows.
+    pub attributes: Vec<String>,
+    /// Names of segments.
+    pub segments: Vec<String>,
 }
 
 /// A proposition of an earlier decision for the same answer. Slots with different contexts need one decision each.
@@ -89,6 +106,8 @@ impl Request {
             counters: true,
             hides_profile: false,
             earlier: Vec::new(),
+            spared_caps: Vec::new(),
+            readable: None,
         }
     }
 }

@@ -47,6 +47,8 @@ impl Situation<'_> {
         let profile = self.subject.profile.map(|profile| self.before(profile, first, (id, decided_at)));
         let mut request = self.request.clone();
         request.exclude_creatives = self.other_creatives(propositions);
+        // The first call has counted its units against the caller's share.
+        request.spared_caps.clear();
         let subject = Subject { profile: profile.as_ref(), ..self.subject };
         Situation { subject, request: &request, escrow: &PrepaidEscrow, ..*self }.examine(
             binding,

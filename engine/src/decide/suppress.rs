@@ -193,6 +193,9 @@ pub(crate) fn is_short(case: &Case<'_>, cap: &CapPlan, slot_scope: Option<SlotSc
 
 #[inline]
 fn lacks(case: &Case<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: Option<SlotScope>, taken: u64) -> bool {
+    if case.request.spared_caps.binary_search(&cap.cap).is_ok() {
+        return true;
+    }
     let wanted = cap.cost.saturating_mul(taken + 1);
     match free {
         Some(free) => {

@@ -22,6 +22,7 @@ pub mod currency;
 pub mod filter;
 pub mod flow;
 pub mod guardrail;
+pub mod markup;
 pub mod metric;
 pub mod objective;
 pub mod offer;

@@ -43,6 +43,8 @@ record! {
         pub calls_per_second: u32 => "callsPerSecond" = 0,
         /// Costly work pauses while other tenants are busy.
         pub throttled: bool => "throttled" = true,
+        /// The tenant's sites may list `hosts`. That shuts other tenants' sites out of those hosts.
+        pub may_claim_hosts: bool => "mayClaimHosts" = false,
     }
 }
 

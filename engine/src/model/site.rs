@@ -18,6 +18,9 @@ record! {
         pub site_key: String => "siteKey",
         /// The origins of the pages, such as `https://www.shop.example` or `https://*.shop.example`.
         pub allowed_origins: Vec<String> => "allowedOrigins" = Vec::new(),
+        /// The host names under which the site answers, such as `offers.shop.example`. Other tenants' sites do not answer there.
+        /// Default: every host that no other tenant lists.
+        pub hosts: Vec<String> => "hosts" = Vec::new(),
         /// Alloy's `orgId`, such as `0123ABCD@AdobeOrg`. The names of its cookies hold it.
         pub org_id: Option<String> => "orgId" = None,
         /// The origin of Kevel's impression and click addresses. Default: the one that the call went to.
@@ -28,6 +31,12 @@ record! {
         pub events: Vec<SiteEvent> => "events" = Vec::new(),
         /// Takes a customer's id from a page without proof, for decisions, impressions and clicks.
         pub trust_claimed_ids: bool => "trustClaimedIds" = false,
+        /// The attributes and row columns that rules may read for a claimed id. Anybody can find out their values.
+        pub claimed_attributes: Vec<String> => "claimedAttributes" = Vec::new(),
+        /// The segments that rules may read for a claimed id. Anybody can find out their members.
+        pub claimed_segments: Vec<String> => "claimedSegments" = Vec::new(),
+        /// Serves creatives whose HTML can run code, such as scripts and event handlers. Editors can then act as the site's pages.
+        pub allow_active_html: bool => "allowActiveHtml" = false,
         /// Merges a visitor into the customer whose token the page shows.
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
         /// Crawlers, link scanners and prefetched links count nothing, and bots get no offer that has a cap.
@@ -38,10 +47,11 @@ record! {
         pub calls_per_second: u32 => "callsPerSecond" = 2_000,
         /// The same from one address.
         pub calls_per_second_per_address: u32 => "callsPerSecondPerAddress" = 50,
-        /// Decisions an hour on each node that may get offers with global caps. 0 is no limit.
-        pub reservations_per_hour: u32 => "reservationsPerHour" = 0,
-        /// The same from one anonymous address, or of one customer who shows a token.
-        pub reservations_per_hour_per_address: u32 => "reservationsPerHourPerAddress" = 120,
+        /// The percentage of each global cap that one address, or one customer with a token, may take through each node.
+        /// It is at least 5 units. 100 is no limit.
+        pub cap_percent_per_address: f64 => "capPercentPerAddress" = 10.0,
+        /// The same for all anonymous callers of this site together.
+        pub cap_percent_anonymous: f64 => "capPercentAnonymous" = 100.0,
     }
 }
 
@@ -101,7 +111,7 @@ impl Site {
 }
 
 /// Returns true for labels in lower case, with dots between them.
-fn is_host_name(text: &str) -> bool {
+pub(crate) fn is_host_name(text: &str) -> bool {
     let is_of_label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
     text.split('.').all(|label| !label.is_empty() && label.bytes().all(is_of_label))
 }

@@ -73,6 +73,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
             .flat_map(|position| contents.range(position).map(move |_| position))
             .collect(),
         content_of,
+        active_html: active_html(contents.items()),
         placeholders: Arc::new(placeholders(names, contents.items())),
         has_weights: contents.items().iter().any(|content| content.weight != FULL_WEIGHT),
         on_channel: Arc::new(on_channel(len, &contents)),
@@ -227,6 +228,11 @@ fn content(catalog: &TenantCatalog, creative: &Arc<Entity<CreativeKey, Creative>
         split: body.split,
         entity: Arc::clone(creative),
     })
+}
+
+fn active_html(contents: &[Content]) -> Arc<[(ChannelKey, CreativeKey)]> {
+    let active = contents.iter().filter(|content| content.entity.body.inspect_markup().active.is_some());
+    active.map(|content| (content.channel, content.key)).collect()
 }
 
 fn placeholders(names: &mut Names, contents: &[Content]) -> BTreeMap<CreativeKey, Placeholders> {

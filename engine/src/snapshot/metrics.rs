@@ -63,6 +63,8 @@ pub(crate) fn of_impressions(catalog: &TenantCatalog) -> Vec<MetricKey> {
 pub struct Measures<'a> {
     pub(crate) metrics: &'a [Metric],
     pub(crate) profile: Option<&'a Profile>,
+    /// The only metrics that are read from the profile; `None`: all. The others have the value of a new customer.
+    pub(crate) readable: Option<&'a [MetricKey]>,
     pub(crate) channel: Option<ChannelKey>,
     pub(crate) now: Timestamp,
 }
@@ -82,7 +84,10 @@ impl Measures<'_> {
             property: reading.property.as_deref(),
         };
         // Nothing is counted under no category or no channel.
-        let known = self.profile.and_then(Profile::metrics);
+        let known = self
+            .profile
+            .and_then(Profile::metrics)
+            .filter(|_| self.readable.is_none_or(|keys| keys.contains(&metric.key)));
         let tally = known.and_then(|known| known.tally(metric.key, metric.generation, &group, self.now));
         aggregate(metric.aggregation, tally)
     }

@@ -16,7 +16,7 @@ use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, 
 use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::creative::Creative;
-use crate::model::offer::Offer;
+use crate::model::offer::{CapScope, Offer};
 use crate::profile::view::{Instant, Subject};
 use crate::time::Timestamp;
 
@@ -200,6 +200,30 @@ impl Snapshot {
         self.parts.iter().flat_map(|part| {
             let is_capped = |position: u32| !part.segment.caps.of(position).is_empty() && part.present.has(position);
             part.segment.keys.iter().zip(0..).filter(move |(_, position)| is_capped(*position)).map(|(key, _)| *key)
+        })
+    }
+
+    /// Returns each global cap with its offer. O(offers / 64 + global caps).
+    pub fn global_caps(&self) -> impl Iterator<Item = (OfferKey, &CapPlan)> {
+        self.parts.iter().flat_map(|Part { segment, present, .. }| {
+            let words = segment.global_caps.iter().flat_map(|capped| capped.0.iter().zip(0..));
+            let positions = words.flat_map(|(word, index)| bitset::ones_of(*word, index * 64));
+            positions.filter(|position| present.has(*position)).flat_map(move |position| {
+                let global = segment.caps.of(position).iter().filter(|cap| cap.scope == CapScope::Global);
+                global.map(move |cap| (segment.keys[position as usize], cap))
+            })
+        })
+    }
+
+    /// Returns the creatives on `channels` whose HTML can run code. O(creatives with such HTML).
+    pub fn active_html(&self, channels: &[ChannelKey]) -> impl Iterator<Item = CreativeKey> {
+        self.parts.iter().flat_map(|Part { segment, present, .. }| {
+            let found = segment
+                .active_html
+                .iter()
+                .filter(|(channel, _)| channels.contains(channel))
+                .map(|(_, creative)| *creative);
+            found.filter(|creative| segment.content(*creative).is_some_and(|(position, _)| present.has(position)))
         })
     }
 

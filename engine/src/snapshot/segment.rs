@@ -291,6 +291,8 @@ pub struct Segment {
     pub(crate) mandatory: Arc<[(u32, Timestamp)]>,
     /// Active creatives by position, by key.
     pub(crate) contents: Lists<Content>,
+    /// The creatives whose HTML can run code, each with its channel.
+    pub(crate) active_html: Arc<[(ChannelKey, CreativeKey)]>,
     /// Compiled placeholders of the creatives that have any.
     pub(crate) placeholders: Arc<BTreeMap<CreativeKey, Placeholders>>,
     /// Position by place in `contents`.

@@ -8,7 +8,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, SoftTerm
 use proffer_engine::budget::worth::{Quote, Worth};
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::decide::request::{Duplicates, EarlierChoice, Explain, Request, SlotRequest, SlotTarget};
+use proffer_engine::decide::request::{Duplicates, EarlierChoice, Explain, Readable, Request, SlotRequest, SlotTarget};
 use proffer_engine::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
     Symbol, TenantId,
@@ -561,7 +561,20 @@ pub fn request(catalog: &TenantCatalog, tenant: &TenantId, seed: u64) -> Request
         counters: true,
         hides_profile: dice.below(4) == 0,
         earlier: if dice.chance(15) { earlier(catalog, &channels, &mut dice) } else { Vec::new() },
+        spared_caps: if dice.chance(15) { spared_caps(catalog, &mut dice) } else { Vec::new() },
+        readable: dice.chance(10).then(|| {
+            let mut some_of = |names: &[&str]| dice.some_of(50, names).into_iter().map(str::to_owned).collect();
+            Box::new(Readable { attributes: some_of(&["age", "tier"]), segments: some_of(&SEGMENTS) })
+        }),
     }
+}
+
+fn spared_caps(catalog: &TenantCatalog, dice: &mut Dice) -> Vec<CapKey> {
+    let caps = catalog.offers().iter().flat_map(|offer| catalog.caps(offer.key));
+    let global: Vec<_> = caps.filter(|cap| cap.scope == CapScope::Global).map(|cap| cap.cap).collect();
+    let mut spared = dice.some_of(50, &global);
+    spared.sort_unstable();
+    spared
 }
 
 /// Choices of a decision that has left nothing in the profile.

@@ -111,7 +111,7 @@ pub struct ServeArgs {
     /// Rate limit per API key or token subject on this node, in calls per second; also the burst size.
     #[arg(long, value_name = "N")]
     pub key_rate: Option<NonZeroU32>,
-    /// Networks of the proxies whose X-Forwarded-For names the visitors of sites. Without it, visitors behind a proxy have no limits of their own.
+    /// Networks of the proxies whose X-Forwarded-For names the visitors of sites. Without it, all visitors behind a proxy count as one address.
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_network)]
     pub trusted_proxies: Vec<IpNet>,
     /// Memory limit of the node. Above 90 % of it, the node accepts no new customers or data [default: the memory of its container or machine].

@@ -26,6 +26,6 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     let origins: BTreeSet<&String> = local.iter().chain([url]).collect();
     // One person plays all visitors, from one address.
     let site = json!({"name": "Demo shop", "kind": "proffer", "siteKey": "demo-shop", "allowedOrigins": origins,
-        "slots": [{"activityId": "Shop, hero"}, {"activityId": "Shop, side"}], "reservationsPerHourPerAddress": 0});
+        "slots": [{"activityId": "Shop, hero"}, {"activityId": "Shop, side"}], "capPercentPerAddress": 100});
     create(client, "sites", site).await.map(drop)
 }

@@ -49,6 +49,22 @@ pub(super) struct Case<'a> {
     computed: RefCell<BTreeMap<(OfferKey, String), Value>>,
 }
 
+/// Returns the profile without the attributes, columns and segments that the request may not read.
+fn visible_part(profile: &Profile, symbols: &Symbols, request: &Request) -> Profile {
+    let mut visible = profile.clone();
+    let Some(readable) = &request.readable else { return visible };
+    for named in std::iter::once(&mut visible.attributes).chain(visible.rows.iter_mut().map(|(_, row)| row)) {
+        *named = named
+            .iter()
+            .filter(|(name, _)| readable.attributes.contains(&symbols.name(*name).to_string()))
+            .cloned()
+            .collect();
+    }
+    let is_listed = |name: &str| readable.segments.iter().any(|listed| fold_case(listed) == fold_case(name));
+    visible.segments = profile.segments.iter().copied().filter(|segment| is_listed(symbols.name(*segment))).collect();
+    visible
+}
+
 impl<'a> Case<'a> {
     #[expect(clippy::too_many_arguments, reason = "what a decision reads")]
     pub(super) fn new(
@@ -63,10 +79,11 @@ impl<'a> Case<'a> {
     ) -> Self {
         let calendar = Calendar::of(catalog.settings());
         let mut flow = Flow::choose(catalog, request);
+        let visible = &visible_part(profile, symbols, request);
         let mut segments: BTreeSet<String> =
-            profile.segments.iter().map(|symbol| fold_case(symbols.name(*symbol)).into_owned()).collect();
+            visible.segments.iter().map(|symbol| fold_case(symbols.name(*symbol)).into_owned()).collect();
         segments.extend(request.segments.iter().map(|segment| fold_case(segment).into_owned()));
-        let mut known = facts(catalog, profile, symbols, request, &flow);
+        let mut known = facts(catalog, visible, symbols, request, &flow);
         // Branches are chosen by what is loaded on every way.
         let known_to_all = |name: &Name| match name.namespace {
             Namespace::Metric => metric_value(catalog, profile, request, at.now, &name.path, None),
@@ -80,7 +97,7 @@ impl<'a> Case<'a> {
         let holds = |when: &str| evaluate_for_all(when, &known_to_all, at.now, &calendar) == Value::Bool(true);
         if let Some(chosen) = flow.choose_branches(catalog, &holds) {
             flow = chosen;
-            known = facts(catalog, profile, symbols, request, &flow);
+            known = facts(catalog, visible, symbols, request, &flow);
         }
         let facts = known;
         let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));

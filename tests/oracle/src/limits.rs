@@ -48,6 +48,7 @@ impl Case<'_> {
     pub(super) fn is_exhausted(&self, cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> bool {
         let wanted = (taken_by(cap, offer, chosen) + 1).saturating_mul(cap.cost);
         match (self.escrow.free(cap.cap, self.now()), cap.enforcement) {
+            _ if self.request.spared_caps.contains(&cap.cap) => true,
             (None, Enforcement::Strict) => true,
             (None, Enforcement::Soft) => false,
             (Some(free), Enforcement::Strict) => wanted > free.amount,

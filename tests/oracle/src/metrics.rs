@@ -27,12 +27,15 @@ pub(super) fn metric_value(
     let offer = candidate.filter(|_| by(Dimension::Offer)).map(|(offer, _)| offer);
     let category = candidate.filter(|_| by(Dimension::Category)).and_then(|(_, category)| category);
     let channel = request.channel.filter(|_| by(Dimension::Channel));
-    let series = profile.metrics().into_iter().flat_map(|metrics| metrics.series()).filter(|series| {
-        let group = &series.group;
-        (series.metric, series.generation) == (metric.key, metric.body.generation)
-            && (group.offer, group.category, group.channel) == (offer, category, channel)
-            && group.property.as_deref() == property
-    });
+    let is_readable =
+        request.readable.is_none() || metric.body.events.is_empty() && metric.body.outcomes == ["impression"];
+    let series =
+        profile.metrics().filter(|_| is_readable).into_iter().flat_map(|metrics| metrics.series()).filter(|series| {
+            let group = &series.group;
+            (series.metric, series.generation) == (metric.key, metric.body.generation)
+                && (group.offer, group.category, group.channel) == (offer, category, channel)
+                && group.property.as_deref() == property
+        });
     let mut all: Option<Tally> = None;
     for series in series {
         let counted: Vec<Tally> = match &series.kept {

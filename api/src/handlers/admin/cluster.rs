@@ -25,6 +25,8 @@ pub(super) struct Status {
     node: NodeName,
     is_ready: bool,
     reasons: Vec<String>,
+    /// A wrong setup that this node has seen in the last ten minutes, such as an undeclared proxy, and its remedy.
+    notice: Option<String>,
     catalog_revision: u64,
     meta_leader: Option<NodeName>,
     shards: u16,
@@ -222,6 +224,7 @@ pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
         node: NodeName(report.node),
         is_ready: health.ready,
         reasons: health.reasons,
+        notice: ctx.handle().notice(),
         catalog_revision: health.revision.0,
         meta_leader: report.meta_leader.map(NodeName),
         shards: health.shards,

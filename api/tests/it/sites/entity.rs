@@ -77,3 +77,49 @@ async fn an_editor_cannot_move_a_sites_slot_to_another_channel() {
     assert_eq!(edit("activities/hero", r#"{"description": "New"}"#).await, StatusCode::OK);
     assert_eq!(edit("activities/private", r#"{"placementId": "Other"}"#).await, StatusCode::OK);
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_tenants_site_neither_redirects_nor_reads_cookies_under_a_listed_host() {
+    let ours = Shop::plain().await;
+    let node = &ours.node;
+    node.call_as(Role::Operator, "POST", "/cluster/tenants", r#"{"tenant": "other"}"#).await;
+    let key = node
+        .call_as(Role::Operator, "POST", "/cluster/tenants/other/api-keys", r#"{"name": "a", "roles": ["admin"]}"#)
+        .await
+        .json();
+    let key = key["key"].as_str().unwrap();
+    let mut theirs = catalogue(&json!([]), &json!({}));
+    (0..3).for_each(|index| theirs["sites"][index]["siteKey"] = json!(format!("9{index}")));
+    assert!(node.call_with(key, "POST", "/api/v1/import?wait=all", &theirs.to_string()).await.status.is_success());
+    let placement = json!({"networkId": 92, "adTypes": [5], "clickUrl": format!("{ORIGIN}/sale")});
+    let ads = ours.post("/api/v2", json!({"placements": [placement]})).await.json();
+    let click = ads["decisions"]["div0"]["clickUrl"].as_str().unwrap().trim_start_matches("http://offers.example");
+    let statuses = async |host| {
+        let at = [("At", host)];
+        let clicked = browse(node, "GET", click, &at, &Value::Null).await;
+        let identified = browse(node, "POST", "/ee/v1/identity/acquire?configId=91", &at, &json!({})).await;
+        let own = browse(node, "POST", "/ee/v1/identity/acquire?configId=stream", &at, &json!({})).await;
+        [clicked, identified, own].map(|reply| reply.status.as_u16())
+    };
+    assert_eq!(statuses("offers.example").await, [302, 200, 200]);
+
+    // Without an operator's consent, one tenant could shut all others out of the cluster's shared host.
+    let hosts = r#"{"hosts": ["offers.example"]}"#;
+    assert_eq!(node.call("PUT", "/api/v1/sites/Alloy", hosts).await.pointers(), ["/hosts/0"]);
+    for tenant in ["default", "other"] {
+        let path = format!("/cluster/tenants/{tenant}/quotas?wait=all");
+        assert!(node.call_as(Role::Operator, "PUT", &path, r#"{"mayClaimHosts": true}"#).await.status.is_success());
+    }
+    assert_eq!(
+        node.call("PUT", "/api/v1/sites/Alloy", r#"{"hosts": ["offers.example:443"]}"#).await.pointers(),
+        ["/hosts/0"]
+    );
+    node.ok("PUT", "/api/v1/sites/Alloy?wait=all", hosts).await;
+    for host in ["offers.example", "Offers.Example.:8443"] {
+        assert_eq!(statuses(host).await, [404, 404, 200], "{host}");
+    }
+    assert_eq!(statuses("shared.example").await, [302, 200, 404]);
+    assert_eq!(name(&ours.hero(json!({})).await), "Bike", "the tenant's other sites still answer there");
+    let refused = node.call_with(key, "PUT", "/api/v1/sites/Alloy", hosts).await;
+    assert_eq!((refused.status, refused.pointers()), (StatusCode::CONFLICT, vec!["/hosts".to_owned()]));
+}

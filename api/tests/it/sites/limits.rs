@@ -1,70 +1,8 @@
-//! Tests of the limits on calls, reservations and room, and of the answers beyond them.
-
-use std::time::Duration;
+//! Tests of the limits on calls and room, and of the answers beyond them.
 
 use futures_util::future::join_all;
 
 use super::*;
-
-/// Returns the number of `count` new visitors, all at once, who get Bike. The others must get Book.
-async fn bikes(shop: &Shop, headers: &[(&str, &str)], count: usize) -> usize {
-    let replies = join_all((0..count).map(|_| shop.ask(headers, json!({})))).await;
-    let names: Vec<_> = replies.iter().map(|reply| name(&reply.json()["slots"]["hero"][0]).to_owned()).collect();
-    assert!(names.iter().all(|name| name != "Hello"), "{names:?}");
-    names.iter().filter(|name| *name == "Bike").count()
-}
-
-async fn budgeted(enforcement: &str, site: Value) -> Shop {
-    let caps = json!([{"scope": "global", "limit": 100_000, "enforcement": enforcement}]);
-    let limits = json!({"callsPerSecondPerAddress": 0, "reservationsPerHourPerAddress": 5});
-    let shop = Shop::open(caps, with(limits, &site)).await;
-    // The shards get their first units.
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    shop
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_thousand_visitors_of_one_address_are_served_and_reserve_little() {
-    let shop = budgeted("strict", json!({})).await;
-    let mut reserved = 0;
-    for _ in 0..20 {
-        reserved += bikes(&shop, &[], 50).await;
-    }
-    assert_eq!(reserved, 5);
-    assert_eq!(shop.node.ok("GET", "/api/v1/offers/Bike/budget", "").await["accounts"][0]["reserved"], 5);
-    assert_eq!(shop.ask(&[], json!({})).await.header("proffer-degraded"), "reservations");
-    assert_eq!(bikes(&shop, &[("peer", "203.0.113.8")], 1).await, 1);
-    assert_eq!(name(&shop.hero(json!({"customer": shop.token("web", json!({})).await})).await), "Bike");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_soft_cap_counts_as_a_reservation_and_an_uncapped_offer_does_not() {
-    let shop = budgeted("soft", json!({})).await;
-    shop.node.ok("PUT", "/api/v1/offers/Bike?wait=all", r#"{"priority": 1}"#).await;
-    assert_eq!(bikes(&shop, &[], 20).await, 0);
-    shop.node.ok("PUT", "/api/v1/offers/Bike?wait=all", r#"{"priority": 90}"#).await;
-    assert_eq!(bikes(&shop, &[], 20).await, 5);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_robot_cannot_choose_its_address() {
-    let shop = Shop { node: budgeted("strict", json!({})).await.node.behind("10.0.0.0/8") };
-    let mut got = [0; 3];
-    for number in 0..20 {
-        let (forged, appended) = (format!("198.51.100.{number}"), format!("198.51.100.{number}, 203.0.113.9"));
-        got[0] += bikes(&shop, &[("X-Forwarded-For", &forged)], 1).await;
-        got[1] += bikes(&shop, &[("peer", "10.0.0.1"), ("X-Forwarded-For", &appended)], 1).await;
-        got[2] += bikes(&shop, &[("peer", &format!("2001:db8:0:{number:x}::1"))], 1).await;
-    }
-    assert_eq!((got, shop.metric(r#"faults_total{kind="proxy"}"#).await), ([5; 3], 20));
-    assert_eq!(bikes(&shop, &[("peer", "10.0.0.1"), ("X-Forwarded-For", "203.0.113.10")], 1).await, 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn behind_an_undeclared_proxy_only_the_sites_limit_applies() {
-    let shop = budgeted("strict", json!({"reservationsPerHour": 12})).await;
-    assert_eq!(bikes(&shop, &[("peer", "10.0.0.1"), ("X-Forwarded-For", "203.0.113.9")], 20).await, 12);
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_call_over_the_rate_gets_the_fallback_and_costs_others_nothing() {

@@ -1,6 +1,7 @@
 //! The routes that browsers call without a key. `clients/sdks` runs the real SDKs against them.
 
 mod bots;
+mod editors;
 mod entity;
 mod identity;
 mod limits;
@@ -9,6 +10,7 @@ mod placeholders;
 mod protocols;
 mod ranking;
 mod revocations;
+mod shares;
 mod sign_out;
 mod strangers;
 
@@ -66,13 +68,15 @@ fn catalogue(bike_caps: &Value, site: &Value) -> Value {
     })
 }
 
-/// Sends a call as a page at [`ORIGIN`] does. The pseudo-header `peer` is its address.
+/// Sends a call as a page at [`ORIGIN`] does. The pseudo-header `peer` is its address, and `At` the host that it calls.
 async fn browse(node: &Node, method: &str, path: &str, headers: &[(&str, &str)], body: &Value) -> Reply {
     let given = |name| headers.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
     let request = Request::builder().method(method).uri(path).header("Content-Type", "text/plain; charset=UTF-8");
     let request = request.extension(Client(given("peer").unwrap_or("203.0.113.7").parse().unwrap()));
-    let request = request.header("Host", "offers.example").header("Origin", given("Origin").unwrap_or(ORIGIN));
-    let others = headers.iter().filter(|(name, _)| !["peer", "Origin"].contains(name));
+    let request = request
+        .header("Host", given("At").unwrap_or("offers.example"))
+        .header("Origin", given("Origin").unwrap_or(ORIGIN));
+    let others = headers.iter().filter(|(name, _)| !["peer", "At", "Origin"].contains(name));
     let request = others.fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
     node.send(request.body(if body.is_null() { Body::empty() } else { body.to_string().into() }).unwrap()).await
 }

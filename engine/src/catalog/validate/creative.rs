@@ -57,6 +57,9 @@ impl Authored for Creative {
                 }
             }
         }
+        if let Some(place) = self.inspect_markup().unprotected {
+            faults.add_at("content", format!("escaping does not protect a placeholder in {place}"));
+        }
         if let Some(offer) = offer {
             // A creative whose field is gone by now can still be paused.
             if context.before.is_none_or(|row| row.body.content != self.content || row.body.offer_id != self.offer_id) {

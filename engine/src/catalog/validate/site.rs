@@ -1,5 +1,7 @@
 //! Sites.
 
+use std::collections::BTreeSet;
+
 use crate::catalog::Catalog;
 use crate::catalog::command::{EntityKind, Op};
 use crate::catalog::entity::{Authored, Context, Findings, resolve, shown, stored_in, thing_of};
@@ -12,7 +14,7 @@ use crate::fields::fault::Faults;
 use crate::keys::{SiteRowKey, TenantId};
 use crate::limits::{SITE_ITEMS_MAX, SITE_KEY_BYTES_MAX, SITE_TEXT_CHARS_MAX};
 use crate::model::activity::Activity;
-use crate::model::site::{Site, SiteKind, SiteSlot, normal_origin};
+use crate::model::site::{Site, SiteKind, SiteSlot, is_host_name, normal_origin};
 use crate::value::Value;
 
 /// The reason why an editor is refused.
@@ -42,6 +44,11 @@ impl Authored for Site {
             findings.conflicts.add_at("siteKey", taken(&self.site_key));
         }
         check_origins(self, faults);
+        check_hosts(self, context, faults);
+        text::check_words("claimedAttributes", &self.claimed_attributes, SITE_ITEMS_MAX, faults);
+        text::check_words("claimedSegments", &self.claimed_segments, SITE_ITEMS_MAX, faults);
+        text::check_range("capPercentPerAddress", self.cap_percent_per_address, 0.01, 100.0, faults);
+        text::check_range("capPercentAnonymous", self.cap_percent_anonymous, 0.01, 100.0, faults);
         match (self.kind, &self.org_id) {
             (SiteKind::Alloy, None) => {
                 faults.add_at("orgId", "is required: give the orgId of the page's configuration")
@@ -127,6 +134,22 @@ fn check_origins(site: &mut Site, faults: &mut Faults) {
     }
 }
 
+/// Checks the hosts. Proffer cannot tell who owns a host, so an operator must trust a tenant before it lists a new one.
+fn check_hosts(site: &Site, context: &Context<'_, Site>, faults: &mut Faults) {
+    text::check_count("hosts", &site.hosts, SITE_ITEMS_MAX, faults);
+    for (index, host) in site.hosts.iter().enumerate() {
+        let is_new = context.before.is_none_or(|row| !row.body.hosts.contains(host));
+        let fault = if !is_host_name(host) || host.len() > SITE_TEXT_CHARS_MAX {
+            "must be a host name in lower case and without a port, such as offers.shop.example"
+        } else if is_new && !context.tenant.quotas().may_claim_hosts {
+            "shuts other tenants out of this host: ask an operator to set the quota mayClaimHosts"
+        } else {
+            continue;
+        };
+        faults.within("hosts", |faults| faults.add_at(&index.to_string(), fault));
+    }
+}
+
 /// Refuses each `(member, is given, kind that reads it)` that a site of `kind` would ignore.
 fn check_kind<const N: usize>(kind: SiteKind, members: [(&str, bool, SiteKind); N], faults: &mut Faults) {
     for (member, _, reader) in members.into_iter().filter(|(_, is_given, reader)| *is_given && *reader != kind) {
@@ -187,16 +210,24 @@ fn check_slot(
     Some((None, [Some(slot.ad_type?), slot.site_id, slot.zone_id]))
 }
 
-/// Refuses a write that gives a site the `siteKey` of another tenant's site. O(sites of the cluster).
-pub(crate) fn check_key_is_free(catalog: &Catalog, own: &TenantId, op: &Op) -> Result<(), Refusal> {
+/// Refuses a write that gives a site the `siteKey` or a host of another tenant's site. O(sites of the cluster and their hosts).
+pub(crate) fn check_names_are_free(catalog: &Catalog, own: &TenantId, op: &Op) -> Result<(), Refusal> {
     let (Op::Create { kind: EntityKind::Site, body, .. } | Op::Update { kind: EntityKind::Site, patch: body, .. }) = op
     else {
         return Ok(());
     };
-    let Some(site_key) = body.as_map().and_then(|body| body.get("siteKey")?.as_text()) else { return Ok(()) };
+    let member = |name| body.as_map().and_then(|body| body.get(name));
+    let others = || catalog.tenants().filter(|(id, _)| *id != own).flat_map(|(_, tenant)| tenant.sites().iter());
     let mut conflicts = Faults::new();
-    if catalog.tenants().any(|(id, tenant)| id != own && tenant.site(site_key).is_some()) {
+    if let Some(site_key) = member("siteKey").and_then(Value::as_text)
+        && others().any(|site| site.body.site_key == site_key)
+    {
         conflicts.add_at("siteKey", taken(site_key));
+    }
+    let hosts = member("hosts").and_then(Value::as_list).unwrap_or_default();
+    let hosts: BTreeSet<_> = hosts.iter().filter_map(Value::as_text).collect();
+    if let Some(host) = others().flat_map(|site| &site.body.hosts).find(|host| hosts.contains(host.as_str())) {
+        conflicts.add_at("hosts", format!("a site of another tenant has the host {:?}", shown(host)));
     }
     Refusal::from_findings(Faults::new(), conflicts)
 }

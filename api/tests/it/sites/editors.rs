@@ -1,0 +1,94 @@
+//! Tests that an editor reaches neither profiles nor the code of pages through a site.
+
+use super::*;
+
+async fn edit(shop: &Shop, method: &str, path: &str, body: Value) -> Reply {
+    shop.node.call_as(Role::Editor, method, &format!("/api/v1/{path}?wait=all"), &body.to_string()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn rules_read_only_the_listed_parts_of_a_claimed_profile() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
+    let node = &shop.node;
+    node.create("behavioral-metrics", r#"{"name": "spent", "aggregation": "sum", "events": ["buy"], "per": "day"}"#)
+        .await;
+    node.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"income": 61234}, "segments": ["rich"]}"#).await;
+    node.ok("POST", "/api/v1/events", r#"{"customerId": "ann", "type": "buy", "value": 61234, "idempotencyKey": "1"}"#)
+        .await;
+    let token = shop.token("web", json!({})).await;
+    // Returns, for a threshold below and one above the secret, whether Bike is shown.
+    let probe = async |customer: &str| {
+        let mut shown = Vec::new();
+        for threshold in [60_000, 70_000] {
+            shown.push(name(&shop.hero(json!({"customer": customer, "context": {"t": threshold}})).await) == "Bike");
+        }
+        shown
+    };
+    let guardrail = |test: &str| json!({"name": "Probe", "status": "active", "expression": format!("offer.name != 'Bike' || {test}")});
+    assert!(edit(&shop, "POST", "guardrails", guardrail("true")).await.status.is_success());
+    for secret in ["metric.spent", "customer.income"] {
+        assert!(
+            edit(&shop, "PUT", "guardrails/Probe", guardrail(&format!("{secret} > context.t")))
+                .await
+                .status
+                .is_success()
+        );
+        assert_eq!((probe("ann").await, probe(&token).await), (vec![false; 2], vec![true, false]), "{secret}");
+    }
+    let listed = json!({"claimedAttributes": ["income"]});
+    assert_eq!(edit(&shop, "PUT", "sites/Web", listed.clone()).await.status, StatusCode::FORBIDDEN);
+    node.ok("PUT", "/api/v1/sites/Web?wait=all", &listed.to_string()).await;
+    assert_eq!(probe("ann").await, [true, false]);
+
+    edit(&shop, "PUT", "offers/Bike", json!({"eligibility": {"requiredSegments": ["rich"]}})).await;
+    assert_eq!((probe("ann").await, probe(&token).await), (vec![false; 2], vec![true, false]));
+    node.ok("PUT", "/api/v1/sites/Web?wait=all", r#"{"claimedSegments": ["Rich"]}"#).await;
+    assert_eq!(probe("ann").await, [true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_placeholder_that_escaping_does_not_protect_is_refused() {
+    let shop = Shop::plain().await;
+    let link = json!({"content": r#"<a href="{{context.q}}">Bike</a>"#});
+    assert_eq!(edit(&shop, "PUT", "creatives/Bike", link.clone()).await.pointers(), ["/content"]);
+    assert!(
+        edit(&shop, "PUT", "creatives/Bike", with(link, &json!({"contentType": "text"}))).await.status.is_success()
+    );
+    assert_eq!(
+        edit(&shop, "PUT", "creatives/Bike", json!({"contentType": "text/html"})).await.pointers(),
+        ["/content"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn active_html_reaches_only_the_pages_of_a_site_that_allows_it() {
+    let shop = Shop::open(json!([]), json!({"callsPerSecond": 2})).await;
+    for offer in ["Bike", "Hello"] {
+        let active = json!({"contentType": "text/html", "content": format!("{offer} <img src=x onerror=void(0)>")});
+        let warnings = edit(&shop, "PUT", &format!("creatives/{offer}"), active).await.json()["warnings"].to_string();
+        assert!(warnings.contains("NOT SHOWN") && warnings.contains("onerror"), "{warnings}");
+    }
+    assert_eq!(
+        (shop.alloy(&[], json!({})).await.as_str(), ad_name(&shop.ads("v", json!({})).await[0])),
+        ("Book", "Book")
+    );
+    assert_eq!([name(&shop.hero(json!({})).await), name(&shop.hero(json!({})).await)], ["Book"; 2]);
+    assert_eq!(shop.hero(json!({})).await, Value::Null, "beyond the rate, the fallback offer is left out too");
+
+    shop.node.ok("PUT", "/api/v1/sites/Alloy?wait=all", r#"{"allowActiveHtml": true}"#).await;
+    assert_eq!(shop.alloy(&[], json!({})).await, "Bike");
+    edit(&shop, "PUT", "creatives/Bike", json!({"content": "Bike <img src=x>"})).await;
+    assert_eq!(ad_name(&shop.ads("v", json!({})).await[0]), "Bike");
+}
+
+#[tokio::test(start_paused = true)]
+async fn json_content_is_escaped_once_as_an_object_and_as_text() {
+    let shop = Shop::plain().await;
+    let (title, wanted) = (r#"say "a\b""#, json!({"title": r#"say "a\b""#, "all": [r#"say "a\b""#]}));
+    let template = json!({"title": "{{context.q}}", "all": ["{{context.q}}"]});
+    for content in [template.clone(), json!(template.to_string())] {
+        edit(&shop, "PUT", "creatives/Bike", json!({"contentType": "application/json", "content": content})).await;
+        let filled = shop.hero(json!({"context": {"q": title}})).await["content"].clone();
+        assert_eq!(filled.as_str().map_or(filled.clone(), |text| serde_json::from_str(text).unwrap()), wanted);
+    }
+}
