@@ -118,7 +118,10 @@ impl Share {
         let holder = table.holder(&self, now);
         let is_used_up = |(offer, cap): &(OfferKey, &CapPlan)| {
             let rivals = holder.in_flight - holder.sparing.get(&cap.cap).unwrap_or(&0);
-            Bound::all_of(cap).any(|bound| holder.used(*offer, cap, bound, now) + rivals >= self.units(cap, bound))
+            Bound::all_of(cap).any(|bound| {
+                let pending = if bound.counts_outcomes(cap) { 0 } else { rivals };
+                holder.used(*offer, cap, bound, now) + pending >= self.units(cap, bound)
+            })
         };
         let mut spared: Vec<_> = if holder.in_flight < SHARE_UNITS_MIN {
             let plan = |&(offer, cap, _): &(OfferKey, CapKey, Bound)| {
