@@ -224,7 +224,8 @@ async fn a_consenting_customer_in_a_file_of_opt_outs_keeps_the_offers() {
         let text = format!("Customer ID,Email,{column}\nann,ann@example.com,{stays}\n{id},x@example.com,{leaves}\n");
         for more in ["", "--skip-unknown"] {
             let refusal = shop.import(&format!("sc.csv --kind opt-outs {more}"), &text).unwrap_err();
-            assert!(refusal.contains(&format!("--where '{column}=VALUE'")) && !refusal.contains("run:"), "{refusal}");
+            assert!(refusal.contains(&format!("--where '{column}={leaves}'")), "{refusal}");
+            assert!(shop.run(advised(&refusal)).unwrap().contains("opt-outs written: 1"), "{refusal}");
         }
         shop.write("left.toml", &format!("skip-unknown = true\nwhere = {{ '{column}' = '{leaves}' }}"));
         shop.run("proffer import sc.csv --kind opt-outs --mapping left.toml").unwrap();

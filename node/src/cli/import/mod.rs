@@ -4,7 +4,7 @@
 //! and to write. All files are checked before the first is written. A line that names an existing thing updates it, so a rerun is harmless.
 
 mod advice;
-mod call;
+pub(super) mod call;
 mod cell;
 mod columns;
 mod date;
@@ -21,6 +21,7 @@ mod records;
 mod rejected;
 mod render;
 mod source;
+mod subscribers;
 mod survey;
 #[cfg(test)]
 mod tests;

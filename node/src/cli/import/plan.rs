@@ -9,6 +9,7 @@ use super::kind::Kind;
 use super::options::Options;
 use super::quoted_few;
 use super::records::Header;
+use super::subscribers::{self, Consents};
 use super::survey::Survey;
 
 /// Other tools' names for the column of customer ids, the likeliest first.
@@ -71,7 +72,7 @@ impl Table<'_> {
         let is_choice =
             |column: &Mapped, its: &Declared| its.path == ["optedOut"] && column.index < self.header.names.len();
         let opts_all_out = *self.kind == Kind::OptOuts && !all().any(|(column, its)| is_choice(column, its));
-        let (mut unknown, mut hints) = (Vec::new(), BTreeSet::new());
+        let (mut unknown, mut hints, mut ignored) = (Vec::new(), BTreeSet::new(), Vec::new());
         for (column, declared) in mapped.iter().zip(declared.clone()) {
             let Mapped { name, target, is_explicit, .. } = *column;
             let is_tested = options.conditions.iter().any(|condition| condition.column == name);
@@ -105,14 +106,8 @@ impl Table<'_> {
             let is_skipped =
                 |own: &Declared| options.skip_unknown && is_new(own) && !is_explicit && !options.names(name);
             let Some(declared) = declared.filter(|own| !is_skipped(own)) else {
-                let survey = &self.surveys[column.index];
-                if opts_all_out && !is_explicit && !is_tested && survey.has_mixed_booleans() {
-                    let [choose, skip] = [flag("where", name, "VALUE"), flag("column", name, "")];
-                    let message = format!(
-                        "holds {}, but every row would opt out; choose the rows with {choose}, or ignore the column with {skip}",
-                        quoted_few(&Vec::from_iter(&survey.values))
-                    );
-                    ask(message, Vec::new());
+                if opts_all_out && !is_explicit && !is_tested {
+                    ignored.push(Consents::of(name, &self.surveys[column.index]));
                 }
                 plan.skipped.push(name.to_owned());
                 continue;
@@ -127,6 +122,10 @@ impl Table<'_> {
                 Err(Question { message, answer }) => ask(message, answer),
             }
         }
+        let mut tested =
+            mapped.iter().filter(|column| options.conditions.iter().any(|test| test.column == column.name));
+        let is_chosen = tested.any(|column| Consents::of(column.name, &self.surveys[column.index]).is_about_consent());
+        questions.extend(subscribers::ask(&ignored, is_chosen));
         if !unknown.is_empty() && !options.skip_unknown {
             questions.insert(0, self.ask_about_unknown(&unknown, &hints));
         }

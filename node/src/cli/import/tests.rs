@@ -439,6 +439,57 @@ fn conditions_choose_rows_and_whole_groups() {
     assert_eq!(chosen("State!=live"), json!([{"id": "b", "name": "B", "tags": ["S", "L"]}]));
 }
 
+/// Reads opt-outs of the customers 0, 1, …, whose further cells are the `rows` between slashes.
+fn opt_outs(columns: &str, rows: &str, flags: &str) -> anyhow::Result<Value> {
+    let rows: String = rows.split('/').enumerate().map(|(id, row)| format!("\n{id},{row}")).collect();
+    let lines = read(format!("customerId,{columns}{rows}"), &format!("--kind opt-outs --skip-unknown {flags}"))?;
+    Ok(lines.as_array().into_iter().flatten().filter_map(|line| line["customerId"].as_str()).collect::<String>().into())
+}
+
+#[test]
+fn subscribers_in_a_file_of_opt_outs_are_refused_with_the_condition_that_leaves_them_out() {
+    for (columns, rows, condition, chosen) in [
+        ("AcceptsMarketing", "yes/yes", "AcceptsMarketing!=yes", ""),
+        ("subscribed", "TRUE/TRUE", "subscribed!=TRUE", ""),
+        ("newsletter", "1/1", "newsletter!=1", ""),
+        ("Werbung", "ja/ja", "Werbung!=ja", ""),
+        ("unsubscribed", "false/false", "unsubscribed!=false", ""),
+        ("AcceptsEmail,AcceptsSms", "yes,no/yes,no", "AcceptsEmail!=yes", ""),
+        ("status", "subscribed/subscribed", "status!=subscribed", ""),
+        ("status", "subscribed/unsubscribed", "status=unsubscribed", "1"),
+        ("status", "SUBSCRIBED/UNSUBSCRIBED/cleaned", "status!=SUBSCRIBED", "12"),
+        ("status", "opted_out/opted_in", "status=opted_out", "0"),
+        ("status", "Active/Unsubscribed/Bounced", "status!=Active", "12"),
+        ("status", "/unsubscribed", "status=unsubscribed", "1"),
+        ("status", "/unsubscribed/opt-out", "status!=", "12"),
+        ("consent", "yes/no", "consent=no", "1"),
+        ("consent", "yes/", "consent!=yes", "1"),
+    ] {
+        let refusal: Unclear = opt_outs(columns, rows, "").unwrap_err().downcast().unwrap();
+        assert_eq!(refusal.answers(), Some(vec![advice::Flag("where", Some(condition.to_owned()))]), "{refusal}");
+        assert_eq!(opt_outs(columns, rows, &format!("--where {condition}")).unwrap(), chosen, "{columns}: {rows}");
+    }
+    // Both conditions together would drop these two opt-outs, so the user must choose.
+    let refusal: Unclear = opt_outs("AcceptsEmail,AcceptsSms", "yes,no/no,yes", "").unwrap_err().downcast().unwrap();
+    assert_eq!((refusal.0.len(), refusal.answers()), (2, None));
+    assert_eq!(opt_outs("AcceptsEmail,AcceptsSms", "no,yes/yes,yes", "--where AcceptsEmail=no").unwrap(), "0");
+}
+
+#[test]
+fn exports_of_unsubscribed_customers_need_no_condition() {
+    for (columns, rows) in [
+        ("MEMBER_RATING,OPTIN_TIME,UNSUB_REASON", "1,2026-01-05 10:00:00,/1,2026-02-01 09:00:00,No longer interested"),
+        ("Unsubscribed from all email", "true/true"),
+        ("HasOptedOutOfEmail,Verified", "1,true/1,true"),
+        ("Accepts Email Marketing,Tax Exempt", "no,no/no,no"),
+        ("Email Marketing Consent,Account", "UNSUBSCRIBED,active/UNSUBSCRIBED,active"),
+        ("EMAIL_BLACKLISTED,DOUBLE_OPT-IN", "Yes,Yes/Yes,Yes"),
+        ("status", "unsubscribed/cleaned"),
+    ] {
+        assert_eq!(opt_outs(columns, rows, "").unwrap(), "01", "{columns}");
+    }
+}
+
 #[test]
 fn the_index_of_a_data_frame_is_skipped_and_its_float_ids_are_refused() {
     let expected = json!([{"customerId": "1001", "attributes": {"x": 2.0}}]);
