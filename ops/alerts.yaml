@@ -228,6 +228,12 @@ groups:
           summary: "{{ $value }} paced budgets will stay partly unused"
           runbook: docs/operations/runbooks.md#profferbudgetstaysunused
 
+      - alert: ProfferOptOutsLost
+        expr: increase(proffer_site_opt_outs_total{result="lost"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not store opt-outs that pages sent"
+          runbook: docs/operations/runbooks.md#profferoptoutslost
       - alert: ProfferSitesDegraded
         expr: sum by (degraded) (rate(proffer_site_decisions_total{degraded!~"none|bot|site_share"}[5m])) / scalar(sum(rate(proffer_site_decisions_total[5m]))) > 0.05
         for: 10m

@@ -216,7 +216,11 @@ pub const CONSENTS_PER_HOUR: u32 = 36_000;
 pub const OUTCOME_PATIENCE: Duration = Duration::from_secs(30);
 /// Pause between two such tries.
 pub const OUTCOME_RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Calls of one tenant whose outcomes a node retries at a time.
+/// Time for which a node retries an opt-out of a site's call.
+pub const OPT_OUT_PATIENCE: Duration = Duration::from_secs(600);
+/// Pause between two tries of an opt-out.
+pub const OPT_OUT_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Calls of one tenant whose outcomes a node retries at a time. Opt-outs have as many places of their own.
 pub const RETRYING_CALLS_PER_TENANT: usize = 4_096;
 /// Rates of addresses and customers that a node tracks for all sites. Beyond that, only a site's own limits apply to a new one.
 pub const SITE_RATES_MAX: usize = 1 << 20;

@@ -19,7 +19,8 @@ use proffer_api::spans::Spans;
 use proffer_api::tokens::recommendation::{TokenKey, TokenKeys};
 use proffer_cluster as cluster;
 use proffer_cluster::client::erasure::ErasureList;
-use proffer_cluster::maintenance::backup::Contents;
+use proffer_cluster::client::opt_outs::ExportedOptOut;
+use proffer_cluster::maintenance::backup::{Contents, Replayed};
 use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::memory_network::MemoryNetwork;
@@ -173,8 +174,13 @@ pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Resul
 ///
 /// # Errors
 /// The backup is not sound, or the directory is not empty or cannot be written.
-pub async fn restore(backup: File, directory: &Path, erased: Option<ErasureList>) -> anyhow::Result<(Contents, usize)> {
-    cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased)
+pub async fn restore(
+    backup: File,
+    directory: &Path,
+    erased: Option<ErasureList>,
+    opt_outs: Vec<ExportedOptOut>,
+) -> anyhow::Result<(Contents, Replayed)> {
+    cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased, opt_outs)
         .await
         .map_err(offline_error)
 }
@@ -205,6 +211,7 @@ pub struct Node {
     scheme: &'static str,
     console_url: Option<String>,
     handle: Handle,
+    interface: Interface,
     servers: Vec<Server>,
     pending_key: PendingFirstKey,
     /// Tasks that end with the node.
@@ -259,10 +266,10 @@ impl Node {
             .await
         {
             Ok((handle, interface, pending_key)) => {
-                switch.open(interface);
+                switch.open(interface.clone());
                 let mut tasks = JoinSet::new();
                 tasks.spawn(memory::watch(handle.clone(), memory_limit));
-                Ok(Node { addresses, scheme, console_url, handle, servers, pending_key, _tasks: tasks })
+                Ok(Node { addresses, scheme, console_url, handle, interface, servers, pending_key, _tasks: tasks })
             }
             Err(error) => {
                 servers.iter().for_each(|server| server.ended.abort());
@@ -291,7 +298,7 @@ impl Node {
         self.pending_key.refused().await
     }
 
-    /// Hands over what it leads, takes no new connections, finishes the calls under way, then closes the log.
+    /// Hands over what it leads, takes no new connections, finishes the calls under way and the retries for sites, then closes the log.
     ///
     /// # Errors
     /// When the server or the log did not end well.
@@ -308,6 +315,14 @@ impl Node {
                 Ok(ended) => ended?,
                 Err(_) => tracing::warn!("calls were still under way after {DRAIN_MAX:?}"),
             }
+        }
+        let [outcomes, opt_outs] = self.interface.finish_site_writes(until).await;
+        if outcomes + opt_outs > 0 {
+            tracing::error!(
+                outcomes,
+                opt_outs,
+                "the node stops before it could store these outcomes and opt-outs of sites"
+            );
         }
         self.handle.shutdown().await;
         Ok(())

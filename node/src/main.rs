@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use proffer_node::cli::{
-    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, config, decide, demo, demo_cluster, import,
-    keys, manual, recover_meta, replay, serve, welcome,
+    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, config, decide, demo, demo_cluster, export,
+    import, keys, manual, recover_meta, replay, serve, welcome,
 };
 use proffer_node::log;
 #[cfg(feature = "otel")]
@@ -44,6 +44,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
     match cli.command {
         Command::Serve(args) => serve::run(&args).await,
         Command::Import(args) => import::run(args).await,
+        Command::Export(args) => export::run(args).await,
         Command::Catalog(args) => catalog::run(args).await,
         Command::Budgets(args) => budgets::run(args).await,
         Command::Decide(args) => decide::run(args).await,

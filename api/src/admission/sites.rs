@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proffer_cluster::types::metrics::Counter;
@@ -161,7 +161,18 @@ impl Fault {
     }
 }
 
-/// Counters of the decisions, outcomes and faults of sites.
+/// Counts writes that are under way. Each write holds a clone.
+#[derive(Clone, Debug, Default)]
+pub struct Pending(Arc<()>);
+
+impl Pending {
+    /// Returns the number of clones.
+    pub fn count(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+}
+
+/// Counters of the decisions, outcomes, opt-outs and faults of sites.
 #[derive(Debug, Default)]
 pub struct SiteMeters {
     /// Decisions that nothing held back.
@@ -174,6 +185,16 @@ pub struct SiteMeters {
     pub ignored: Counter,
     /// Valid outcomes that exceeded a rate, or that no shard took in time.
     pub lost: Counter,
+    /// Outcomes that the node has accepted, and no shard has stored yet.
+    pub pending_outcomes: Pending,
+    /// Opt-outs that a shard has stored, now or before.
+    pub opt_outs_stored: Counter,
+    /// Opt-outs that failed at first, and that the node then retried.
+    pub opt_outs_retried: Counter,
+    /// Opt-outs that the node gave up on.
+    pub opt_outs_lost: Counter,
+    /// Opt-outs that the node is retrying.
+    pub pending_opt_outs: Pending,
     /// Signs of a wrong set-up, by [`Fault`].
     pub faults: [Counter; Fault::ALL.len()],
 }

@@ -77,6 +77,8 @@ struct Share {
     batches: Pool,
     /// Calls to sites whose outcomes the node retries by itself.
     retrying: Pool,
+    /// Opt-outs from sites that the node retries by itself.
+    retrying_opt_outs: Pool,
     /// Calls at full priority, beside another tenant.
     foreground: Pool,
     /// Further calls, at low priority.
@@ -203,6 +205,7 @@ impl Fairness {
             throttled_bulk: Arc::default(),
             batches: Pool::new(BATCHES_PER_TENANT),
             retrying: Pool::new(RETRYING_CALLS_PER_TENANT),
+            retrying_opt_outs: Pool::new(RETRYING_CALLS_PER_TENANT),
             foreground: Pool::new(FOREGROUND_CALLS_PER_PROCESSOR * self.processors),
             overflow: Pool::new(OVERFLOW_CALLS_PER_PROCESSOR * self.processors),
             heavy: Pool::new(HEAVY_CALLS_PER_TENANT),
@@ -372,6 +375,11 @@ impl Fairness {
     /// Takes the place of a call whose outcomes the node retries by itself.
     pub fn admit_retries(&self, tenant: &TenantId) -> Option<impl Send + use<>> {
         self.share(tenant).retrying.try_take(1)
+    }
+
+    /// Takes the place of an opt-out that the node retries by itself.
+    pub fn admit_opt_out_retries(&self, tenant: &TenantId) -> Option<impl Send + use<>> {
+        self.share(tenant).retrying_opt_outs.try_take(1)
     }
 
     /// Takes the place of a backup.

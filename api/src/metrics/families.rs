@@ -188,6 +188,10 @@ fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Er
     let rows = [("recorded", &meters.recorded), ("ignored", &meters.ignored), ("lost", &meters.lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_site_outcomes", "Outcomes that the pages of sites reported.", rows)?;
+    let rows =
+        [("stored", &meters.opt_outs_stored), ("retried", &meters.opt_outs_retried), ("lost", &meters.opt_outs_lost)];
+    let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
+    encoder.counters("proffer_site_opt_outs", "Opt-outs that the pages of sites sent.", rows)?;
     let rows = Fault::ALL.into_iter().map(|fault| ([("kind", fault.as_str())], meters.faults[fault as usize].get()));
     encoder.counters("proffer_site_faults", "Signs that a page, a site or a proxy is set up wrongly.", rows)
 }

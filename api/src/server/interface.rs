@@ -12,7 +12,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tower::Service;
 use tracing::Span;
 
@@ -22,7 +22,7 @@ use crate::context::app::App;
 use crate::context::request_meters::RouteIndex;
 use crate::gate::{Gated, Routes, unwanted};
 use crate::ids::request_id;
-use crate::limits::BUSY_PAUSE;
+use crate::limits::{BUSY_PAUSE, OUTCOME_RETRY_PAUSE};
 use crate::problem::Problem;
 use crate::response::{Pause, add_common_headers};
 use crate::sites;
@@ -45,6 +45,20 @@ impl Interface {
             None => router,
         };
         Interface { app, router, hot }
+    }
+
+    /// Waits until the node has stored the outcomes and opt-outs that it accepted from sites. A stopping node calls this last.
+    ///
+    /// Returns the numbers of outcomes and of opt-outs that are still not stored at `until`.
+    pub async fn finish_site_writes(&self, until: Instant) -> [usize; 2] {
+        let meters = &self.app.site_meters;
+        loop {
+            let pending = [meters.pending_outcomes.count(), meters.pending_opt_outs.count()];
+            if pending == [0, 0] || Instant::now() >= until {
+                return pending;
+            }
+            sleep(OUTCOME_RETRY_PAUSE).await;
+        }
     }
 
     /// Answers a request.

@@ -1,14 +1,27 @@
 //! A visitor's consent, as an opt-out of the site's channels. A cookie banner so never changes what a customer said about email.
 
+use std::sync::Arc;
+
+use proffer_cluster::Error;
 use proffer_cluster::requests::Found;
+use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::patch::{ProfilePatch, SetPatch};
+use tokio::time::{Instant, sleep};
 
+use crate::admission::sites::Rate;
+use crate::context::app::App;
+use crate::limits::{OPT_OUT_PATIENCE, OPT_OUT_RETRY_PAUSE};
 use crate::problem::Problem;
-use crate::sites::visit::{Limited, Person, Proof, Visit, bot_is_refused, too_many_calls};
+use crate::sites::visit::{Limited, MINUTE, Person, Proof, Visit, bot_is_refused, too_many_calls};
 use crate::wire::resolve::channel_of_activity;
 
 impl Visit {
+    /// Returns true if the browser sends Global Privacy Control, and the site honors it.
+    pub(super) fn has_gpc(&self) -> bool {
+        self.site.body.honor_gpc && self.ctx.headers.get_all("sec-gpc").iter().any(|value| value == "1")
+    }
+
     /// Returns the opt-outs of the channels that the site's slots are on.
     pub(super) fn opt_outs(&self) -> Vec<OptOut> {
         let catalog = &self.ctx.view.catalog;
@@ -26,13 +39,12 @@ impl Visit {
         stored.any(|opt_out| *opt_out == OptOut::All || self.opt_outs().contains(opt_out))
     }
 
-    /// Stores or lifts the person's opt-outs of the site's channels.
+    /// Stores or lifts the person's opt-outs of the site's channels. If storing fails, the node retries after the call.
     ///
     /// # Errors
     /// 403 if the profile is a known customer's and the caller has no proof, or if the caller is a bot. 429 and 503 as for any write.
     pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
-        let (ctx, Person { customer, proof }) = (&self.ctx, person);
-        if *proof == Proof::Claimed {
+        if person.proof == Proof::Claimed {
             return Err(Problem::Forbidden(
                 "a known customer's consent needs a customer token or an API key".to_owned(),
             ));
@@ -40,6 +52,50 @@ impl Visit {
         if self.is_bot {
             return Err(bot_is_refused());
         }
+        let (result, meters) = (self.write_consent(person, is_given).await, &self.ctx.app.site_meters);
+        match &result {
+            _ if is_given => {}
+            Ok(()) => meters.opt_outs_stored.add(1),
+            Err(problem) if problem.retryable() && self.retry_opt_out(person).is_some() => {
+                meters.opt_outs_retried.add(1)
+            }
+            Err(_) => {
+                meters.opt_outs_lost.add(1);
+                self.warn("opt-out", format_args!("an opt-out is not stored: a limit or a quota is reached"));
+            }
+        }
+        result
+    }
+
+    /// Starts a task that retries an opt-out; `None` if the caller or the tenant has too many of them.
+    fn retry_opt_out(&self, person: &Person) -> Option<()> {
+        let (app, tenant, person) = (Arc::clone(&self.ctx.app), self.ctx.tenant().clone(), person.clone());
+        let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
+        self.take(Limited::Consents, None)?;
+        let (opt_outs, until) = (self.opt_outs(), Instant::now() + OPT_OUT_PATIENCE);
+        tokio::spawn(async move {
+            let _held = held;
+            loop {
+                sleep(OPT_OUT_RETRY_PAUSE).await;
+                match store_opt_outs(&app, &tenant, &person, opt_outs.clone()).await {
+                    Ok(()) => return app.site_meters.opt_outs_stored.add(1),
+                    Err(error)
+                        if error.retryable() && !matches!(error, Error::QuotaExceeded(_)) && Instant::now() < until => {
+                    }
+                    Err(error) => {
+                        if app.site_rates.take(("opt-out", &tenant.0), Rate::new(1, MINUTE), true).is_some() {
+                            tracing::warn!(%tenant, %error, "opt-outs of a site are lost");
+                        }
+                        return app.site_meters.opt_outs_lost.add(1);
+                    }
+                }
+            }
+        });
+        Some(())
+    }
+
+    async fn write_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
+        let (ctx, Person { customer, proof }) = (&self.ctx, person);
         let found = self.own_profile(person).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
@@ -59,4 +115,14 @@ impl Visit {
         let patch = ProfilePatch { opt_outs, ..ProfilePatch::default() };
         Ok(ctx.handle().patch_profile(ctx.tenant(), customer, patch, ctx.deadline).await?)
     }
+}
+
+/// Adds opt-outs to the person's own profile. A visitor's opt-out must not reach the customer that the visitor was merged into.
+async fn store_opt_outs(app: &App, tenant: &TenantId, person: &Person, add: Vec<OptOut>) -> Result<(), Error> {
+    let deadline = Instant::now() + app.config.request_timeout;
+    if person.is_visitor() {
+        app.handle.end_alias(tenant, &person.customer, deadline).await?;
+    }
+    let patch = ProfilePatch { opt_outs: SetPatch { add, ..SetPatch::default() }, ..ProfilePatch::default() };
+    app.handle.patch_profile(tenant, &person.customer, patch, deadline).await
 }

@@ -129,7 +129,7 @@ impl Visit {
                 .collect();
             question.blocked.extend(view.snapshot.active_html(&channels));
         }
-        if !question.has_consent {
+        if !question.has_consent || self.has_gpc() {
             return Box::pin(self.fall_back(&question)).await;
         }
         let (offers, degraded) = match self.ask_shard(&mut question).await {

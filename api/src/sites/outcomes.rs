@@ -11,7 +11,7 @@ use proffer_engine::profile::decision::PropositionKind;
 use proffer_engine::profile::trust::Trust;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::admission::sites::Rate;
+use crate::admission::sites::{Pending, Rate};
 use crate::context::app::App;
 use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
 use crate::sites::visit::{Limited, Visit};
@@ -31,6 +31,7 @@ struct Report {
     /// The revision that knows its offer.
     revision: Revision,
     trust: Trust,
+    _pending: Pending,
 }
 
 impl Visit {
@@ -44,7 +45,9 @@ impl Visit {
     }
 
     /// Records what `notices` say, in their order. Returns once that is committed, or at the call's deadline while the retries go on.
-    pub(super) async fn record(&self, notices: Vec<Notice>) {
+    ///
+    /// Returns false if an outcome is not stored yet, and a retry by the page may help.
+    pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
         let (ctx, mut reports) = (&self.ctx, Vec::<Report>::new());
         for report in notices.iter().flat_map(|notice| self.reports(notice)) {
             if reports.iter().any(|earlier| earlier.key == report.key) {
@@ -57,7 +60,7 @@ impl Visit {
             }
         }
         if reports.is_empty() {
-            return;
+            return true;
         }
         let app = Arc::clone(&ctx.app);
         let Some(place) = app.fairness.admit_retries(ctx.tenant()) else {
@@ -65,10 +68,10 @@ impl Visit {
         };
         // The task also outlives a page that closes its connection.
         let delivery = tokio::spawn(async move {
-            deliver(&app, reports, Instant::now() + OUTCOME_PATIENCE).await;
-            drop(place);
+            let _place = place;
+            deliver(&app, reports, Instant::now() + OUTCOME_PATIENCE).await
         });
-        _ = timeout_at(ctx.deadline, delivery).await;
+        matches!(timeout_at(ctx.deadline, delivery).await, Ok(Ok(true)))
     }
 
     /// Returns one report for each offer of a notice that counts.
@@ -76,7 +79,7 @@ impl Visit {
         let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return Vec::new() };
         let is_lost = ctx.handle().lost_time().is_some_and(|lost| lost.contains(decision.at));
         let is_allowed = !decision.is_claimed || [IMPRESSION, CLICK].contains(outcome);
-        if ctx.now() >= decision.expires_at || is_lost || !is_allowed || self.is_bot {
+        if ctx.now() >= decision.expires_at || is_lost || !is_allowed || self.is_bot || self.has_gpc() {
             ctx.app.site_meters.ignored.add(1);
             return Vec::new();
         }
@@ -106,14 +109,16 @@ impl Visit {
                 request,
                 revision: decision.revision,
                 trust: decision.trust,
+                _pending: ctx.app.site_meters.pending_outcomes.clone(),
             }
         });
         reports.collect()
     }
 }
 
-/// Sends each report to its shard, and retries until `until`.
-async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
+/// Sends each report to its shard, and retries until `until`. Returns false if a further retry may help.
+async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
+    let mut is_settled = true;
     for report in reports {
         let result = loop {
             match send(app, &report, until.min(Instant::now() + app.config.request_timeout)).await {
@@ -126,6 +131,7 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
         match result {
             Ok(()) => app.site_meters.recorded.add(1),
             Err(error) => {
+                is_settled &= !error.retryable();
                 app.site_meters.lost.add(1);
                 let tenant = &report.request.tenant;
                 if app.site_rates.take(("lost", &tenant.0), Rate::new(1, Duration::from_secs(60)), true).is_some() {
@@ -134,9 +140,14 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) {
             }
         }
     }
+    is_settled
 }
 
-async fn send(app: &App, Report { request, key, revision, trust }: &Report, deadline: Instant) -> Result<(), Error> {
+async fn send(
+    app: &App,
+    Report { request, key, revision, trust, .. }: &Report,
+    deadline: Instant,
+) -> Result<(), Error> {
     app.handle.wait_for_revision(&request.tenant, *revision, deadline).await?;
     app.handle
         .respond(request.clone(), Call { idempotency: Some(*key), trust: *trust, ..Call::until(deadline) })

@@ -31,7 +31,7 @@ const VISITOR_ID_BYTES_MAX: usize = CUSTOMER_ID_BYTES_MAX - VISITOR.len() - SITE
 /// The prefix of an IPv6 address that providers give one household (RFC 6177).
 pub(super) const HOUSEHOLD_BITS: u32 = 56;
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A site, as the catalogue holds it.
@@ -165,7 +165,8 @@ impl Visit {
 
     /// Merges a visitor into the customer who has signed in, if the site says so. A merge that fails leaves both as they are.
     pub(super) async fn sign_in(&self, visitor: &str, person: &Person) {
-        if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || self.is_bot || self.admitted.is_err() {
+        let may_store = !self.is_bot && !self.has_gpc() && self.admitted.is_ok();
+        if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {
             return;
         }
         let (ctx, from) = (&self.ctx, self.visitor(visitor).customer);

@@ -192,6 +192,12 @@ async fn events(visit: &Visit, body: Events) -> HandlerResult {
         };
         Some(Notice { token: visit.open(&event.token)?, outcome, value: None })
     };
-    visit.record(body.events.iter().filter_map(notice).collect()).await;
-    Ok(no_content())
+    match visit.record(body.events.iter().filter_map(notice).collect()).await {
+        true => Ok(no_content()),
+        false => Err(Problem::Unavailable {
+            message: "the outcomes are not stored yet: send them again, and each counts once".to_owned(),
+            retry_after_ms: 1_000,
+            outcome: proffer_cluster::Outcome::Unknown,
+        }),
+    }
 }

@@ -10,6 +10,7 @@ pub mod event;
 pub mod field;
 pub mod lines;
 pub mod node;
+pub mod opt_outs;
 pub mod pacing;
 pub mod profile;
 pub mod recommend;

@@ -93,6 +93,10 @@ record! {
         pub id: Option<Name> => "id" = None,
         /// False skips the line. An import never lifts an opt-out.
         pub opted_out: bool => "optedOut" = true,
+        /// The tenant that an export came from. Only a restore reads it.
+        pub exported_from: Option<Name> => "exportedFrom" = None,
+        /// The time of an export. The line changes nothing if the customer was erased since.
+        pub exported_at: Option<String> => "exportedAt" = None,
     }
 }
 

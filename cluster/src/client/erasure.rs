@@ -6,6 +6,7 @@ use std::time::Duration;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::erasures::Erasure;
+use proffer_engine::time::Timestamp;
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::Handle;
@@ -38,11 +39,11 @@ pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
 }
 
 impl Handle {
-    /// Returns the listed erasures of all tenants, in no order.
+    /// Returns the listed erasures of all tenants at or after `since`, in no order.
     ///
     /// # Errors
     /// A shard does not answer in time.
-    pub async fn erasures(&self, deadline: Instant) -> Result<ErasureList, Error> {
+    pub async fn erasures(&self, since: Timestamp, deadline: Instant) -> Result<ErasureList, Error> {
         let mut all = Vec::new();
         for shard in self.inner.router.all() {
             let mut next = Some(0);
@@ -50,7 +51,7 @@ impl Handle {
                 let ShardAnswer::Erasures(some, rest) = self
                     .inner
                     .leader_client
-                    .call(shard, &ShardRequest::Scan(Scan::Erasures { part }), deadline)
+                    .call(shard, &ShardRequest::Scan(Scan::Erasures { part, since }), deadline)
                     .await?
                 else {
                     return Err(Error::Unknown);

@@ -348,15 +348,21 @@ impl Handle {
         }
     }
 
-    /// Returns true if any profile has this opt-out or, if its scope is an offer, an impression or outcome of the offer.
+    /// Returns true if any id has this opt-out. With `counts_outcomes`, an impression or outcome of the scope's offer counts too.
     /// Asks all shards. O(profiles), on copies outside the shards' batches.
     ///
     /// # Errors
     /// [`Error::Unavailable`] and the like if one shard cannot answer.
-    pub async fn has_history(&self, tenant: &TenantId, scope: OptOut, deadline: Instant) -> Result<bool, Error> {
+    pub async fn has_history(
+        &self,
+        tenant: &TenantId,
+        scope: OptOut,
+        counts_outcomes: bool,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
         self.known(tenant)?;
         for shard in self.inner.router.all() {
-            let request = ShardRequest::Scan(Scan::History { tenant: tenant.clone(), scope });
+            let request = ShardRequest::Scan(Scan::History { tenant: tenant.clone(), scope, counts_outcomes });
             if matches!(self.inner.leader_client.call(shard, &request, deadline).await?, ShardAnswer::Seen(true)) {
                 return Ok(true);
             }

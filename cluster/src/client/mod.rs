@@ -11,4 +11,5 @@ pub mod handle;
 mod insights;
 pub(crate) mod merging;
 mod operations;
+pub mod opt_outs;
 pub mod usage;

@@ -63,7 +63,8 @@ impl ShardRequest {
                 | Scan::Customers { tenant, .. }
                 | Scan::Experiment { tenant, .. }
                 | Scan::Attributes { tenant, .. }
-                | Scan::Survey { tenant, .. },
+                | Scan::Survey { tenant, .. }
+                | Scan::OptOuts { tenant, .. },
             ) => Some(tenant),
             ShardRequest::Write { class: TrafficClass::Internal, .. }
             | ShardRequest::Notice(_)
@@ -176,18 +177,20 @@ pub(crate) enum Lookup {
 /// A long read.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Scan {
-    /// Checks whether any profile has this opt-out or, if its scope is an offer, an impression or outcome of the offer.
-    History { tenant: TenantId, scope: OptOut },
+    /// Checks whether any id has this opt-out. With `counts_outcomes`, an impression or outcome of the scope's offer counts too.
+    History { tenant: TenantId, scope: OptOut, counts_outcomes: bool },
     /// Lists the shard's customers, part by part.
     Customers { tenant: TenantId, segment: Option<String>, part: u16 },
     /// Sums the results of an experiment, or of a slice of it. With two models, the results cover those that the models score.
     Experiment { tenant: TenantId, experiment: ExperimentId, slice: Slice, contest: Option<Contest> },
     /// Counts the types of a page of attributes.
     Attributes { tenant: TenantId, after: String },
-    /// Lists the erasures of all tenants, part by part.
-    Erasures { part: u8 },
+    /// Lists the erasures of all tenants from `since` on, part by part.
+    Erasures { part: u8, since: Timestamp },
     /// Looks for attributes, values and segments, for at most `steps`.
     Survey { tenant: TenantId, probes: Vec<Probe>, steps: u32 },
+    /// Lists the tenant's opt-outs, part by part.
+    OptOuts { tenant: TenantId, part: u16 },
 }
 
 /// The answer to a [`ShardRequest`].
@@ -223,6 +226,8 @@ pub(crate) enum ShardAnswer {
     Erasures(Vec<Erasure>, Option<u8>),
     /// The result of a search of the profiles.
     Survey(Survey),
+    /// Some opt-outs, and the part of the shard to go on with.
+    OptOuts(Vec<(CustomerId, OptOut)>, Option<u16>),
 }
 
 /// A shard's escrow for one account.

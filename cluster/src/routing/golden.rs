@@ -151,6 +151,7 @@ fn name(message: &Message) -> &'static str {
             ShardRequest::Scan(Scan::Attributes { .. }) => "attributes",
             ShardRequest::Scan(Scan::Erasures { .. }) => "erasures",
             ShardRequest::Scan(Scan::Survey { .. }) => "survey",
+            ShardRequest::Scan(Scan::OptOuts { .. }) => "opt-outs",
             ShardRequest::State => "state",
         },
         Message::Meta(request) => match request {
@@ -285,11 +286,12 @@ pub(super) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
-        scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)) }),
+        scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)), counts_outcomes: true }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), part: 7 }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
-        scan(Scan::Erasures { part: 2 }),
+        scan(Scan::Erasures { part: 2, since: Timestamp(1) }),
+        scan(Scan::OptOuts { tenant: tenant(), part: 7 }),
         scan(Scan::Survey { tenant: tenant(), probes: vec![Probe::Segment("s".to_owned())], steps: 9 }),
         shard(ShardRequest::State),
         Message::Meta(MetaRequest::Report { shard: ShardId(5), generation: 1, reports: vec![report()] }),
@@ -397,6 +399,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::Survey(_) => "survey",
                 ShardAnswer::Usage(_) => "usage",
                 ShardAnswer::Erasures(..) => "erasures",
+                ShardAnswer::OptOuts(..) => "opt-outs",
                 ShardAnswer::Transfer(_) => "profile transfer",
                 ShardAnswer::Arriving(_) => "arriving",
             },
@@ -494,6 +497,7 @@ pub(super) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
         of_shard(ShardAnswer::Usage(Default::default())),
         of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
+        of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(7))),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),
         Err(Error::Partial {
@@ -579,17 +583,13 @@ fn decided() -> Decided<Revision> {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// A line each: name and bytes. What was read is written as the same bytes again.
 fn table<T: bincode::Encode + bincode::Decode<()>>(said: &[T], name: impl Fn(&T) -> &'static str) -> String {
     let lines = said.iter().map(|said| {
         let bytes = encode(said);
         let read: T = decode("what a node says", &bytes).expect("it was just written");
         assert_eq!(encode(&read), bytes);
-        format!("{} {}\n", name(said), hex(&bytes))
+        format!("{} {}\n", name(said), bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
     });
     lines.collect()
 }

@@ -21,7 +21,7 @@ use crate::inbox::shard_request::{Held, Lookup, Scan, ShardAnswer};
 use crate::requests::ProfileView;
 use crate::shard::leader::{ShardLeader, Step, refused};
 use crate::types::error::Error;
-use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE};
+use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE, OPT_OUTS_PAGE};
 
 impl ShardLeader {
     /// Reads a profile, once its uncommitted changes have committed.
@@ -118,9 +118,17 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
 /// Answers a long read. It must not run on the shard's actor.
 pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
     match scan {
-        Scan::History { tenant, scope } => ShardAnswer::Seen(state.profiles_of(&tenant).any(|(_, profile)| {
-            profile.opt_outs().contains(&scope) || matches!(scope, OptOut::Offer(offer) if has_seen(profile, offer))
-        })),
+        Scan::History { tenant, scope, counts_outcomes } => {
+            let is_seen =
+                |offer| counts_outcomes && state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer));
+            ShardAnswer::Seen(
+                matches!(scope, OptOut::Offer(offer) if is_seen(offer)) || state.has_opt_out(&tenant, scope),
+            )
+        }
+        Scan::OptOuts { tenant, part } => {
+            let (opt_outs, next) = state.opt_outs_of(&tenant, part, OPT_OUTS_PAGE);
+            ShardAnswer::OptOuts(opt_outs, next)
+        }
         Scan::Survey { tenant, probes, steps } => ShardAnswer::Survey(state.survey(&tenant, &probes, steps as usize)),
         Scan::Customers { tenant, segment, part } => {
             let (customers, next) = state.customers_of(&tenant, segment.as_deref(), part, CUSTOMERS_PAGE);
@@ -132,8 +140,8 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
         Scan::Attributes { tenant, after } => {
             ShardAnswer::Attributes(state.count_attributes(&tenant, &after, ATTRIBUTES_PAGE))
         }
-        Scan::Erasures { part } => {
-            let (erasures, next) = state.erasures(part, ERASURES_PAGE);
+        Scan::Erasures { part, since } => {
+            let (erasures, next) = state.erasures(part, since, ERASURES_PAGE);
             ShardAnswer::Erasures(erasures, next)
         }
     }

@@ -4,6 +4,6 @@
 pub(crate) const FORMAT: u8 = 16;
 
 /// The remedy for data, a backup or a peer of another format.
-pub(crate) const MIGRATION: &str = "run `proffer catalog export` with the older build. Start the newer one empty, run \
-    `proffer catalog apply --publish`, and `proffer import` your own files of profiles, rows and opt-outs. \
-    Tenants, keys, settings, opt-outs from /respond, histories and counts do not move";
+pub(crate) const MIGRATION: &str = "run `proffer catalog export` and `proffer export opt-outs` with the older build. \
+    Start the newer one empty, run `proffer catalog apply --publish`, and `proffer import` the opt-outs and your own files of profiles and rows. \
+    Tenants, keys, settings, histories and counts do not move";

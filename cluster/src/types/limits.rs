@@ -139,6 +139,8 @@ pub const CALL_PAUSE_CREDIT: Duration = Duration::from_millis(250);
 pub const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes of a bulk write that are sent at a time while its tenant is throttled.
 pub const THROTTLED_PART_BYTES: usize = 16 * 1024;
+/// Opt-outs after which a page of an export ends.
+pub const OPT_OUTS_PAGE: usize = 2_048;
 /// Erasures in one message between nodes.
 pub const ERASURES_PAGE: usize = 4_096;
 /// Default time after which erased data has left logs and snapshots, in seconds.

@@ -47,7 +47,7 @@ async fn take(node: &Handle) -> (Vec<u8>, Contents) {
 
 async fn restored(file: Vec<u8>, disk: &Arc<MemoryDisk>) -> Result<Contents, StartError> {
     let (ports, _) = ports(Arc::clone(disk) as _, 93);
-    restore(ports, Cursor::new(file), None).await.map(|(contents, _)| contents)
+    restore(ports, Cursor::new(file), None, Vec::new()).await.map(|(contents, _)| contents)
 }
 
 async fn begin(name: &str, disk: &Arc<MemoryDisk>) -> Handle {

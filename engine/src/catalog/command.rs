@@ -86,7 +86,7 @@ pub enum Op {
         id: String,
         /// Also remove what hangs on it.
         force: bool,
-        /// True if a profile has an opt-out, impression or outcome of it. The caller asks the shards before the command.
+        /// True if a profile has an opt-out of it or, without `force`, an impression or outcome. The caller asks the shards before the command.
         has_history: bool,
     },
     /// Makes a flow's draft its next version.

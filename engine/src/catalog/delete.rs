@@ -176,9 +176,10 @@ fn check_target(
     conflicts: &mut Faults,
 ) -> Result<(), Refusal> {
     // A new entity of the same name would start without the opt-outs.
-    if wish.has_history && !wish.force {
-        let had = if target.kind == EntityKind::Offer { "impressions, outcomes or opt-outs" } else { "opt-outs" };
-        conflicts.add_at("force", format!("it has {had}; archive it, or force the deletion"));
+    if wish.has_history && !wish.force && target.kind == EntityKind::Offer {
+        conflicts.add_at("force", "it has impressions, outcomes or opt-outs; archive it, or force the deletion");
+    } else if wish.has_history && !(wish.force && stamp.actor.admin) {
+        conflicts.add_at("force", "it has opt-outs; archive it, or have an admin force the deletion");
     }
     match target.kind {
         EntityKind::Offer => {

@@ -41,6 +41,10 @@ record! {
         pub merge_on_sign_in: bool => "mergeOnSignIn" = false,
         /// Crawlers, link scanners and prefetched links count nothing, and bots get no offer that has a cap.
         pub filter_bots: bool => "filterBots" = true,
+        /// A call with `Sec-GPC: 1` gets the fallback offers, reads no profile and stores nothing but a choice about consent.
+        pub honor_gpc: bool => "honorGpc" = false,
+        /// Alloy: the id in IAB Europe's vendor list that a TC string must allow. Default: the site is the publisher's own.
+        pub tcf_vendor_id: Option<u32> => "tcfVendorId" = None,
         /// Raise it to end all customer tokens that were issued so far. It never goes down.
         pub token_version: u32 => "tokenVersion" = 0,
         /// Calls a second on each node; further ones get the fallback offers. 0 is no limit.

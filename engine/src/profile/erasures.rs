@@ -42,8 +42,8 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl ShardState {
-    /// Returns about `enough` erasures of all tenants, from part `first` of 256 on, and the part to go on with.
-    pub fn erasures(&self, first: u8, enough: usize) -> (Vec<Erasure>, Option<u8>) {
+    /// Returns about `enough` erasures of all tenants at or after `since`, from part `first` of 256 on, and the part to go on with.
+    pub fn erasures(&self, first: u8, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<u8>) {
         let mut found = Vec::new();
         for prefix in first..=u8::MAX {
             if found.len() >= enough {
@@ -51,12 +51,22 @@ impl ShardState {
             }
             let entries =
                 self.tenants.iter().flat_map(|tenant| tenant.keys[KeyKind::Erasure as usize].with_prefix(prefix));
-            found.extend(entries.map(|KeyEntry { digest, tag, until }| Erasure {
+            let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
                 digest,
                 at: until.plus_ms(i64::from(tag) * TAG_MS - ERASURE_LISTED_MS),
-            }));
+            });
+            found.extend(erasures.filter(|erasure| erasure.at >= since));
         }
         (found, None)
+    }
+
+    /// Lists an erasure of another cluster with its own time. Only for a state that no replica runs yet.
+    pub fn relist_erasure(&mut self, tenant: &TenantId, Erasure { digest, at }: Erasure) {
+        let now = self.log_time;
+        // Listing rounds the time up, and `at` is rounded already.
+        let mut draft = Draft::new(&*self, at.plus_ms(-1));
+        draft.list_erasures(tenant, &[digest]);
+        draft.finish().commit(self, now);
     }
 
     /// Erases the customers for which `erased` returns a digest, lists the erasures and returns their number. Only for a state that no replica runs

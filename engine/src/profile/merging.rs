@@ -224,6 +224,16 @@ impl Merges {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
     }
 
+    /// Adds an opt-out to those that an alias keeps. Returns false if the id is no alias.
+    pub(super) fn keep_in_alias(&mut self, opt_out: OptOut) -> bool {
+        let away = self.0.as_mut().and_then(|known| known.away.as_mut());
+        let Some(Away { leaving: Leaving::Gone(_, kept), .. }) = away else { return false };
+        if let Err(index) = kept.binary_search(&opt_out) {
+            kept.insert(index, opt_out);
+        }
+        true
+    }
+
     /// Returns true if something is left to do.
     fn is_open(&self) -> bool {
         self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))

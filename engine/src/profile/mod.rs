@@ -29,6 +29,7 @@ pub mod measured;
 pub mod measuring;
 pub mod merging;
 pub mod metrics;
+pub mod opt_outs;
 pub mod orders;
 pub mod overlay;
 pub mod pages;

@@ -10,10 +10,11 @@ use anyhow::{Context, ensure};
 use clap::Subcommand;
 use proffer_api::wire::erasures::Erasures;
 use proffer_cluster::client::erasure::ErasureList;
-use proffer_cluster::maintenance::backup::{ArchiveError, Contents, check};
+use proffer_cluster::maintenance::backup::{ArchiveError, Contents, Replayed, check};
 use proffer_engine::calendar::iso;
 use tokio::time::sleep;
 
+use crate::cli::export::read_opt_outs;
 use crate::client::{Client, Target};
 use crate::compose;
 use crate::limits::{BACKUP_PAUSE, BACKUP_TRIES};
@@ -49,6 +50,9 @@ enum BackupCommand {
         /// The newest file that `erasures` wrote. Customers who were erased since the backup are left out.
         #[arg(long, value_name = "FILE")]
         erasures: Option<PathBuf>,
+        /// The newest file that `proffer export opt-outs` wrote. Its opt-outs are added to those of the backup. Repeat the option for each tenant.
+        #[arg(long, value_name = "FILE")]
+        opt_outs: Vec<PathBuf>,
     },
     /// Write the list of erased customers, as hashes. Run it often and keep the file beside your backups.
     Erasures {
@@ -73,17 +77,19 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
             }
             said
         }
-        BackupCommand::Restore { file, data, erasures } => restore(&file, &data, erasures.as_deref()).await?,
+        BackupCommand::Restore { file, data, erasures, opt_outs } => {
+            restore(&file, &data, erasures.as_deref(), &opt_outs).await?
+        }
         BackupCommand::Erasures { file } => save_erasures(&Client::new(args.target)?, &file).await?,
     };
     Ok(writeln!(std::io::stdout().lock(), "{said}")?)
 }
 
 /// A download beside the file that it is to become. Dropping it removes what a failure has left.
-struct Part(PathBuf);
+pub(super) struct Part(pub(super) PathBuf);
 
 impl Part {
-    fn of(file: &Path) -> Self {
+    pub(super) fn of(file: &Path) -> Self {
         Part(file.with_added_extension("part"))
     }
 }
@@ -116,9 +122,14 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     Ok(contents)
 }
 
-async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()> {
+/// Creates or empties a file that only its owner may read.
+pub(super) fn create_private(file: &Path) -> anyhow::Result<File> {
     let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file);
-    let mut to = opened.with_context(|| format!("cannot write {}", file.display()))?;
+    opened.with_context(|| format!("cannot write {}", file.display()))
+}
+
+async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()> {
+    let mut to = create_private(file)?;
     client.download(path, &mut to).await?;
     Ok(to.sync_all()?)
 }
@@ -145,12 +156,32 @@ fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
     read.with_context(|| format!("{} is no list that `proffer backup erasures` wrote", file.display()))
 }
 
-async fn restore(file: &Path, data: &Path, erasures: Option<&Path>) -> anyhow::Result<String> {
+async fn restore(file: &Path, data: &Path, erasures: Option<&Path>, opt_outs: &[PathBuf]) -> anyhow::Result<String> {
     let backup = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
     let (list, document) = erasures.map(read_erasures).transpose()?.unzip();
-    let (contents, left_out) = compose::restore(backup, data, list)
+    let mut lines = Vec::new();
+    for file in opt_outs {
+        lines.extend(read_opt_outs(file)?);
+    }
+    let exported_at = lines.iter().map(|line| line.exported_at).min();
+    let (contents, replayed) = compose::restore(backup, data, list, lines)
         .await
         .with_context(|| format!("cannot restore into {}", data.display()))?;
+    let Replayed { left_out, opt_outs: added, opt_outs_of_erased, opt_outs_of_unknown } = replayed;
+    let mut consent = match exported_at {
+        Some(at) => format!(
+            "{added} opt-outs were replayed, and {opt_outs_of_erased} of erased customers were left out. Repeat the opt-outs after {}.",
+            iso(at)
+        ),
+        None => "WARNING: opt-outs since this backup are lost. --opt-outs FILE replays an export.".to_owned(),
+    };
+    if opt_outs_of_unknown > 0 {
+        write!(
+            consent,
+            "\nWARNING: {opt_outs_of_unknown} opt-outs name a tenant, channel, category or offer that this backup lacks. \
+             Create these again with their ids, then run `proffer import` on the file."
+        )?;
+    }
     let erased = match document {
         Some(Erasures { listed_at, .. }) => {
             format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}.")
@@ -161,7 +192,7 @@ async fn restore(file: &Path, data: &Path, erasures: Option<&Path>) -> anyhow::R
     };
     let data = data.display();
     Ok(format!(
-        "{}\n{erased}\nOpt-outs since this backup are lost: import them again.\n\
+        "{}\n{erased}\n{consent}\n\
          WARNING: keys that were revoked or rotated since this backup work again with their old secrets. Revoke or rotate them again.\n\
          WARNING: emergency exclusions since this backup are undone. Repeat them before you let channels in.\n\
          restored to {data}: start a node with --data {data}, and let others join with empty directories",

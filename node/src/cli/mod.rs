@@ -21,6 +21,7 @@ pub mod config;
 pub mod decide;
 pub mod demo;
 pub mod demo_cluster;
+pub mod export;
 pub mod import;
 pub mod keys;
 pub mod manual;
@@ -72,6 +73,8 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Import entities or profiles into a running node.
     Import(import::ImportArgs),
+    /// Export customer data in the form that `import` reads.
+    Export(export::ExportArgs),
     /// Export the catalogue, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
     /// Ask a running node for a decision.

@@ -19,7 +19,10 @@ const DOCUMENTED_URL: &str = "http://127.0.0.1:7070";
 const END_OF_BLOCK: &str = "@@@@\n";
 /// Commands that make what the reader of a page for operators already has.
 const PREPARATIONS: [(&str, &str); 5] = [
-    ("operations/backups.md", "proffer backup create last.backup; proffer backup erasures erased.json"),
+    (
+        "operations/backups.md",
+        "proffer backup create last.backup; proffer backup erasures erased.json; proffer export opt-outs opt-outs.ndjson",
+    ),
     ("operations/keys.md", "echo $PROFFER_KEY > admin.key; ID=$(proffer keys create old --role channel | cut -d_ -f2)"),
     ("operations/node.md", "echo 'dev = true' > node.toml"),
     ("operations/runbooks.md", "TENANT=default"),

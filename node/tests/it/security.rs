@@ -112,6 +112,54 @@ async fn a_restore_leaves_out_the_customers_who_were_erased_since() {
 }
 
 #[tokio::test]
+async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erased_customers() {
+    let root = tempfile::tempdir().unwrap();
+    let node = serve(&root.path().join("old"), &[]);
+    let (client, proffer) = (node.client(), |line| run(root.path(), &node.url, line));
+    let opt_out = async |customer: &str, channel: &str| {
+        let body = json!({"optOuts": [{"scope": "channel", "id": channel}]});
+        client.put(&format!("/profiles/{customer}/preferences"), &body).await.unwrap();
+    };
+    let count = async |node: &Node, customer: &str| {
+        node.client().get(&format!("/profiles/{customer}/preferences")).await.unwrap()["optOuts"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    client.post("/channels?wait=all", &json!({"name": "mail"})).await.unwrap();
+    add(&node, "ann").await.unwrap();
+    proffer("backup create backup");
+    let sms = client.post("/channels?wait=all", &json!({"name": "sms"})).await.unwrap();
+    for (customer, channel) in [("ann", "mail"), ("visitor:shop:v", "mail"), ("ben", "mail"), ("eve", "sms")] {
+        opt_out(customer, channel).await;
+    }
+    assert_eq!(proffer("export opt-outs opt-outs.ndjson"), "opt-outs.ndjson: opt-outs written: 4\n");
+    assert_eq!(root.path().join("opt-outs.ndjson").metadata().unwrap().permissions().mode() & 0o077, 0);
+    erase(&node, "ben").await;
+    proffer("backup erasures list");
+    // An export that fails keeps the last one.
+    assert!(proffer("export opt-outs opt-outs.ndjson --key wrong").contains("error"));
+    assert!(proffer("backup restore backup --data new --opt-outs list").contains("list:1: this is no line"));
+    assert!(proffer("backup restore backup --data careless").contains("WARNING: opt-outs since this backup are lost"));
+
+    let said = proffer("backup restore backup --data new --erasures list --opt-outs opt-outs.ndjson");
+    assert!(
+        said.contains("2 opt-outs were replayed, and 1 of erased") && said.contains("WARNING: 1 opt-outs name"),
+        "{said}"
+    );
+    let restored = serve(&root.path().join("new"), &[]);
+    for (customer, expected) in [("ann", 1), ("visitor:shop:v", 1), ("ben", 0), ("eve", 0)] {
+        assert_eq!(count(&restored, customer).await, expected, "{customer}");
+    }
+    assert!(restored.client().get("/profiles/ann").await.unwrap()["attributes"]["mail"].is_string());
+    std::fs::write(root.path().join("channels.ndjson"), json!({"id": sms["id"], "name": "sms"}).to_string()).unwrap();
+    let said = run(root.path(), &restored.url, "import channels.ndjson opt-outs.ndjson");
+    assert_eq!(count(&restored, "eve").await, 1, "{said}");
+    assert!(restored.client().get("/profiles/ben").await.is_err());
+    assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);
+}
+
+#[tokio::test]
 async fn a_node_that_is_low_on_memory_takes_no_more_data_and_still_erases() {
     let data = tempfile::tempdir().unwrap();
     add(&serve(data.path(), &[]), "ann").await.unwrap();

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use proffer_cluster::maintenance::backup::Backup;
-use proffer_engine::time::SECOND_MS;
+use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
@@ -47,6 +47,6 @@ impl Lines for File {
 /// `GET /cluster/erasures`.
 pub async fn erasures(ctx: Arc<RequestContext>) -> HandlerResult {
     let listed_at = ctx.handle().time()?;
-    let erasures = ctx.handle().erasures(ctx.deadline).await?;
+    let erasures = ctx.handle().erasures(Timestamp(0), ctx.deadline).await?;
     Ok(json(StatusCode::OK, &Erasures::new(&erasures, listed_at)))
 }

@@ -101,7 +101,7 @@ async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     delete_one(&ctx, kind, id).await
 }
 
-/// Deletes an entity, or with `?dryRun=true` only tries it. Without `force`, the shards are first asked if customers have a history with it.
+/// Deletes an entity, or with `?dryRun=true` only tries it. Unless an admin forces it, the shards are first asked if customers have a history with it.
 pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
     let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
     let scope = [
@@ -109,10 +109,13 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
         (EntityKind::Category, catalog.categories().key_of(&id).map(OptOut::Category)),
         (EntityKind::Channel, catalog.channels().key_of(&id).map(OptOut::Channel)),
     ];
-    let has_history = match scope.into_iter().find_map(|(of, scope)| scope.filter(|_| of == kind && !force)) {
-        Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, ctx.deadline).await?,
-        None => false,
-    };
+    let is_forced_by_admin = force && ctx.actor().admin;
+    let has_history =
+        match scope.into_iter().find_map(|(of, scope)| scope.filter(|_| of == kind && !is_forced_by_admin)) {
+            // Anybody who may delete an offer may force that past its outcomes, but not past its opt-outs.
+            Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, !force, ctx.deadline).await?,
+            None => false,
+        };
     let op = Op::Delete { kind, id, force, has_history };
     if dry_run {
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));

@@ -8,6 +8,7 @@ use crate::handlers::catalogue::import::plan_opt_outs;
 use crate::handlers::catalogue::rows;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
+use crate::wire::opt_outs::parse_time;
 
 /// Writes what was tried. Somebody else may have written in between: then a line may be refused, and those after it are not.
 pub(super) async fn write_entities(
@@ -48,6 +49,15 @@ pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lin
     let mut bad = BadLines::default();
     let mut patches = plan_opt_outs(&ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
     bad.into_result()?;
+    let exported_at = |line: &Line| parse_time(line.members().get("exportedAt")?.as_text()?);
+    if let Some(oldest) = lines.iter().filter_map(exported_at).min() {
+        let erasures = ctx.handle().erasures_after(oldest, ctx.deadline).await?;
+        for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
+            if exported_at(line).is_some_and(|at| erasures.after(at, ctx.tenant(), customer).is_some()) {
+                patch.opt_outs.add.clear();
+            }
+        }
+    }
     let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
     let mut written = write(patches.clone()).await;
     // An opt-out under a merged id is the person's. All lines are written again, to keep their order.

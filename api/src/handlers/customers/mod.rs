@@ -54,6 +54,13 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             preferences::patch,
         )
         .on(
+            bulk("GET", "/api/v1/opt-outs", CUSTOMERS)
+                .says("List all opt-outs")
+                .query(&["cursor"])
+                .tells::<preferences::OptOutPage>(),
+            preferences::list,
+        )
+        .on(
             bulk("GET", "/api/v1/attributes", TENANT)
                 .says("The attributes that profiles have, with their types")
                 .query(&["cursor"])

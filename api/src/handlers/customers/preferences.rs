@@ -1,11 +1,12 @@
-//! `/profiles/{customerId}/preferences`: opt-outs as data.
+//! `/profiles/{customerId}/preferences` and `/opt-outs`: opt-outs as data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use proffer_cluster::requests::Found;
+use proffer_cluster::requests::{Found, Listing};
+use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
@@ -23,6 +24,7 @@ use crate::limits::EXCLUDES_MAX;
 use crate::problem::Problem;
 use crate::response::{json, no_content};
 use crate::wire::lines::Line;
+use crate::wire::opt_outs::{ExportedLine, parse_time};
 use crate::wire::profile::{OptOutLine, OptOutScope, PatchPreferences, Preference, PutPreferences};
 use crate::wire::resolve::find;
 
@@ -30,6 +32,40 @@ use crate::wire::resolve::find;
 #[serde(rename_all = "camelCase")]
 struct Preferences<'a> {
     opt_outs: Vec<OptOutEntry<'a>>,
+}
+
+/// A page of a tenant's opt-outs. It may be empty although more pages follow.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OptOutPage {
+    items: Vec<ExportedLine>,
+    next_cursor: Option<String>,
+}
+
+/// `GET /opt-outs`. Leaves out opt-outs of deleted entities, which an import would refuse.
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (handle, tenant) = (ctx.handle(), ctx.tenant());
+    let at = handle.listing_at(ctx.query.get("cursor").unwrap_or("0.0"));
+    let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
+    let exported_at = iso(handle.time()?);
+    let (opt_outs, next) = handle.opt_outs(tenant, at, ctx.deadline).await?;
+    let is_named = |entry: &OptOutEntry<'_>| entry.scope == "all" || entry.id.is_some();
+    // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
+    let view = match opt_outs.iter().find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
+        Some((customer, _)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,
+        None => Arc::clone(&ctx.view),
+    };
+    let items = opt_outs.iter().filter_map(|(customer, opt_out)| {
+        let OptOutEntry { scope, id } = Some(describe_opt_out(*opt_out, &view.catalog)).filter(is_named)?;
+        Some(ExportedLine {
+            customer_id: customer.0.to_string(),
+            scope: scope.to_owned(),
+            id: id.map(str::to_owned),
+            exported_from: tenant.0.to_string(),
+            exported_at: exported_at.clone(),
+        })
+    });
+    Ok(json(StatusCode::OK, &OptOutPage { items: items.collect(), next_cursor: next.map(Listing::cursor) }))
 }
 
 /// The route of one method.
@@ -117,7 +153,11 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
 
 /// Reads one line of an import of opt-outs. A line with `optedOut: false` changes nothing, because the file may be older than an opt-out.
 pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, ProfilePatch)> {
-    let OptOutLine { customer_id, scope, id, opted_out } = Field::read(line, faults)?;
+    let OptOutLine { customer_id, scope, id, opted_out, exported_at, .. } = Field::read(line, faults)?;
+    if exported_at.is_some_and(|text| parse_time(&text).is_none()) {
+        faults.add_at("exportedAt", "must be a time with an offset, such as 2026-06-01T12:00:00Z");
+        return None;
+    }
     let opt_out = resolve(catalog, &Preference { scope, id }, faults)?;
     let mut patch = ProfilePatch::default();
     patch.opt_outs.add.extend(opted_out.then_some(opt_out));

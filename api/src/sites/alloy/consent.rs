@@ -1,11 +1,10 @@
 //! `setConsent`, in the three standards that alloy passes on.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proffer_engine::value::Value;
 
 use crate::problem::Problem;
 use crate::sites::alloy::identity::{Browser, Cookie, cookie_name};
+use crate::sites::alloy::tcf;
 use crate::sites::json::Lenient;
 use crate::sites::visit::{Proof, Visit};
 
@@ -22,29 +21,40 @@ pub(super) fn is_out(browser: &Browser<'_>) -> bool {
 /// Stores the choice, and returns its cookie. Without that cookie, alloy would hold back every later event.
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
     let was_out = is_out(browser);
-    let said = body.at("consent").items().iter().filter_map(consents).reduce(|one, other| one && other);
+    let vendor = visit.site.body.tcf_vendor_id;
+    let said = body
+        .at("consent")
+        .items()
+        .iter()
+        .filter_map(|choice| consents(choice, vendor))
+        .reduce(|one, other| one && other);
     let is_given = said.unwrap_or(!was_out);
     let (visitor, person) = (visit.visitor(&browser.ecid), browser.person(body.at("identityMap")));
     // A new visitor who agrees has nothing to lift, so no shard is asked.
     let may_change = said.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
     let named = (person != visitor && person.proof != Proof::Claimed).then_some(&person);
+    let mut failure = None;
     for person in named.into_iter().chain([&visitor]).filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
-            Err(problem) if problem.retryable() && !person.proof.is_anonymous() => return Err(problem),
-            Err(problem) if problem.retryable() && is_given && was_out => return Err(problem),
-            // The cookie alone stops this browser's events.
+            Err(problem) if problem.retryable() && !person.proof.is_anonymous() => failure = Some(problem),
+            Err(problem) if problem.retryable() && is_given && was_out => failure = Some(problem),
+            // The cookie stops this browser's events while the node retries. An error would withhold the cookie.
             Ok(()) | Err(_) => {}
         }
     }
+    failure.map_or(Ok(()), Err)?;
     let value = if is_given { IN } else { OUT }.to_owned();
     Ok(Cookie { key: cookie_name(visit, "consent"), value, max_age: CONSENT_SECONDS })
 }
 
 /// Returns true if one choice allows offers; `None` if it is about something else, such as email. An unknown value allows nothing.
-fn consents(choice: &Value) -> Option<bool> {
+fn consents(choice: &Value, vendor: Option<u32>) -> Option<bool> {
     let value = choice.at("value");
     if choice.at("standard").as_text() == Some("IAB TCF") {
-        return Some(*choice.at("gdprApplies") == Value::Bool(false) || value.as_text().is_some_and(has_tcf_purposes));
+        return Some(
+            *choice.at("gdprApplies") == Value::Bool(false)
+                || value.as_text().is_some_and(|text| tcf::allows_offers(text, vendor)),
+        );
     }
     // Beside yes and default yes, XDM names five legal bases that need no consent.
     let allows =
@@ -54,25 +64,10 @@ fn consents(choice: &Value) -> Option<bool> {
     [general, allows(value.at("collect")), personal].into_iter().flatten().reduce(|one, other| one && other)
 }
 
-/// Returns true if a TC string consents to purposes 1 (storage on the device) and 4 (personalised advertising).
-///
-/// In version 2 of IAB Europe's format, the first 6 bits are the version, and the purposes begin at bit 152.
-fn has_tcf_purposes(text: &str) -> bool {
-    const PURPOSES_1_AND_4: u8 = 0b1001_0000;
-    let head = text.get(..28).and_then(|head| URL_SAFE_NO_PAD.decode(head).ok());
-    head.is_some_and(|bytes| bytes[0] >> 2 == 2 && bytes[152 / 8] & PURPOSES_1_AND_4 == PURPOSES_1_AND_4)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::wire::value;
-
-    fn tcf(purposes: u8) -> String {
-        let mut bytes = [0; 30];
-        (bytes[0], bytes[19]) = (2 << 2, purposes);
-        format!(r#"{{"standard": "IAB TCF", "version": "2.0", "value": "{}"}}"#, URL_SAFE_NO_PAD.encode(bytes))
-    }
 
     #[test]
     fn only_a_clear_yes_is_consent() {
@@ -84,15 +79,12 @@ mod tests {
             (r#"{"value": {"collect": {"val": "y"}, "personalize": {"content": {"val": "n"}}}}"#, false),
             (r#"{"standard": "IAB TCF", "value": "", "gdprApplies": false}"#, true),
             (r#"{"standard": "IAB TCF", "value": "short"}"#, false),
-            (&tcf(0b1111_0000), true),
-            (&tcf(0b1110_1111), false),
-            (&tcf(0b0111_1111), false),
             (r#"{"value": {"collect": {"val": "LI"}}}"#, true),
             (r#"{"value": {"collect": {"val": "p"}}}"#, false),
         ] {
-            assert_eq!(consents(&value::read(choice.as_bytes()).unwrap()), Some(is_given), "{choice}");
+            assert_eq!(consents(&value::read(choice.as_bytes()).unwrap(), None), Some(is_given), "{choice}");
         }
         let email = br#"{"value": {"marketing": {"email": {"val": "n"}}}}"#;
-        assert_eq!(consents(&value::read(email).unwrap()), None);
+        assert_eq!(consents(&value::read(email).unwrap(), None), None);
     }
 }

@@ -4,6 +4,7 @@ mod consent;
 mod identity;
 mod notifications;
 mod propositions;
+mod tcf;
 
 use axum::http::StatusCode;
 use proffer_engine::value::Value;
@@ -141,7 +142,7 @@ async fn handle_events<'a>(
         }
         let identity_map = event.at("xdm").at("identityMap");
         let person = browser.person(identity_map);
-        if browser.is_known {
+        if browser.is_known && !visit.has_gpc() {
             if person.proof.is_anonymous() && identity::has_signed_out(identity_map) {
                 // If this fails, the visitor's next decision ends the link.
                 _ = Box::pin(visit.own_profile(&visit.visitor(&browser.ecid))).await;

@@ -85,15 +85,20 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     let people: Vec<_> =
         twin.map(|twin| Person { proof: Proof::Key, ..twin }).into_iter().chain([person.clone()]).collect();
     let set_consent = async |is_given| {
+        let mut result = Ok(());
         for person in &people {
-            visit.set_consent(person, is_given).await?;
+            result = result.and(visit.set_consent(person, is_given).await);
         }
-        Ok(())
+        result
     };
     match call {
         // A link scanner must find the address in order, and must not opt anybody out.
         UserCall::OptOut | UserCall::Interest | UserCall::Retarget(_) if visit.is_bot => Ok(image()),
         UserCall::Forget | UserCall::Custom if visit.is_bot => Err(bot_is_refused()),
+        UserCall::Interest | UserCall::Retarget(_) if visit.has_gpc() => Ok(image()),
+        UserCall::Read | UserCall::Custom if visit.has_gpc() => {
+            Err(Problem::Forbidden("a call with Sec-GPC uses no profile: see the site's honorGpc".to_owned()))
+        }
         UserCall::OptOut => set_consent(false).await.map(|()| image()),
         UserCall::Consent => {
             let Value::Bool(is_given) = body.at("consent").at("gdpr") else {

@@ -111,11 +111,19 @@ async fn without_its_shard_a_page_is_answered_and_its_impression_waits() {
     let (shop, _leader) = if is_here { (Shop { node: second }, first) } else { (Shop { node: first }, second) };
     let offer = shop.hero(json!({"visitor": "v"})).await;
     network.cut(hosts[0], hosts[1]);
-    let ((), failed) = tokio::join!(shop.report(&offer["token"], "impression"), shop.ask(&[], json!({"visitor": "v"})));
+    let report =
+        shop.post("/web/v1/web/events", json!({"events": [{"token": offer["token"], "outcome": "impression"}]}));
+    let (reported, failed) = tokio::join!(report, shop.ask(&[], json!({"visitor": "v"})));
+    assert_eq!(reported.status, 503);
+    let finish =
+        |seconds| shop.node.interface.finish_site_writes(tokio::time::Instant::now() + Duration::from_secs(seconds));
+    assert_eq!(finish(1).await, [1, 0]);
     assert_eq!(failed.header("proffer-degraded"), "failure");
     sleep(Duration::from_secs(5)).await;
     network.heal(hosts[0], hosts[1]);
-    sleep(Duration::from_secs(10)).await;
+    assert_eq!(finish(10).await, [0, 0]);
+    assert_eq!(shop.history("visitor:web:v").await.0, 1);
+    shop.report(&offer["token"], "impression").await;
     assert_eq!(shop.history("visitor:web:v").await.0, 1);
 }
 

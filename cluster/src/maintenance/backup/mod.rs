@@ -10,5 +10,5 @@ mod taking;
 
 pub use archive::ArchiveError;
 pub use checking::{Contents, check};
-pub use restoring::restore;
+pub use restoring::{Replayed, restore};
 pub use taking::Backup;

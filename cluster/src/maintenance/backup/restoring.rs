@@ -1,14 +1,18 @@
 //! Makes a data directory out of a backup: that of the first node of another cluster, whose groups begin with the states that were cut.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
 
-use proffer_engine::time::Span;
+use proffer_engine::catalog::Catalog;
+use proffer_engine::profile::access::ProfileId;
+use proffer_engine::profile::shard::ShardState;
+use proffer_engine::time::{Span, Timestamp};
 
 use super::archive::{ArchiveError, Manifest, Reader};
 use super::checking::{Checker, Contents, State};
 use crate::client::erasure::ErasureList;
+use crate::client::opt_outs::{ExportedOptOut, LastErasures};
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
 use crate::ports::offload::{self, Pool};
@@ -21,8 +25,49 @@ use crate::types::group::Group;
 use crate::types::limits::{ERASURE_SLACK_MS, REVISIONS_LOST_MAX};
 use crate::types::sharding::Router;
 
+/// Counts of the changes that a restore made to its backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replayed {
+    /// Erased profiles that were left out.
+    pub left_out: usize,
+    /// Exported opt-outs that the restored cluster has.
+    pub opt_outs: usize,
+    /// Exported opt-outs that were skipped, because their customer was erased after the export.
+    pub opt_outs_of_erased: usize,
+    /// Exported opt-outs that were skipped, because the backup lacks their tenant, channel, category or offer.
+    pub opt_outs_of_unknown: usize,
+}
+
+impl Replayed {
+    /// Adds the exported opt-outs of one shard to its state.
+    fn add_opt_outs(
+        &mut self,
+        state: &mut ShardState,
+        catalog: &Catalog,
+        lines: Vec<ExportedOptOut>,
+        last: &LastErasures,
+    ) {
+        for line in lines {
+            let Some(tenant) = catalog.tenant(&line.tenant) else {
+                self.opt_outs_of_unknown += 1;
+                continue;
+            };
+            if let Some(erasure) = last.after(line.exported_at, &line.tenant, &line.customer) {
+                // A later import of the same file must skip the customer too.
+                state.relist_erasure(&line.tenant, erasure);
+                self.opt_outs_of_erased += 1;
+            } else if let Some(opt_out) = line.resolve(tenant) {
+                state.replay_opt_out(ProfileId { tenant: line.tenant, customer: line.customer }, opt_out);
+                self.opt_outs += 1;
+            } else {
+                self.opt_outs_of_unknown += 1;
+            }
+        }
+    }
+}
+
 /// Writes a backup into an empty directory, and says what it holds. Until the last write, of who the directory is, no node begins with it.
-/// It leaves out the customers in `erased`, and returns their number too.
+/// It leaves out the customers in `erased`, and adds `opt_outs`.
 ///
 /// # Errors
 /// [`StartError::Config`] with words if there is something in the directory, or the backup is not sound; [`StartError::Recovery`] if the
@@ -31,7 +76,8 @@ pub async fn restore(
     ports: Ports,
     from: impl Read + Send + 'static,
     erased: Option<ErasureList>,
-) -> Result<(Contents, usize), StartError> {
+    opt_outs: Vec<ExportedOptOut>,
+) -> Result<(Contents, Replayed), StartError> {
     let disk = Arc::clone(&ports.disk);
     let there = offload::call(&*ports.offload, Pool::Bulk, move || disk.list()).await.map_err(unread)?;
     if let Some(name) = there.map_err(unread)?.first() {
@@ -43,9 +89,15 @@ pub async fn restore(
     let opened = offload::call(&*ports.offload, Pool::Bulk, move || Reader::open(from)).await;
     let mut reader = opened.map_err(unread)?.map_err(unsound)?;
     let Manifest::V1 { founding, taken_at } = reader.manifest;
-    let (router, mut left_out) = (Router::new(founding.secret, founding.shards), 0);
+    let (router, mut replayed) = (Router::new(founding.secret, founding.shards), Replayed::default());
     if erased.as_ref().is_some_and(|list| list.key_id != router.key_id()) {
         return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
+    }
+    let (mut last, mut catalog) = (LastErasures::new(Router::new(founding.secret, founding.shards)), Catalog::new());
+    last.add(erased.iter().flat_map(|list| &list.erasures).copied());
+    let mut lines = BTreeMap::<Group, Vec<_>>::new();
+    for line in opt_outs {
+        lines.entry(Group::Shard(router.shard(&line.tenant, &line.customer))).or_default().push(line);
     }
     let since = erased
         .into_iter()
@@ -67,16 +119,21 @@ pub async fn restore(
         (reader, checker) = (read, checked);
         let Some((position, state)) = taken.map_err(unsound)? else {
             // Groups are missing: the checker says so.
-            return checker.finish().map(|contents| (contents, left_out)).map_err(unsound);
+            return checker.finish().map(|contents| (contents, replayed)).map_err(unsound);
         };
         let (index, pieces): (u64, Pieces) = match state {
             State::Catalogue(state) => {
+                catalog = state.catalog().clone();
                 let state = state.in_another_cluster(founding);
                 (position.index + REVISIONS_LOST_MAX, Box::new(move || state.encode_chunks().collect()))
             }
             State::Shard(mut state) => {
                 state.forget_generations();
-                left_out += state.erase_where(|id| digests.get(&router.digest(&id.tenant, &id.customer)).copied());
+                // An export may be older than the backup.
+                last.add(state.erasures(0, Timestamp(0), usize::MAX).0);
+                replayed.left_out +=
+                    state.erase_where(|id| digests.get(&router.digest(&id.tenant, &id.customer)).copied());
+                replayed.add_opt_outs(&mut state, &catalog, lines.remove(&group).unwrap_or_default(), &last);
                 (position.index, Box::new(move || state.encode_chunks().collect()))
             }
         };
@@ -98,5 +155,5 @@ pub async fn restore(
     let disk = Arc::clone(&ports.disk);
     let written = offload::call(&*ports.offload, Pool::Bulk, move || identity::remember(&*disk, &identity)).await;
     written.map_err(unread)?.map_err(unread)?;
-    Ok((contents, left_out))
+    Ok((contents, replayed))
 }

@@ -42,6 +42,8 @@ fn an_offer_with_history_goes_only_by_force() {
     let mut fixture = Fixture::furnished();
     let delete = |force| Op::Delete { kind: EntityKind::Offer, id: "o2".to_owned(), force, has_history: true };
     assert_eq!(summary(&fixture.apply(delete(false)).unwrap_err()).0, "conflict");
+    assert_eq!(summary(&fixture.apply(delete(true)).unwrap_err()).0, "conflict");
+    fixture.admin = true;
     fixture.apply(delete(true)).unwrap();
 }
 

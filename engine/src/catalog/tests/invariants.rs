@@ -220,7 +220,7 @@ fn plausible_op() -> impl Strategy<Value = Op> {
     ];
     prop_oneof![
         1 => prop::sample::select(deletions).prop_map(|(kind, id)| {
-            Op::Delete { kind, id: id.to_owned(), force: true, has_history: true }
+            Op::Delete { kind, id: id.to_owned(), force: true, has_history: false }
         }),
         1 => Just(Op::PublishFlow { id: "flow_base".to_owned() }),
         4 => prop::sample::select(patches).prop_map(|(kind, id, patch)| {

@@ -24,7 +24,7 @@ impl Authored for Site {
     stored_in!(sites: SiteRowKey, EntityKind::Site, at most 100);
     const UNIQUE_NAME: bool = true;
     const DEPENDENT: &'static [(&'static str, &'static str)] =
-        &[("kind", "orgId"), ("kind", "publicUrl"), ("kind", "slots"), ("kind", "events")];
+        &[("kind", "orgId"), ("kind", "publicUrl"), ("kind", "slots"), ("kind", "events"), ("kind", "tcfVendorId")];
 
     fn stand_in() -> Value {
         Value::map([("name", Value::text("-")), ("kind", Value::text("proffer")), ("siteKey", Value::text("-"))])
@@ -58,8 +58,12 @@ impl Authored for Site {
             }
             _ => {}
         }
+        if self.tcf_vendor_id.is_some_and(|id| !(1..=u32::from(u16::MAX)).contains(&id)) {
+            faults.add_at("tcfVendorId", format!("must be 1 to {}", u16::MAX));
+        }
         let members = [
             ("orgId", self.org_id.is_some(), SiteKind::Alloy),
+            ("tcfVendorId", self.tcf_vendor_id.is_some(), SiteKind::Alloy),
             ("publicUrl", self.public_url.is_some(), SiteKind::Kevel),
             ("events", !self.events.is_empty(), SiteKind::Kevel),
         ];

@@ -19,11 +19,26 @@ pub(super) async fn post(client: Client, path: String, content_type: &str, body:
 
 /// Returns the items of all pages.
 pub(super) async fn list(client: &Client, path: &str) -> anyhow::Result<Vec<Value>> {
-    let (mut items, mut next) = (Vec::new(), path.to_owned());
+    let mut items = Vec::new();
+    for_each(client, path, |item| {
+        items.push(item.clone());
+        Ok(())
+    })
+    .await?;
+    Ok(items)
+}
+
+/// Hands each item of all pages to `take`.
+pub(in crate::cli) async fn for_each(
+    client: &Client,
+    path: &str,
+    mut take: impl FnMut(&Value) -> std::io::Result<()>,
+) -> anyhow::Result<()> {
+    let mut next = path.to_owned();
     loop {
         let page = retry(|| client.get(&next)).await?;
-        items.extend(page["items"].as_array().into_iter().flatten().cloned());
-        let Some(cursor) = page["nextCursor"].as_str() else { return Ok(items) };
+        page["items"].as_array().into_iter().flatten().try_for_each(&mut take)?;
+        let Some(cursor) = page["nextCursor"].as_str() else { return Ok(()) };
         next = format!("{path}?cursor={}", segment(cursor));
     }
 }

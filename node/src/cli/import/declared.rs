@@ -91,6 +91,8 @@ impl Tenant {
             (Kind::OptOuts, "optedout") => {
                 Declared { is_required: true, ..Declared::fixed(&["optedOut"], Type::Boolean) }
             }
+            (Kind::OptOuts, "exportedat") => Declared::fixed(&["exportedAt"], Type::Text),
+            (Kind::OptOuts, "exportedfrom") => Declared::fixed(&["exportedFrom"], Type::Text),
             (Kind::OptOuts, _) => return Err(unknown("customerId, scope, id, optedOut")),
             (Kind::Rows(_), _) => self.row_column(column)?,
             (Kind::Entity(kind), _) => entity_member(*kind, column)?,

@@ -1,0 +1,44 @@
+//! The export of opt-outs: `GET /opt-outs` writes its lines, and an import or a restore reads them.
+
+use proffer_cluster::client::opt_outs::ExportedOptOut;
+use proffer_engine::catalog::EntityKind;
+use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::time::Timestamp;
+
+use crate::wire::profile::OptOutScope;
+
+/// One exported opt-out, which is also a line for `POST /import/opt-outs`.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ExportedLine {
+    /// The id of a customer, a visitor or an alias.
+    pub(crate) customer_id: String,
+    /// `all`, `channel`, `category` or `offer`.
+    pub(crate) scope: String,
+    /// The id of the channel, category or offer.
+    pub(crate) id: Option<String>,
+    /// The tenant.
+    pub(crate) exported_from: String,
+    /// The time of the export.
+    pub(crate) exported_at: String,
+}
+
+impl ExportedLine {
+    /// Returns the opt-out; `None` if no export can have written this line.
+    pub fn parse(self) -> Option<ExportedOptOut> {
+        let target = match (OptOutScope::parse(&self.scope)?, self.id) {
+            (OptOutScope::All, None) => None,
+            (OptOutScope::Channel, Some(id)) => Some((EntityKind::Channel, id)),
+            (OptOutScope::Category, Some(id)) => Some((EntityKind::Category, id)),
+            (OptOutScope::Offer, Some(id)) => Some((EntityKind::Offer, id)),
+            (OptOutScope::All, Some(_)) | (_, None) => return None,
+        };
+        let (tenant, customer) = (TenantId::new(&self.exported_from), CustomerId::new(&self.customer_id));
+        Some(ExportedOptOut { tenant, customer, target, exported_at: parse_time(&self.exported_at)? })
+    }
+}
+
+/// Reads the value of `exportedAt`.
+pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
+    text.parse::<jiff::Timestamp>().ok().map(|time| Timestamp(time.as_millisecond()))
+}

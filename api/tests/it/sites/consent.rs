@@ -1,0 +1,231 @@
+//! Opt-outs survive exports, deletions and outages. Sites honor TC strings and Global Privacy Control.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proffer_cluster::ports::memory_network::MemoryNetwork;
+use proffer_cluster::requests::LeaderLocation;
+use proffer_engine::keys::{CustomerId, TenantId};
+use tokio::time::{Instant, sleep};
+
+use super::*;
+
+const GPC: &[(&str, &str)] = &[("Sec-GPC", "1")];
+const SET_CONSENT: &str = "/ee/v1/privacy/set-consent?configId=stream";
+
+fn choice(ecid: &str, consent: Value) -> Value {
+    json!({"consent": [consent], "identityMap": {"ECID": [{"id": ecid}]}})
+}
+
+fn general(value: &str) -> Value {
+    json!({"standard": "Adobe", "version": "1.0", "value": {"general": value}})
+}
+
+impl Shop {
+    async fn opt_out(&self, customer: &str, scope: &str, id: Option<&str>) {
+        let body = json!({"optOut": [{"scope": scope, "id": id}]}).to_string();
+        self.node.ok("PATCH", &format!("/api/v1/profiles/{customer}/preferences"), &body).await;
+    }
+
+    /// Returns the lines of all pages of `GET /opt-outs`.
+    async fn exported(&self) -> Vec<Value> {
+        let (mut lines, mut query) = (Vec::new(), String::new());
+        loop {
+            let page = self.node.ok("GET", &format!("/api/v1/opt-outs{query}"), "").await;
+            lines.extend(page["items"].as_array().unwrap().iter().cloned());
+            let Some(cursor) = page["nextCursor"].as_str() else { return lines };
+            query = format!("?cursor={cursor}");
+        }
+    }
+
+    async fn import_opt_outs(&self, lines: &[Value]) {
+        self.node.ok("POST", "/api/v1/import", &json!({"opt-outs": lines}).to_string()).await;
+    }
+}
+
+fn summary(lines: &[Value]) -> BTreeSet<String> {
+    lines.iter().map(|line| format!("{} {}", line["customerId"], line["scope"]).replace('"', "")).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_has_every_kind_of_opt_out_and_imports_as_it_is() {
+    let shop = Shop::plain().await;
+    for (scope, id) in [("all", None), ("channel", Some("email")), ("category", Some("Sport")), ("offer", Some("Book"))]
+    {
+        shop.opt_out("ann", scope, id).await;
+    }
+    shop.post(SET_CONSENT, choice("42", general("out"))).await;
+    shop.opt_out("old", "offer", Some("Book")).await;
+    shop.node.ok("POST", "/api/v1/profiles/new/merge", r#"{"from": "old"}"#).await;
+    shop.node.ok("POST", "/api/v1/channels?wait=all", r#"{"name": "fax"}"#).await;
+    shop.opt_out("bob", "channel", Some("fax")).await;
+    shop.node.ok("DELETE", "/api/v1/channels/fax?force=true&wait=all", "").await;
+    let lines = shop.exported().await;
+    let expected =
+        ["ann all", "ann category", "ann channel", "ann offer", "new offer", "old offer", "visitor:stream:42 channel"];
+    assert_eq!(Vec::from_iter(summary(&lines)), expected);
+
+    for customer in ["ann", "new"] {
+        shop.node.ok("DELETE", &format!("/api/v1/profiles/{customer}/opt-outs"), "").await;
+    }
+    shop.post(SET_CONSENT, choice("42", general("in"))).await;
+    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["old offer"]);
+    shop.import_opt_outs(&lines).await;
+    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), expected);
+    assert_eq!(shop.alloy(&[], json!({})).await, "");
+    for cursor in ["x", "999.0", "0.256"] {
+        let refused = shop.node.call("GET", &format!("/api/v1/opt-outs?cursor={cursor}"), "").await;
+        assert_eq!(refused.pointers(), ["/query/cursor"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pages_of_a_large_export_list_each_opt_out_once() {
+    let shop = Shop::plain().await;
+    let lines: Vec<_> = (0..12_000).map(|number| json!({"customerId": format!("c{number}"), "scope": "all"})).collect();
+    shop.import_opt_outs(&lines).await;
+    let first = shop.node.ok("GET", "/api/v1/opt-outs", "").await;
+    assert!(first["nextCursor"].as_str().unwrap().starts_with("0."), "a shard has several pages");
+    let exported = shop.exported().await;
+    assert_eq!((exported.len(), summary(&exported)), (lines.len(), summary(&lines)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_of_an_export_skips_only_customers_who_were_erased_after_it() {
+    let shop = Shop::plain().await;
+    shop.opt_out("ann", "all", None).await;
+    let lines = shop.exported().await;
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    shop.import_opt_outs(&lines).await;
+    assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
+    shop.import_opt_outs(&[with(lines[0].clone(), &json!({"exportedAt": "2026-06-01T12:01:00Z"}))]).await;
+    assert_eq!(shop.opt_outs("ann").await, ["all"]);
+    let undated = json!({"opt-outs": [{"customerId": "ann", "exportedAt": "today"}]}).to_string();
+    assert_eq!(shop.node.call("POST", "/api/v1/import", &undated).await.status, 400);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_admin_deletes_what_a_customer_a_visitor_or_an_alias_has_opted_out_of() {
+    let shop = Shop::plain().await;
+    let more = json!({"channels": [{"name": "sms"}, {"name": "fax"}], "categories": [{"name": "Wine"}]});
+    shop.node.ok("POST", "/api/v1/import?wait=all", &more.to_string()).await;
+    shop.opt_out("ann", "channel", Some("email")).await;
+    shop.opt_out("ann", "category", Some("Wine")).await;
+    shop.opt_out("ann", "offer", Some("Book")).await;
+    shop.opt_out("visitor:web:v", "channel", Some("fax")).await;
+    shop.opt_out("old", "channel", Some("sms")).await;
+    shop.node.ok("POST", "/api/v1/profiles/new/merge", r#"{"from": "old"}"#).await;
+    shop.node.ok("DELETE", "/api/v1/profiles/new/opt-outs", "").await;
+    let delete = async |role, path: &str| shop.node.call_as(role, "DELETE", &format!("/api/v1/{path}"), "").await;
+    for path in ["channels/email", "channels/fax", "channels/sms", "categories/Wine", "offers/Book"] {
+        for query in ["", "?force=true", "?force=true&dryRun=true"] {
+            let refused = delete(Role::Editor, &format!("{path}{query}")).await;
+            assert!(refused.status == 409 && refused.pointers().contains(&"/force".to_owned()), "{path}{query}");
+        }
+        assert_eq!(delete(Role::Admin, &format!("{path}?force=true")).await.status, 204, "{path}");
+    }
+    // Outcomes are no consent.
+    shop.report(&shop.hero(json!({"visitor": "w"})).await["token"], "impression").await;
+    assert_eq!(delete(Role::Editor, "offers/Bike?force=true").await.status, 204);
+}
+
+/// Sends two opt-outs during an outage of so many seconds, and checks how many end up stored and lost.
+async fn opt_out_during(outage: u64, stored: u64, lost: u64) {
+    let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+    let [first, second] = Node::cluster(&network, hosts).await;
+    first.ok("POST", "/api/v1/import?wait=all", &catalogue(&json!([]), &json!({})).to_string()).await;
+    sleep(Duration::from_secs(3)).await;
+    let visitors = ["visitor:stream:42", "visitor:23:kim"];
+    let place = |id| second.handle.place(&TenantId::new("default"), &CustomerId::new(id));
+    assert!(visitors.into_iter().all(|id| place(id) != LeaderLocation::Here));
+    let shop = Shop { node: second };
+    network.cut(hosts[0], hosts[1]);
+    let answer = shop.post(SET_CONSENT, choice("42", general("out"))).await;
+    assert!(answer.status == 200 && answer.json().to_string().contains("general=out"));
+    assert_eq!(shop.get("/udb/23/optout/i.gif?userKey=kim").await.status, 503);
+    assert_eq!(shop.node.interface.finish_site_writes(Instant::now()).await, [0, 2]);
+    sleep(Duration::from_secs(outage)).await;
+    network.heal(hosts[0], hosts[1]);
+    assert_eq!(shop.node.interface.finish_site_writes(Instant::now() + Duration::from_secs(20)).await, [0, 0]);
+    sleep(Duration::from_secs(20)).await;
+    for (result, count) in [("retried", 2), ("stored", stored), ("lost", lost)] {
+        assert_eq!(shop.metric(&format!("opt_outs_total{{result=\"{result}\"}}")).await, count, "{result}");
+    }
+    for visitor in visitors {
+        assert_eq!(shop.opt_outs(visitor).await.len() as u64, stored / 2, "{visitor}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn opt_outs_without_a_leader_are_retried_and_counted() {
+    opt_out_during(35, 2, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn opt_outs_are_counted_as_lost_after_a_long_outage() {
+    opt_out_during(700, 0, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publisher_restriction_opts_out_of_the_site_of_its_vendor() {
+    let shop = Shop::plain().await;
+    let forbids_8 = json!({"standard": "IAB TCF", "version": "2.0", "value": "CQv41IAQv41IAEsABAENCWFgAJAAAAAAAAAAF5wAwABAAIAXmAAAAEQABAAQ.IF5wAwABAAIAXmAA.YAAAAAAAAAAA"});
+    for (vendor, expected) in [(8, ""), (2, "Bike")] {
+        shop.node.ok("PUT", "/api/v1/sites/Alloy?wait=all", &json!({"tcfVendorId": vendor}).to_string()).await;
+        shop.post(SET_CONSENT, choice("42", forbids_8.clone())).await;
+        assert_eq!(shop.alloy(&[], json!({})).await, expected);
+    }
+    for (site, vendor) in [("Alloy", 0), ("Alloy", 65_536), ("Web", 8)] {
+        let body = json!({"tcfVendorId": vendor}).to_string();
+        assert_eq!(shop.node.call("PUT", &format!("/api/v1/sites/{site}"), &body).await.pointers(), ["/tcfVendorId"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_with_gpc_gets_fallback_offers_and_stores_nothing_if_its_site_says_so() {
+    assert_eq!(Shop::plain().await.alloy(GPC, json!({})).await, "Bike");
+    let caps = json!([{"scope": "global", "limit": 100}]);
+    let shop = Shop::open(caps, json!({"honorGpc": true, "mergeOnSignIn": true})).await;
+    let earlier = shop.hero(json!({"visitor": "v"})).await;
+    let ads = shop.ads("kim", json!({})).await;
+    let access = json!({"profileAccess": true});
+    let (web, alloy) = (shop.token("Web", json!({})).await, shop.token("Alloy", json!({})).await);
+    let kevel = shop.token("Kevel", access).await;
+    let state = async || {
+        let mut all = vec![shop.node.ok("GET", "/api/v1/offers/Bike/budget", "").await["reserved"].clone()];
+        for id in ["ann", "visitor:web:v", "visitor:stream:42", "visitor:23:kim"] {
+            let export = shop.export(id).await;
+            all.extend(
+                ["customerId", "attributes", "segments", "exposures", "reservations"].map(|part| export[part].clone()),
+            );
+        }
+        all
+    };
+    let before = state().await;
+    let send = async |method, path: &str, body| browse(&shop.node, method, path, GPC, &body).await;
+
+    assert_eq!(
+        name(&shop.ask(GPC, json!({"visitor": "v", "customer": web})).await.json()["slots"]["hero"][0]),
+        "Hello"
+    );
+    assert_eq!(shop.alloy(GPC, json!({"CRM": [{"id": alloy}]})).await, "Hello");
+    let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": kevel}});
+    assert_eq!(ad_name(&send("POST", "/api/v2", request).await.json()["decisions"]["div0"]), "Hello");
+    let events = json!({"events": [{"token": earlier["token"], "outcome": "impression"}]});
+    assert_eq!(send("POST", "/web/v1/web/events", events).await.status, 204);
+    let pixel = ads[0]["impressionUrl"].as_str().unwrap().trim_start_matches("http://offers.example");
+    assert_eq!(send("GET", pixel, Value::Null).await.status, 200);
+    assert_eq!(
+        send("GET", &format!("/udb/23/interest/i.gif?interest=x&userKey={kevel}"), Value::Null).await.status,
+        200
+    );
+    assert_eq!(send("POST", &format!("/udb/23/custom?userKey={kevel}"), json!({"a": 1})).await.status, 403);
+    assert_eq!(send("GET", &format!("/udb/23/read?userKey={kevel}"), Value::Null).await.status, 403);
+    assert_eq!(state().await, before);
+
+    // The signal holds for its own call only, and never swallows an opt-out.
+    assert_eq!(shop.alloy(&[("Sec-GPC", "0")], json!({})).await, "Bike");
+    send("POST", SET_CONSENT, choice("42", general("out"))).await;
+    assert_eq!(shop.alloy(&[], json!({})).await, "");
+}

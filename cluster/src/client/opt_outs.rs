@@ -1,0 +1,112 @@
+//! Exports opt-outs, and keeps an export from bringing erased customers back (docs/adr/0058).
+
+use std::collections::BTreeMap;
+
+use proffer_engine::catalog::{EntityKind, TenantCatalog};
+use proffer_engine::keys::{CustomerId, ShardId, TenantId};
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::erasures::Erasure;
+use proffer_engine::time::Timestamp;
+use tokio::time::Instant;
+
+use crate::client::handle::Handle;
+use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest};
+use crate::requests::Listing;
+use crate::types::error::Error;
+use crate::types::limits::ERASURE_SLACK_MS;
+use crate::types::sharding::Router;
+
+/// One line of an export of opt-outs.
+#[derive(Clone, Debug)]
+pub struct ExportedOptOut {
+    /// The tenant that it was exported from.
+    pub tenant: TenantId,
+    /// The customer, visitor or alias.
+    pub customer: CustomerId,
+    /// The kind and id of the channel, category or offer; `None` for an opt-out of everything.
+    pub target: Option<(EntityKind, String)>,
+    /// Cluster time before its shard was read.
+    pub exported_at: Timestamp,
+}
+
+impl ExportedOptOut {
+    /// Returns the opt-out in the keys of `catalog`; `None` if the catalog lacks its target.
+    pub(crate) fn resolve(&self, catalog: &TenantCatalog) -> Option<OptOut> {
+        match &self.target {
+            None => Some(OptOut::All),
+            Some((EntityKind::Channel, id)) => catalog.channels().key_of(id).map(OptOut::Channel),
+            Some((EntityKind::Category, id)) => catalog.categories().key_of(id).map(OptOut::Category),
+            Some((EntityKind::Offer, id)) => catalog.offers().key_of(id).map(OptOut::Offer),
+            Some(_) => None,
+        }
+    }
+}
+
+/// The time of the last erasure of each listed customer.
+pub struct LastErasures {
+    router: Router,
+    times: BTreeMap<u64, Timestamp>,
+}
+
+impl LastErasures {
+    pub(crate) fn new(router: Router) -> Self {
+        LastErasures { router, times: BTreeMap::new() }
+    }
+
+    pub(crate) fn add(&mut self, erasures: impl IntoIterator<Item = Erasure>) {
+        for Erasure { digest, at } in erasures {
+            self.times.entry(digest).and_modify(|last| *last = at.max(*last)).or_insert(at);
+        }
+    }
+
+    /// Returns the customer's erasure if it may have come after an export. An opt-out that was made after an erasure stays valid.
+    pub fn after(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> Option<Erasure> {
+        let digest = self.router.digest(tenant, customer);
+        let at = *self.times.get(&digest)?;
+        (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(Erasure { digest, at })
+    }
+}
+
+impl Listing {
+    /// Returns the position as the cursor of a page.
+    pub fn cursor(self) -> String {
+        format!("{}.{}", self.shard.0, self.part)
+    }
+}
+
+impl Handle {
+    /// Returns the position of a [cursor](Listing::cursor); `None` if `cursor` is none of this cluster.
+    pub fn listing_at(&self, cursor: &str) -> Option<Listing> {
+        let (shard, part) = cursor.split_once('.')?;
+        let (shard, part) = (shard.parse().ok()?, part.parse::<u8>().ok()?);
+        (shard < self.inner.router.shards()).then(|| Listing { shard: ShardId(shard), part: part.into() })
+    }
+
+    /// Returns a page of a tenant's opt-outs, and the position of the next page. A page covers at most one shard, so it may be empty.
+    ///
+    /// # Errors
+    /// The shard does not answer in time.
+    pub async fn opt_outs(
+        &self,
+        tenant: &TenantId,
+        Listing { shard, part }: Listing,
+        deadline: Instant,
+    ) -> Result<(Vec<(CustomerId, OptOut)>, Option<Listing>), Error> {
+        self.known(tenant)?;
+        let request = ShardRequest::Scan(Scan::OptOuts { tenant: tenant.clone(), part });
+        let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
+        let ShardAnswer::OptOuts(opt_outs, part) = answer else { return Err(Error::Unknown) };
+        let next_shard = || self.listings().into_iter().find(|next| next.shard > shard);
+        Ok((opt_outs, part.map(|part| Listing { shard, part }).or_else(next_shard)))
+    }
+
+    /// Returns the erasures that may have come after an export at `exported_at`.
+    ///
+    /// # Errors
+    /// A shard does not answer in time.
+    pub async fn erasures_after(&self, exported_at: Timestamp, deadline: Instant) -> Result<LastErasures, Error> {
+        let mut last = LastErasures::new(Router::new(self.secret(), self.inner.router.shards()));
+        last.add(self.erasures(exported_at.plus_ms(-ERASURE_SLACK_MS), deadline).await?.erasures);
+        Ok(last)
+    }
+}

@@ -1,0 +1,72 @@
+//! `proffer export …`: customer data as a file that `proffer import` reads.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::Subcommand;
+use proffer_api::wire::opt_outs::ExportedLine;
+use proffer_cluster::client::opt_outs::ExportedOptOut;
+
+use crate::cli::backup::{Part, create_private};
+use crate::cli::import::call::for_each;
+use crate::client::{Client, Target};
+
+/// Arguments of `proffer export`.
+#[derive(Debug, clap::Args)]
+pub struct ExportArgs {
+    #[command(subcommand)]
+    command: ExportCommand,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Subcommand)]
+enum ExportCommand {
+    /// Write all opt-outs of the key's tenant as NDJSON, those of visitors included. `import` and `backup restore --opt-outs` read the file.
+    OptOuts {
+        /// File to write, such as opt-outs.ndjson. It is replaced only once the export is complete. Default: standard output.
+        file: Option<PathBuf>,
+    },
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// When the node refuses or a shard does not answer, or the file cannot be written.
+pub async fn run(ExportArgs { command: ExportCommand::OptOuts { file }, target }: ExportArgs) -> anyhow::Result<()> {
+    let client = Client::new(target)?;
+    let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };
+    let part = Part::of(&file);
+    let written = create_private(&part.0)?;
+    let count = write_opt_outs(&client, &written).await?;
+    written.sync_all()?;
+    fs::rename(&part.0, &file)?;
+    Ok(writeln!(std::io::stdout(), "{}: opt-outs written: {count}", file.display())?)
+}
+
+/// Returns the number of lines.
+async fn write_opt_outs(client: &Client, to: impl Write) -> anyhow::Result<u64> {
+    let (mut to, mut count) = (BufWriter::new(to), 0);
+    for_each(client, "/opt-outs", |line| {
+        count += 1;
+        writeln!(to, "{line}")
+    })
+    .await?;
+    to.flush()?;
+    Ok(count)
+}
+
+/// Reads a file that `export opt-outs` wrote.
+pub(super) fn read_opt_outs(file: &Path) -> anyhow::Result<Vec<ExportedOptOut>> {
+    let unreadable = || format!("cannot read {}", file.display());
+    let lines = BufReader::new(File::open(file).with_context(unreadable)?).split(b'\n').zip(1_u64..);
+    let read = lines.map(|(line, number)| {
+        let parsed = serde_json::from_slice(&line.with_context(unreadable)?).ok().and_then(ExportedLine::parse);
+        parsed.with_context(|| {
+            format!("{}:{number}: this is no line that `proffer export opt-outs` wrote", file.display())
+        })
+    });
+    read.collect()
+}
